@@ -26,8 +26,7 @@ def public_attribute(module: str, name: str) -> Any:
     others = [other for other in PUBLIC_MODULES if other != module and (other != _ENVS or name.endswith("Env"))]
     # A name's homes are the other public modules that export it.
     homes = [other for other in others if name in _exports(other)]
-    # Raft has its own nodes, clusters and faults, so `simulation.Crash` and `raft.Cluster` would mislead.
-    usable = [home for home in homes if module == "k8slab" or (home == _RAFT) == (module == _RAFT)]
+    usable = [home for home in homes if _may_use_names_of(module, home)]
     values = [getattr(import_module(home), name) for home in usable]
     # The name is ambiguous if two homes export different objects under it.
     if values and all(value is values[0] for value in values):
@@ -36,7 +35,8 @@ def public_attribute(module: str, name: str) -> Any:
         imports = " or: ".join(f"from {home} import {name}" for home in homes)
         ending = f". Use: {imports}"
     else:
-        reachable = [known for other in (module, *others) for known in _reachable(module, other)]
+        sources = [source for source in (module, *others) if _may_use_names_of(module, source)]
+        reachable = [known for source in sources for known in _exports(source)]
         ending = suggestion(name, reachable, owner=module)
     # A `from` statement would replace an AttributeError with an ImportError that lacks the advice.
     if _is_from_import():
@@ -44,12 +44,12 @@ def public_attribute(module: str, name: str) -> Any:
     raise AttributeError(f"module {module!r} has no attribute {name!r}{ending}")
 
 
-def _reachable(module: str, other: str) -> list[str]:
-    """Return the names of `other` that a misspelling in `module` may mean.
-
-    The names of Raft and those of the other modules are kept apart, except for a lookup in `k8slab` itself.
-    """
-    return _exports(other) if module in ("k8slab", other) or _RAFT not in (module, other) else []
+def _may_use_names_of(module: str, source: str) -> bool:
+    """Return whether a lookup in `module` may return or suggest the names of `source`."""
+    if module in ("k8slab", source):
+        return True
+    # Raft has its own nodes, clusters and faults, so `simulation.Crash` and `raft.Cluster` would mislead.
+    return _RAFT not in (module, source)
 
 
 def _exports(module: str) -> list[str]:

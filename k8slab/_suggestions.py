@@ -17,6 +17,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from k8slab._advice import advice, synonym
 
+if TYPE_CHECKING:
+    from inspect import Parameter
+
 Value = TypeVar("Value")
 
 # Keywords, attributes and metrics are listed up to this number, because their users have no other list at hand.
@@ -206,23 +209,31 @@ def _loads_method(frame: FrameType) -> bool:
 def _check_function(function: FunctionType) -> None:
     """Make a function suggest keywords, by changing the function object in place.
 
-    Other modules and pickles already refer to this object, so it cannot be replaced with a wrapper. Instead, its code
-    moves to a copy, `body`. The function gets the code of `_call_body`, which calls `body` through `_checked`.
+    The effect is that of `function = _checked(function)`. That assignment would not reach the modules and pickles that
+    already refer to the function object, so the object stays and its code is exchanged. A call then takes this path:
+
+        function (now with the code of `_call_body`) -> the wrapper from `_checked` -> body (with the original code)
     """
     # A closure accepts only code with as many free variables, and `_call_body` has none. Such a function is the wrapper
     # of a decorator, so the function that it wraps is changed instead.
     if function.__closure__:
         suggest_keywords(getattr(function, "__wrapped__", None))
         return
-    body = FunctionType(function.__code__, function.__globals__, argdefs=function.__defaults__)
-    body.__kwdefaults__ = function.__kwdefaults__
-    update_wrapper(body, function)
-    # `inspect.signature` follows `__wrapped__`, which must lead from the function to `body`, and not back.
-    vars(body).pop("__wrapped__")
+    body = _copy_of(function)
+    # `inspect.signature` follows `__wrapped__`, and so still finds the original parameters.
     vars(function).update({"__wrapped__": body, _IS_CHECKED: True})
     # The new code has no closure, so it receives the checked body as the default of a keyword argument.
     function.__kwdefaults__ = {**(body.__kwdefaults__ or {}), "_k8slab_body": _checked(body)}
     function.__code__ = _call_body.__code__.replace(co_name=function.__name__)
+
+
+def _copy_of(function: FunctionType) -> FunctionType:
+    """Return an independent function with the same code, defaults, name and docstring."""
+    copy = FunctionType(function.__code__, function.__globals__, argdefs=function.__defaults__)
+    copy.__kwdefaults__ = function.__kwdefaults__
+    update_wrapper(copy, function)
+    del vars(copy)["__wrapped__"]  # `update_wrapper` adds this link to the original, but the copy wraps nothing.
+    return copy
 
 
 def _call_body(*args: Any, _k8slab_body: Callable[..., Any], **keywords: Any) -> Any:
@@ -249,7 +260,12 @@ def _checked(function: Callable[..., Any]) -> Callable[..., Any]:
 def _name_valid_keywords(
     error: TypeError, function: Callable[..., Any], args: tuple[Any, ...], keywords: Iterable[str]
 ) -> None:
-    """Reword the error if one of the keywords caused it, or an argument that needs a keyword."""
+    """Reword the error if one of the keywords caused it, or an argument that needs a keyword.
+
+    A function may pass its `**keywords` on to an inner function, which rejects one of them. The error then comes here
+    twice. For the inner function, the wrong keyword and the valid keywords are stored on the error, as `keyword` and
+    `known_keywords`. For the outer function, they are read from the error.
+    """
     import inspect
 
     parameters = list(inspect.signature(function).parameters.values())
@@ -258,17 +274,12 @@ def _name_valid_keywords(
     known += getattr(function, "keyword_aliases", ())
     unknown = [name for name in keywords if name not in named and name not in known]
     if any(item.kind is item.VAR_KEYWORD for item in parameters):
-        # The function passes other keywords on, and only their receiver knows which of them is wrong.
-        unknown = [name for name in unknown if name == getattr(error, "keyword", None)]
+        rejected_by_inner = getattr(error, "keyword", None)
+        unknown = [name for name in unknown if name == rejected_by_inner]
         known += getattr(error, "known_keywords", ())
 
-    # No keyword is wrong. Add a hint only if too many positional arguments may have been meant for keywords.
     if not unknown:
-        kinds = [item.kind for item in parameters]
-        by_keyword = [item.name for item in parameters if item.kind is item.KEYWORD_ONLY]
-        most = kinds.count(inspect.Parameter.POSITIONAL_ONLY) + kinds.count(inspect.Parameter.POSITIONAL_OR_KEYWORD)
-        if by_keyword and len(args) > most and inspect.Parameter.VAR_POSITIONAL not in kinds:
-            error.args = (f"{error}. Pass these by keyword: {', '.join(by_keyword)}.",)
+        _name_keyword_only(error, parameters, positional_count=len(args))
         return
 
     title = function.__qualname__
@@ -276,5 +287,14 @@ def _name_valid_keywords(
         title = args[0].__name__ if isinstance(args[0], type) else type(args[0]).__name__
     ending = suggestion(unknown[0], known, MANY_NAMES, owner=title) if known else ". It takes no keywords."
     error.args = (f"{title}() got an unexpected keyword argument {unknown[0]!r}{ending}",)
-    # If an outer function has passed the keyword on, its wrapper reads these attributes above.
     vars(error).update(keyword=unknown[0], known_keywords=known)
+
+
+def _name_keyword_only(error: TypeError, parameters: list[Parameter], positional_count: int) -> None:
+    """Add the keyword-only parameters to the error if the call had too many positional arguments."""
+    if any(item.kind is item.VAR_POSITIONAL for item in parameters):
+        return
+    positional = [item for item in parameters if item.kind in (item.POSITIONAL_ONLY, item.POSITIONAL_OR_KEYWORD)]
+    by_keyword = [item.name for item in parameters if item.kind is item.KEYWORD_ONLY]
+    if by_keyword and positional_count > len(positional):
+        error.args = (f"{error}. Pass these by keyword: {', '.join(by_keyword)}.",)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -72,7 +72,7 @@ def node_usage(placement: Placement) -> Ints:
     """Return the requests per node as int64[R, N], with the resources ordered as in `in_one_schema`."""
     cluster, workload = in_one_schema(placement)
     requests, node_row, namespace = all_pods(cluster, workload, placement, "namespace")
-    return _sums(cluster, requests, node_row, namespace)[0] + cluster.foreign
+    return _sums(cluster, requests, node_row, namespace).by_node + cluster.foreign
 
 
 def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUANTILES) -> pd.DataFrame:
@@ -278,7 +278,7 @@ def _pod_group_frame(column: str, by: str, placement: Placement) -> pd.DataFrame
     cluster, workload = in_one_schema(placement)
     requests, node_row, owner = all_pods(cluster, workload, placement, by)
     groups = _with_missing(owner)
-    sums = _sums(cluster, requests, node_row, groups)[2]
+    sums = _sums(cluster, requests, node_row, groups).by_owner
     # Usage that is not attributed to a pod goes to the last group, which has no name.
     sums[:, -1] += cluster.foreign.sum(axis=1)
     share = _percent(sums, np.broadcast_to(cluster.totals()[:, None], sums.shape))
@@ -333,17 +333,23 @@ def all_pods(
     return requests, rows.astype(np.int32), owner
 
 
-def _sums(
-    cluster: Cluster, requests: Ints, node_row: npt.NDArray[np.int32], owner: Codes[str]
-) -> tuple[Ints, Ints, Ints]:
-    """Sum the requests by node, zone and owner, as int64[R, N], int64[R, Z] and int64[R, K]."""
+class _Sums(NamedTuple):
+    """The requests of pods, as int64[R, nodes], int64[R, zones] and int64[R, owners]."""
+
+    by_node: Ints
+    by_zone: Ints
+    by_owner: Ints
+
+
+def _sums(cluster: Cluster, requests: Ints, node_row: npt.NDArray[np.int32], owner: Codes[str]) -> _Sums:
+    """Sum the requests by node, zone and owner."""
     zone = cluster.labels.get(ZONE, _missing_codes(len(cluster)))
     counts = (len(cluster), len(zone.values), len(owner.values))
     node, by_zone, by_owner = (np.empty((len(cluster.schema), count), dtype=np.int64) for count in counts)
     kernels.usage(
         to_read(requests), to_read(node_row), to_read(owner.codes), to_read(zone.codes), node, by_zone, by_owner
     )
-    return node, by_zone, by_owner
+    return _Sums(node, by_zone, by_owner)
 
 
 def _percent(requested: Ints, allocatable: Ints) -> Floats:

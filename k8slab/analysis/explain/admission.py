@@ -84,8 +84,10 @@ class PastAdmission:
             for name in flavors:
                 tolerations, spec = self._controller.kueue.config.flavors[name].applied_to(tolerations, spec)
             edited.append((tolerations, spec))
-        all_tolerations, all_specs = (Codes.of(column).take(codes) for column in zip(*edited, strict=True))
-        return Fit(filters, demand, pods=replace(pods, tolerations=all_tolerations, specs=all_specs))
+        template_tolerations, template_specs = zip(*edited, strict=True)
+        pod_tolerations = Codes.of(template_tolerations).take(codes)
+        pod_specs = Codes.of(template_specs).take(codes)
+        return Fit(filters, demand, pods=replace(pods, tolerations=pod_tolerations, specs=pod_specs))
 
     def _without_placement(self, fit: Fit) -> Finding:
         """Blame the topology only if the flavor's nodes have room for the pods without the topology."""
@@ -97,18 +99,19 @@ class PastAdmission:
     def _full(self, entry: Assignment, demand: Demand) -> Finding | None:
         """Return a finding if an admission would not help, because the nodes of each flavor have too little free."""
         flavors = list(entry.workload.queue.levels)
-        # If Kueue does not edit pods, all flavors give the same fit.
-        fits = (self._fit(demand, [name]) for name in (flavors if self._controller.edits_pods else flavors[:1]))
-        last = None
-        for fit in fits:
-            # Flavors without a matching node are ignored. One flavor with enough free means that nothing is full.
-            if fit.matching.any():
-                if not len(fit.lacking):
-                    return None
-                last = fit
-        if last is None:
+        if not self._controller.edits_pods:
+            flavors = flavors[:1]  # All flavors give the same fit.
+        full = None
+        for flavor in flavors:
+            fit = self._fit(demand, [flavor])
+            if not fit.matching.any():
+                continue
+            if not len(fit.lacking):
+                return None  # This flavor's nodes have enough free.
+            full = fit
+        if full is None:
             return None
-        return Finding(Cause.FULL, last.shortage(last.free, "free"), self._diagnosis.state.schema.names[last.scarcest])
+        return Finding(Cause.FULL, full.shortage(full.free, "free"), self._diagnosis.state.schema.names[full.scarcest])
 
     def _overtaken(self, workload: Workload) -> Finding | None:
         """Name the admitted jobs of the same queue that arrived later, but have a higher priority."""

@@ -52,11 +52,14 @@ class Backlog(NamedTuple):
         """
         period_ns = max(self.now_ns - self.start_ns, 1)
         shares = np.minimum(self.duration_ns / period_ns, 1.0)
-        # `count[i]` is how many of the pods up to i are returned: the rounded sum of their shares, but at least the
-        # own pods among them. A pod is returned where the count rises. For five shares of 0.4 with one own pod, the
-        # counts are 1, 1, 1, 2, 2, so pods 0 and 3 are returned.
-        count = np.maximum(np.floor(np.cumsum(shares) + 0.5), np.minimum(np.arange(1, len(shares) + 1), self.own))
-        return np.asarray(self.requests[np.diff(count, prepend=0) > 0])
+        # Element i of these arrays is a number of pods to return from among the pods 0 to i.
+        by_shares = np.floor(np.cumsum(shares) + 0.5)
+        own_so_far = np.minimum(np.arange(1, len(shares) + 1), self.own)
+        count = np.maximum(by_shares, own_so_far)
+        # A pod is returned where the count rises. For five shares of 0.4 with one own pod, the counts are
+        # 1, 1, 1, 2, 2, so pods 0 and 3 are returned.
+        is_returned = np.diff(count, prepend=0) > 0
+        return np.asarray(self.requests[is_returned])
 
     def fits_in(self, free: Ints) -> bool:
         """Return whether the sum of some free amounts, int64[R, n], would clear the backlog."""
@@ -72,6 +75,24 @@ class Backlog(NamedTuple):
         return self._replace(pods=self.pods[kept], requests=self.requests[kept], duration_ns=self.duration_ns[kept])
 
 
+def _waits_with_final_nodes(run: RunRecord, spans: Spans) -> Spans:
+    """Return the spans in which pods had no node, sorted by start.
+
+    In the result, `node` is the node that the pod got at the end of the wait, or -1. A wait that lasted until the end
+    of the run has the `end_ns` NEVER.
+    """
+    journal = run.world.state.journal.columns(copy=False)
+    # `last` is the row of the journal event that ended a span, and is negative if no event did.
+    is_unfinished = spans.last < 0
+    has_length = spans.end_ns > spans.start_ns
+    waits = spans.take((spans.node < 0) & (has_length | is_unfinished))
+    ends_with_binding = (waits.last >= 0) & (journal["verb"][waits.last] == BOUND)
+    return waits._replace(
+        node=np.where(ends_with_binding, journal["node_row"][waits.last], -1),
+        end_ns=np.where(waits.last < 0, NEVER, waits.end_ns),
+    )
+
+
 class PastBacklogs:
     """The backlogs of a run, at the time of a `PastState`.
 
@@ -83,15 +104,7 @@ class PastBacklogs:
         self._filters = filters
         self._state = filters.state
         self._is_held = is_held
-        journal = run.world.state.journal.columns(copy=False)
-        # A wait is a span without a node. Keep those that have a length, or that lasted until the run ended.
-        waits = spans.take((spans.node < 0) & ((spans.end_ns > spans.start_ns) | (spans.last < 0)))
-        is_bound = (waits.last >= 0) & (journal["verb"][waits.last] == BOUND)
-        # Here `node` is the node that ends the wait, or -1.
-        self._waits = waits._replace(
-            node=np.where(is_bound, journal["node_row"][waits.last], -1),
-            end_ns=np.where(waits.last < 0, NEVER, waits.end_ns),
-        )
+        self._waits = _waits_with_final_nodes(run, spans)
         self._busy_periods = lru_cache(maxsize=16)(self._find_busy_periods)
 
     def _current(self) -> Ints:
@@ -103,34 +116,43 @@ class PastBacklogs:
     def wait_start_ns(self, pod: int) -> int:
         """Return the time since which a pod has been pending."""
         current = self._current()
-        return int(self._waits.start_ns[current[self._waits.pod[current] == pod]].min(initial=self._state.now_ns))
+        of_pod = current[self._waits.pod[current] == pod]
+        return int(self._waits.start_ns[of_pod].min(initial=self._state.now_ns))
 
     def of(self, own: Ints, needed: int, nodes: Mask, capacity: Ints) -> Backlog:
         """Return the backlog for some nodes, which have a capacity of int64[R, N]. It starts with `needed` own pods."""
         state = self._state
         current = self._current()
-        # For each pending pod, `final_node` is the node that it got in the end, or -1.
-        pods = self._waits.pod[current]
+        # These arrays and masks have one element for each current wait.
+        pending = self._waits.pod[current]
         final_node = self._waits.node[current]
-        is_own = np.zeros(state.pod_count, dtype=np.bool_)
-        is_own[own] = True
+        start_ns = self._waits.start_ns[current]
+        is_own_by_row = np.zeros(state.pod_count, dtype=np.bool_)
+        is_own_by_row[own] = True
+        is_own = is_own_by_row[pending]
 
-        # A pod competes if it later got one of the nodes. A pod that got no node competes if it is small enough for
-        # the nodes and matches one of them.
+        # A pod competes if it later got one of the nodes, or if it got no node but could use one of them.
         competes = nodes[final_node] & (final_node >= 0)
-        if (unplaced := np.flatnonzero((final_node < 0) & ~is_own[pods])).size:
-            is_small = (self._requests(pods[unplaced]) <= capacity[:, nodes].max(axis=1, initial=0)).all(axis=1)
-            competes[unplaced] = is_small & self._filters.match_any(pods[unplaced], nodes)
+        unplaced = np.flatnonzero((final_node < 0) & ~is_own)
+        if unplaced.size:
+            competes[unplaced] = self._could_use(pending[unplaced], nodes, capacity)
         # Pods that Kueue has not admitted do not compete with admitted pods.
-        if not self._is_held(own[:1]).any():
-            competes &= ~self._is_held(pods)
+        is_admitted = not self._is_held(own[:1]).any()
+        if is_admitted:
+            competes &= ~self._is_held(pending)
 
-        oldest_ns = int(self._waits.start_ns[current[competes | is_own[pods]]].min(initial=state.now_ns))
-        # The own pods are sorted from the largest, so these are the smallest that the job needs.
-        pods = np.concatenate([own[-needed:], pods[competes & ~is_own[pods]]])
-        start_ns = self._busy_since(oldest_ns, nodes)
+        oldest_ns = int(start_ns[competes | is_own].min(initial=state.now_ns))
+        smallest_own = own[-needed:]  # The own pods are sorted from the largest.
+        pods = np.concatenate([smallest_own, pending[competes & ~is_own]])
+        busy_since_ns = self._busy_since(oldest_ns, nodes)
         duration_ns = self._run.world.kubelets.lifetime(pods)
-        return Backlog(pods, needed, self._requests(pods), duration_ns, start_ns, state.now_ns)
+        return Backlog(pods, needed, self._requests(pods), duration_ns, busy_since_ns, state.now_ns)
+
+    def _could_use(self, pods: Ints, nodes: Mask, capacity: Ints) -> Mask:
+        """Return which pods are small enough for some nodes, and match one of them."""
+        largest = capacity[:, nodes].max(axis=1, initial=0)
+        is_small = (self._requests(pods) <= largest).all(axis=1)
+        return np.asarray(is_small & self._filters.match_any(pods, nodes))
 
     def _requests(self, pods: Ints) -> Ints:
         """Return the requests of pods, with 0 for the resources that the policy's filters ignore."""
@@ -155,5 +177,6 @@ class PastBacklogs:
         reach_ns = np.maximum.accumulate(waits.end_ns[chosen])
         is_first = np.ones(len(start_ns), dtype=np.bool_)
         is_first[1:] = start_ns[1:] >= reach_ns[:-1]
-        # The roll marks the last wait of each period, which is the wait before the next first one.
-        return start_ns[is_first], reach_ns[np.roll(is_first, -1)]
+        is_last = np.ones(len(start_ns), dtype=np.bool_)
+        is_last[:-1] = is_first[1:]
+        return start_ns[is_first], reach_ns[is_last]

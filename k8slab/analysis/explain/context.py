@@ -39,8 +39,10 @@ def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding
         return finding._replace(detail=" ".join(filter(None, sentences)))
     if cause in _NEED_NODES:
         fit = diagnosis.fit(pod)
-        sentences += _outages(diagnosis, fit) if cause in _NEED_CAPACITY and len(fit.unavailable) else []
-        sentences += _holders(diagnosis, fit, cause) if cause in _LACK_ROOM else []
+        if cause in _NEED_CAPACITY and len(fit.unavailable):
+            sentences += _outages(diagnosis, fit)
+        if cause in _LACK_ROOM:
+            sentences += _holders(diagnosis, fit, cause)
         sentences += _filter_message(fit)
         sentences += autoscaler_message(diagnosis, pod, cause)
         sentences += _booting_nodes(diagnosis)
@@ -83,13 +85,15 @@ def spot_interruption(diagnosis: Diagnosis, pod: int) -> list[str]:
     spans = diagnosis.spans
     start_ns = diagnosis.backlogs.wait_start_ns(pod)
     owner = state.pod_owner[pod]
-    # The nodes that the pod, or any pod of its workload, was on just before the wait began.
     is_related = state.pod_owner[spans.pod] == owner if owner >= 0 else spans.pod == pod
-    nodes = spans.node[is_related & (spans.start_ns < start_ns) & (start_ns <= spans.end_ns)]
-    warnings = warnings[np.isin(faults["node_row"][warnings], nodes) & (faults["start_ns"][warnings] <= start_ns)]
-    if not len(warnings):
+    was_just_before = (spans.start_ns < start_ns) & (start_ns <= spans.end_ns)
+    related_nodes = spans.node[is_related & was_just_before]
+    is_on_related_node = np.isin(faults["node_row"][warnings], related_nodes)
+    is_before_wait = faults["start_ns"][warnings] <= start_ns
+    relevant = warnings[is_on_related_node & is_before_wait]
+    if not len(relevant):
         return []
-    row = warnings.item(-1)
+    row = relevant.item(-1)
     whose = "a node of its workload" if owner >= 0 else "its node"
     return [
         f"Its wait began after the warning of a spot interruption of {state.node_name(faults['node_row'].item(row))}, "
@@ -125,8 +129,9 @@ def _holders(diagnosis: Diagnosis, fit: Fit, cause: Cause) -> list[str]:
     state = diagnosis.state
     resource = fit.scarcest
     name = state.schema.names[resource]
-    pods = np.flatnonzero(state.pod_node >= 0)
-    pods = pods[fit.matching[state.pod_node[pods]]]
+    bound = np.flatnonzero(state.pod_node >= 0)
+    bound_nodes = state.pod_node[bound]
+    pods = bound[fit.matching[bound_nodes]]
     held = pd.Series(state.pod_request[pods, resource]).groupby(_holder_names(diagnosis, pods)).sum()
     largest = held[held > _LEAST_SHARE * held.sum()].nlargest(3)
     sentences = []
@@ -156,7 +161,9 @@ def _holder_names(diagnosis: Diagnosis, pods: Ints) -> npt.NDArray[np.object_]:
         in_stream = np.isin(pods, stream.rows)
         holders[in_stream] = [f"stream {name.rpartition('-')[0]}" for name in names[in_stream]]
     owners = state.pod_owner[pods]
-    holders[owners >= 0] = np.array(world.workloads.names, dtype=object)[owners[owners >= 0]]
+    has_owner = owners >= 0
+    workload_names = np.array(world.workloads.names, dtype=object)
+    holders[has_owner] = workload_names[owners[has_owner]]
     return holders
 
 
@@ -171,7 +178,8 @@ def autoscaler_message(diagnosis: Diagnosis, pod: int, cause: Cause) -> list[str
     events = events[events["event"].isin(["NotTriggerScaleUp", "FailedScheduling"]) & events["pod"].isin(names)]
     events = events[events["controller"] != run.world.scheduler.name]
     # The first message follows the start of a wait by up to one scan. If there is none yet, quote the next message.
-    shown = events[events["time_ns"] <= now_ns].tail(1) if (events["time_ns"] <= now_ns).any() else events.head(1)
+    earlier = events[events["time_ns"] <= now_ns]
+    shown = earlier.tail(1) if len(earlier) else events.head(1)
     return [
         f"At {format_duration(time_ns)}, {controller} reported: {detail.rstrip('.')}."
         for time_ns, controller, detail in shown[["time_ns", "controller", "detail"]].to_numpy()
@@ -181,8 +189,8 @@ def autoscaler_message(diagnosis: Diagnosis, pod: int, cause: Cause) -> list[str
 def _booting_nodes(diagnosis: Diagnosis) -> list[str]:
     nodes = diagnosis.run.frames.node_intervals
     now_s = diagnosis.state.now_ns / SECOND_NS
-    # The negation includes the nodes that never joined, whose joined_s is NaN.
-    booting = (nodes["launched_s"] <= now_s) & ~(nodes["joined_s"] <= now_s) & (now_s <= nodes["ended_s"])
+    has_joined = nodes["joined_s"] <= now_s  # False for a node that never joined, whose joined_s is NaN
+    booting = (nodes["launched_s"] <= now_s) & ~has_joined & (now_s <= nodes["ended_s"])
     return [f"Nodes that were booting: {int(booting.sum()):,}."] if booting.any() else []
 
 

@@ -51,7 +51,23 @@ def _deleted_nodes(run: RunRecord) -> Ints:
     cloud = run.world.parts.cloud
     # A node without taints has the code -1, which selects the appended False.
     is_deleted = np.array([*(DELETED_TAINT in item for item in taints.values), False])[taints.codes]
-    return np.setdiff1d(np.flatnonzero(is_deleted), [] if cloud is None else [item.node_row for item in cloud.leases])
+    of_groups = [] if cloud is None else [lease.node_row for lease in cloud.leases]
+    return np.setdiff1d(np.flatnonzero(is_deleted), of_groups)
+
+
+def _combined(scale_up: Finding, obstacle: Finding) -> Finding:
+    """Return one finding for pods that the existing nodes do not hold, and that a node group could run.
+
+    As a rule, the node autoscaler is the main cause, and an avoidable obstacle is the second.
+    """
+    if scale_up.cause is obstacle.cause:
+        return scale_up
+    # Nodes that are down still count against the limits, so here the outage is the main cause.
+    if obstacle.cause is Cause.UNAVAILABLE and scale_up.cause is Cause.SCALE_UP_LIMIT:
+        return obstacle.along_with(scale_up)
+    if obstacle.cause in _AVOIDABLE:
+        return scale_up.along_with(obstacle)
+    return scale_up
 
 
 class Diagnosis:
@@ -196,29 +212,23 @@ class Diagnosis:
         return held or self._commit() or unknown
 
     def _why_not(self, pod: int, fit: Fit, end_ns: int, *, is_brief: bool) -> Finding:
-        """Say why pods fit no node: because of an obstacle on the nodes, or because of the node autoscaler.
-
-        If a node group could run the pods, the autoscaler is the main cause, and an avoidable obstacle is the second.
-        """
+        """Say why pods fit no node: because of an obstacle on the nodes, or because of the node autoscaler."""
         obstacle = self._obstacle(pod, fit, end_ns, is_brief=is_brief)
         scale_ups = self.scale_ups
         if scale_ups is None:
             return obstacle
-        # `awaited` is a finding if the pods ended up on a node that was booting at this time.
-        awaited = scale_ups.booting_nodes(self._fresh_final_nodes(pod, end_ns))
-        if awaited is None and obstacle.cause is Cause.RESERVATION:
-            return obstacle
-        scale_up = awaited or scale_ups.find(fit, end_ns)
-        # No node group could have helped.
+        # If the pods ended up on a node that was booting at this time, they were waiting for that node.
+        scale_up = scale_ups.booting_nodes(self._fresh_final_nodes(pod, end_ns))
         if scale_up is None:
-            too_large = scale_ups.too_large(fit) if obstacle.cause is Cause.NO_MATCHING_NODE else None
-            return too_large or obstacle
-        if scale_up.cause is obstacle.cause:
-            return scale_up
-        # Nodes that are down still count against the limits.
-        if obstacle.cause is Cause.UNAVAILABLE and scale_up.cause is Cause.SCALE_UP_LIMIT:
-            return obstacle.along_with(scale_up)
-        return scale_up.along_with(obstacle) if obstacle.cause in _AVOIDABLE else scale_up
+            if obstacle.cause is Cause.RESERVATION:
+                return obstacle
+            scale_up = scale_ups.find(fit, end_ns)
+        if scale_up is not None:
+            return _combined(scale_up, obstacle)
+        # No node group could have helped. The reason may be that the groups that match have too small nodes.
+        if obstacle.cause is Cause.NO_MATCHING_NODE:
+            return scale_ups.too_large(fit) or obstacle
+        return obstacle
 
     def _obstacle(self, pod: int, fit: Fit, end_ns: int, *, is_brief: bool) -> Finding:
         """Say why pods do not fit the existing nodes."""
@@ -253,7 +263,8 @@ class Diagnosis:
         spans = self.spans
         # The spans that begin exactly at the end of the wait.
         started = slice(spans.start_ns.searchsorted(end_ns), spans.start_ns.searchsorted(end_ns, side="right"))
-        nodes = spans.node[started][self.units_of(spans.pod[started]) == self.units_of(np.array([pod]))]
+        is_of_unit = self.units_of(spans.pod[started]) == self.units_of(np.array([pod]))
+        nodes = spans.node[started][is_of_unit]
         return np.unique(nodes[nodes >= 0])
 
     def _recovered_nodes(self, pod: int, end_ns: int) -> Ints:
@@ -314,21 +325,25 @@ class Diagnosis:
     def movable_pods(self, nodes: Mask) -> Ints:
         """Return the pods on some nodes, except the pods of DaemonSets."""
         pods = np.flatnonzero(self.state.pod_node >= 0)
-        return np.asarray(pods[nodes[self.state.pod_node[pods]] & ~self._is_daemon[pods]])
+        pod_nodes = self.state.pod_node[pods]
+        return np.asarray(pods[nodes[pod_nodes] & ~self._is_daemon[pods]])
 
     def overtakers(self, pod: int, nodes: Mask) -> Ints:
         """Return the pods on some nodes that arrived after a pending pod, and were preferred to it during its wait."""
         state = self.state
         job = self.job_of(pod)
-        queue = self.queue if job >= 0 else None
-        # No later pod can be preferred to a pod of the highest priority, or in a queue that keeps the order of arrival.
-        is_first = state.pod_priority[pod] == self._top_priority if queue is None else queue.is_by_arrival
-        if is_first:
-            return np.zeros(0, dtype=np.int64)
-        pods = self.later_arrivals(pod, nodes)
-        if queue is None:
-            return np.asarray(pods[state.pod_priority[pods] > state.pod_priority[pod]])
-        return queue.preferred_to(job, pods)
+        no_pods = np.zeros(0, dtype=np.int64)
+        if self.queue is not None and job >= 0:
+            # The queue's order decides between jobs.
+            if self.queue.is_by_arrival:
+                return no_pods
+            return self.queue.preferred_to(job, self.later_arrivals(pod, nodes))
+        # The priority decides between pods in no job.
+        priority = state.pod_priority[pod]
+        if priority == self._top_priority:
+            return no_pods
+        later = self.later_arrivals(pod, nodes)
+        return np.asarray(later[state.pod_priority[later] > priority])
 
     def later_arrivals(self, pod: int, nodes: Mask) -> Ints:
         """Return the pods on some nodes that arrived after a pending pod, and started during its wait."""

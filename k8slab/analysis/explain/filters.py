@@ -107,7 +107,8 @@ class PastFilters:
     def kinds(self, pods: PodColumns) -> Kinds:
         """Return the position of one pod of each kind that the static filters can tell apart, by a key."""
         keys = self._keys(pods)
-        keys = keys[:1] if (keys == keys[0]).all() else keys
+        if (keys == keys[0]).all():  # A shortcut for the usual gang, whose pods are of one kind.
+            keys = keys[:1]
         return {tuple(key): position for position, key in enumerate(keys.tolist())}
 
     def _follow_nodes(self) -> None:
@@ -146,7 +147,10 @@ class PastFilters:
         return matches
 
     def on_templates(self, pods: PodColumns, kinds: Kinds, templates: tuple[NodeTemplate, ...]) -> Mask:
-        """Return bool[G]: the templates that pass the static filters for one of some pods. They must never change."""
+        """Return bool[G]: the templates that pass the static filters for one of some pods.
+
+        The results are cached by kind alone, so every call must pass the same templates.
+        """
         for key, position in kinds.items():
             if key not in self._on_templates:
                 nodes = template_columns(templates, self.state.schema)
@@ -155,7 +159,7 @@ class PastFilters:
 
     def exclusions(self, pods: PodColumns, kinds: Kinds, nodes: Mask) -> list[Exclusion]:
         """Count some nodes by the first static filter that rejects them for one of some pods, most first."""
-        key, position = next(iter(kinds.items()))
+        key, position = next(iter(kinds.items()))  # The first kind stands for all.
         _, names, result = self._static(key, pods, position, all_available=False)
         found = []
         if result.prefilter is not None and (outside := result.prefilter.outside & nodes).any():
@@ -217,7 +221,8 @@ class PastFilters:
             return True
         # With tracked GPUs, the amounts decide only if the pod asks for whole devices, and no device is shared.
         capacity, used, _ = state.node_devices
-        has_shares = (units % capacity[capacity > 0]).any() or ((used > 0) & (used < capacity)).any()
+        asks_for_share = (units % capacity[capacity > 0]).any()
+        has_shares = asks_for_share or ((used > 0) & (used < capacity)).any()
         return not has_shares and state.node_label(SLICING_LABEL) is None
 
 

@@ -190,8 +190,10 @@ class Fit:
             return False
         domains = self.domains_with_room(self.free)
         # The filters need not run if no domain has room, or if the amounts are known to decide.
-        if not len(domains) or (self.depends_on_amounts and self._nodes.nominated is None):
-            return bool(len(domains))
+        if not len(domains):
+            return False
+        if self.depends_on_amounts and self._nodes.nominated is None:
+            return True
         if len(self._pods) == 1:
             return bool((self.evaluation.feasible & self.matching).any())
         return any(self._placed_in(domain) >= self.demand.needed for domain in domains.tolist())
@@ -248,18 +250,25 @@ class Fit:
         """Return bool[G]: the templates whose new nodes could run the largest pod."""
         available = np.array([template.available for template in templates])
         suitable = (self.largest_request <= available).all(axis=1) & self.matching_templates(templates)
-        # With a topology key, the new node needs that label, and with the value of the peer's node if there is a peer.
-        if key := self.demand.topology_key:
-            peer = self.demand.peer_node
-            values = [template.labels.get(key) for template in templates]
-            wanted = self._state.node_labels(peer).get(key) if peer >= 0 else None
-            suitable &= np.array([value is not None and wanted in (None, value) for value in values])
+        if self.demand.topology_key:
+            suitable &= self._in_usable_domain(templates)
         if self.has_constraints and suitable.any():
             nodes = with_templates(self._nodes, list(compress(templates, suitable)))
             evaluation = self._profile.evaluate_snapshot(self._filters.policy.snapshot(nodes, self._pods), 0)
             # The nodes of the suitable templates follow the real nodes.
-            suitable[suitable] = evaluation.feasible[self._state.node_count :]
+            candidates = np.flatnonzero(suitable)
+            suitable[candidates] = evaluation.feasible[self._state.node_count :]
         return np.asarray(suitable)
+
+    def _in_usable_domain(self, templates: tuple[NodeTemplate, ...]) -> Mask:
+        """Return bool[G]: the templates that have the topology key, with the value of the peer's node if it has one."""
+        key = self.demand.topology_key
+        peer = self.demand.peer_node
+        values = [template.labels.get(key) for template in templates]
+        peer_value = self._state.node_labels(peer).get(key) if peer >= 0 else None
+        if peer_value is None:
+            return np.array([value is not None for value in values])
+        return np.array([value == peer_value for value in values])
 
     @cached_property
     def lacking(self) -> Ints:
@@ -271,7 +280,8 @@ class Fit:
         """The first lacking resource, or else the resource with the highest ratio of request to largest free amount."""
         if len(self.lacking):
             return int(self.lacking[0])
-        return int((self._smallest / np.maximum(self.free[:, self.matching].max(axis=1, initial=0), 1e-9)).argmax())
+        most_free = self.free[:, self.matching].max(axis=1, initial=0)
+        return int((self._smallest / np.maximum(most_free, 1e-9)).argmax())
 
     def shortage(self, free: Ints, adjective: str) -> str:
         """Describe how the request compares with some amounts, int64[R, N], that do not hold it.
@@ -280,11 +290,15 @@ class Fit:
         small on every node, those that are too small on some node, or all requested resources.
         """
         free = free[:, self.matching]
-        too_little = free.sum(axis=1) < self._total
-        is_short = too_little if too_little.any() else (free < self._smallest[:, None]).all(axis=1)
-        # If no one resource is short everywhere, then different ones are short on different nodes.
-        resources = np.flatnonzero(is_short if is_short.any() else (free < self._smallest[:, None]).any(axis=1))
-        resources = resources if len(resources) else np.flatnonzero(self._total)
+        # Three masks over the resources.
+        short_in_total = free.sum(axis=1) < self._total
+        short_everywhere = (free < self._smallest[:, None]).all(axis=1)
+        short_somewhere = (free < self._smallest[:, None]).any(axis=1)
+        resources = np.flatnonzero(self._total)
+        for is_short in (short_in_total, short_everywhere, short_somewhere):
+            if is_short.any():
+                resources = np.flatnonzero(is_short)
+                break
 
         def text(amounts: Ints) -> str:
             return joined(amount_text(self._state.schema.names[row], amounts.item(row)) for row in resources)
@@ -296,9 +310,9 @@ class Fit:
             f"It requests {text(self._total)}{pods}{domain}. "
             f"The {nodes} that it could use had {text(free.sum(axis=1))} {adjective}"
         )
-        if too_little.any():
+        if short_in_total.any():
             return f"{start}."
-        if is_short.any():
+        if short_everywhere.any():
             return f"{start}, but at most {text(free.max(axis=1))} on one node."
         if self.demand.needed == 1:
             return f"{start}, but no node had enough of each."
@@ -306,7 +320,11 @@ class Fit:
 
 
 def _edited_kinds(filters: PastFilters, pods: PodColumns) -> Kinds:
-    """Return kinds whose keys hold values, since the codes of edited pods are not those of the state."""
+    """Return the kinds of pods whose tolerations or specs were edited.
+
+    The filters cache their results by the key of a kind, which consists of codes. Edited pods have codes of their own,
+    which can equal the codes of other pods in the state. So these keys also hold the tolerations and the spec.
+    """
     return {(pods.tolerations[pod], pods.specs[pod], *key): pod for key, pod in filters.kinds(pods).items()}
 
 

@@ -55,13 +55,14 @@ class PastQueue:
         """Return the pending pods of a job, and how many it needs. This follows `JobTracker`."""
         state = self._state
         table = self._table
-        pods = self.pods_of(job)
-        needed = table.min_count.item(job) - int(np.count_nonzero(state.pod_phase[pods] == SUCCEEDED))
-        pods = pods[state.pod_leaving[pods] == 0]
-        peer_node = int(state.pod_node[pods].max(initial=-1))
-        pods = pods[state.is_pending(pods)]
-        # Largest request first, comparing the resources in the order of the schema.
-        pods = pods[np.lexsort(-state.pod_request[pods].T[::-1])]
+        all_pods = self.pods_of(job)
+        needed = table.min_count.item(job) - int(np.count_nonzero(state.pod_phase[all_pods] == SUCCEEDED))
+        staying = all_pods[state.pod_leaving[all_pods] == 0]
+        peer_node = int(state.pod_node[staying].max(initial=-1))
+        pending = staying[state.is_pending(staying)]
+        # Largest request first, comparing the resources in the order of the schema. `lexsort` starts with its last key.
+        by_resource = state.pod_request[pending].T
+        pods = pending[np.lexsort(-by_resource[::-1])]
         key = list(table.topology_keys)[table.topology[job]] if table.topology[job] >= 0 else ""
         # A job that already has a bound pod can start its other pods one at a time.
         return Demand(pods, 1 if peer_node >= 0 else max(needed, 1), key, peer_node)
@@ -109,22 +110,25 @@ class PastQueue:
         pods = pods[(self.job_of[pods] >= 0) & (self.job_of[pods] != job)]
         if not len(pods) or self._decides_freely:
             return np.asarray(pods)
-        jobs = self._in_order(self._table.by_submission(np.unique(np.append(self.job_of[pods], job))))
-        return np.asarray(pods if jobs is None else pods[np.isin(self.job_of[pods], jobs[: np.argmax(jobs == job)])])
+        involved = np.unique(np.append(self.job_of[pods], job))
+        ordered = self._in_order(self._table.by_submission(involved))
+        if ordered is None:
+            return np.asarray(pods)
+        return np.asarray(pods[np.isin(self.job_of[pods], _ahead_of(job, ordered))])
 
     def jobs_before(self, job: int) -> Ints | None:
         """Return the waiting jobs that precede a waiting job, or None if the run does not record enough to tell."""
         if self._queue.when_blocked == "hold" and self._queue.order is not submit_time:
             return None  # The run does not record which job had the turn.
-        jobs = self._in_order(self._waiting_jobs())
-        if jobs is None:
+        ordered = self._in_order(self._waiting_jobs())
+        if ordered is None:
             return None
         # Jobs with a nominated node come first.
-        jobs = jobs[np.argsort(self._state.pod_nominated[self._table.leaders(jobs)] < 0, kind="stable")]
-        jobs = jobs[: np.argmax(jobs == job)]
+        lacks_nomination = self._state.pod_nominated[self._table.leaders(ordered)] < 0
+        ahead = _ahead_of(job, ordered[np.argsort(lacks_nomination, kind="stable")])
         if self._run.world.parts.kueue is None:
-            return jobs
-        return np.array([other for other in jobs.tolist() if not self.lacks_quota(other)], dtype=np.int64)
+            return ahead
+        return np.array([other for other in ahead.tolist() if not self.lacks_quota(other)], dtype=np.int64)
 
     def _any_has_run(self, jobs: Ints) -> bool:
         return bool((self._run.frames.job_outcomes.start_ns[jobs] <= self._state.now_ns).any())
@@ -218,6 +222,17 @@ class PastQueue:
         np.add.at(free.T, self._state.pod_node[pods], self._state.pod_request[pods])
         return free
 
+    def _first_fit_ns(self, fit: Fit) -> int:
+        """Return the first expected end of a running pod after which a job fits, or NEVER."""
+
+        def fits_by(at_ns: int) -> bool:
+            return len(fit.domains_with_room(self._free_by(fit, at_ns))) > 0
+
+        ends_ns = np.unique(self._expected_ends(self._running_pods())).tolist()
+        # The free amounts only grow with time, so a binary search finds the first True.
+        first = bisect_left(ends_ns, True, key=fits_by)
+        return int(ends_ns[first]) if first < len(ends_ns) else NEVER
+
     def _behind(self, job: int, head: int, fit: Fit) -> Finding | None:
         """Say why `job` waited behind `head`, which did not fit. Return None if backfilling allowed it to start."""
         start = f"It fit, but it was behind job {self._table.name_of(head)}, which did not."
@@ -228,18 +243,21 @@ class PastQueue:
             return Finding(Cause.RESERVATION, f"{start} Queue {self._queue.name} starts no job that may delay it.")
         now_ns = self._state.now_ns
         estimate_ns = self._table.estimate_ns.item(job)
-        ends_ns = np.unique(self._expected_ends(self._running_pods())).tolist()
-        # The shadow time is the first expected end of a pod after which the head job fits.
-        first = bisect_left(ends_ns, True, key=lambda end: len(fit.domains_with_room(self._free_by(fit, end))) > 0)
-        shadow_ns = max([*ends_ns, NEVER][first], now_ns)
-        if now_ns + estimate_ns <= shadow_ns or shadow_ns == NEVER:
+        reserved_ns = max(self._first_fit_ns(fit), now_ns)
+        if now_ns + estimate_ns <= reserved_ns or reserved_ns == NEVER:
             return None
         estimate = "no end" if estimate_ns == NEVER else f"an estimate of {format_duration(estimate_ns)}"
         return Finding(
             Cause.RESERVATION,
-            f"{start} That job had a reservation for {format_duration(shadow_ns)}, and this one, with {estimate}, "
+            f"{start} That job had a reservation for {format_duration(reserved_ns)}, and this one, with {estimate}, "
             "would have run past it.",
         )
+
+
+def _ahead_of(job: int, ordered: Ints) -> Ints:
+    """Return the jobs that precede a job in an order."""
+    position = np.argmax(ordered == job)
+    return ordered[:position]
 
 
 class _NoProgress:

@@ -78,13 +78,15 @@ class Obstacles:
     def _backlog(self, nodes: Mask) -> Backlog:
         if nodes is self._fit.matching:
             return self._own_backlog
+        return self._new_backlog(nodes)
+
+    def _new_backlog(self, nodes: Mask) -> Backlog:
         return self._diagnosis.backlogs.of(self._fit.demand.pods, self._fit.demand.needed, nodes, self._capacity)
 
     @cached_property
     def _own_backlog(self) -> Backlog:
         """The backlog of the matching nodes."""
-        # With the mask itself instead of a copy, `_backlog` would call this property again.
-        return self._backlog(self._fit.matching.copy())
+        return self._new_backlog(self._fit.matching)
 
     @cached_property
     def _all_available(self) -> Fit:
@@ -100,27 +102,30 @@ class Obstacles:
     # -- nodes that could not hold the pods even if they were empty -------------------------
 
     def _missing_nodes(self) -> Finding | None:
-        """Return a cause if the pods would not fit even on empty nodes.
-
-        If they would not fit with the unavailable nodes either, the cause is the topology key, the size of the matching
-        nodes, or the lack of any matching node. Otherwise, it is the unavailable nodes.
-        """
-        available = self._all_available
-        capacity = self._capacity
-        if not len(available.domains_with_room(capacity)):
-            if self._anywhere is not self._fit and len(self._anywhere.domains_with_room(capacity)):
-                key = self._fit.demand.topology_key
-                return Finding(Cause.TOPOLOGY, f"No {key} that it could use would hold it, even if it were empty.", key)
-            excluded = self._excluded_nodes()
-            if available.matching.any():
-                too_large = Finding(Cause.TOO_LARGE, available.shortage(capacity, "for pods"))
-                return too_large.along_with(excluded and excluded.finding)
-            if excluded:
-                return excluded.finding._replace(cause=Cause.NO_MATCHING_NODE)
-            return Finding(Cause.NO_MATCHING_NODE, "" if self._state.node_alive.any() else "The cluster had no nodes.")
-        if available is not self._fit and not len(self._fit.domains_with_room(capacity)):
+        """Return a cause if the pods would not fit even on empty nodes."""
+        if not self._fits_if_empty(self._all_available):
+            return self._why_never_fits()
+        has_unavailable = self._all_available is not self._fit
+        if has_unavailable and not self._fits_if_empty(self._fit):
             return Finding(Cause.UNAVAILABLE, "The available nodes could not hold it, even if they were empty.")
         return None
+
+    def _fits_if_empty(self, fit: Fit) -> bool:
+        """Return whether the matching nodes would have room for the pods if they had only their DaemonSet pods."""
+        return len(fit.domains_with_room(self._capacity)) > 0
+
+    def _why_never_fits(self) -> Finding:
+        """Say why the pods would not fit even if all nodes were available and empty."""
+        key = self._fit.demand.topology_key
+        if key and self._fits_if_empty(self._anywhere):
+            return Finding(Cause.TOPOLOGY, f"No {key} that it could use would hold it, even if it were empty.", key)
+        excluded = self._excluded_nodes()
+        if self._all_available.matching.any():
+            too_large = Finding(Cause.TOO_LARGE, self._all_available.shortage(self._capacity, "for pods"))
+            return too_large if excluded is None else too_large.along_with(excluded.finding)
+        if excluded is not None:
+            return excluded.finding._replace(cause=Cause.NO_MATCHING_NODE)
+        return Finding(Cause.NO_MATCHING_NODE, "" if self._state.node_alive.any() else "The cluster had no nodes.")
 
     # -- outages ------------------------------------------------------------------------------
 
@@ -157,10 +162,12 @@ class Obstacles:
         is_relevant = (end_ns > start_ns) & self._all_available.with_room(self._capacity)[outages.node]
         resource = self._fit.scarcest
         # The lost capacity times the length of the outages, which has the same unit as the backlog's work.
-        lost = self._capacity[resource, outages.node[is_relevant]] @ (end_ns - start_ns)[is_relevant].astype(np.float64)
+        down_nodes = outages.node[is_relevant]
+        down_ns = (end_ns - start_ns)[is_relevant].astype(np.float64)
+        lost = self._capacity[resource, down_nodes] @ down_ns
         if not is_relevant.any() or lost < _OUTAGE_SHARE * backlog.work[resource]:
             return None
-        names = listed(map(self._state.node_name, np.unique(outages.node[is_relevant]).tolist()))
+        names = listed(map(self._state.node_name, np.unique(down_nodes).tolist()))
         span = f"{format_duration(start_ns[is_relevant].min())} and {format_duration(end_ns[is_relevant].max())}"
         return Finding(
             Cause.UNAVAILABLE,
@@ -183,12 +190,19 @@ class Obstacles:
             lack = None if has_room else Finding(Cause.FULL, self._shortage(), self._resource)
             return rejected.along_with(lack)
 
-        restriction = (self._constraint() if has_room else None) or self._topology() or self._excluded_nodes()
+        constraint = self._constraint() if has_room else None
+        restriction = constraint or self._topology() or self._excluded_nodes()
         if restriction is None:
             return self._lack_of_room(has_room=has_room)
-        # The nodes beyond the matching ones have their own backlog.
-        if not self._backlog(restriction.nodes).fits_in(fit.free[:, restriction.nodes]):
-            return self._full(self._shortage() if not has_room else "").along_with(restriction.finding)
+        return self._weigh(restriction, has_room=has_room)
+
+    def _weigh(self, restriction: _Restriction, *, has_room: bool) -> Finding:
+        """Make a restriction the main cause if its removal would clear the backlog, and else the second cause."""
+        # Without the restriction, the pods would compete with all pods that wait for `restriction.nodes`.
+        backlog = self._backlog(restriction.nodes)
+        if not backlog.fits_in(self._fit.free[:, restriction.nodes]):
+            shortage = "" if has_room else self._shortage()
+            return self._full(shortage).along_with(restriction.finding)
         if restriction.finding.cause is Cause.EXCLUDED:
             return restriction.finding.along_with(self._lack_of_room(has_room=has_room))
         return restriction.finding
@@ -213,7 +227,10 @@ class Obstacles:
     def _rejecting(self, nodes: Mask) -> list[str]:
         """Return the filters that reject some of these nodes, if every node is rejected by some filter."""
         names = [name for name, rejected in self._rejections.items() if (rejected & nodes).any()]
-        return names if names and not (nodes & ~self._rejected).any() else []
+        if not names:
+            return []
+        passing = nodes & ~self._rejected
+        return [] if passing.any() else names
 
     @cached_property
     def _rejected(self) -> Mask:
@@ -258,10 +275,11 @@ class Obstacles:
         """Name the taints and selectors that kept the pods off available nodes that would hold them."""
         fit = self._fit
         filters = self._diagnosis.filters
-        excluded = filters.available() & ~fit.matching
-        if not excluded.any() or self._diagnosis.is_pinned(fit.demand.pods.item(0)):
+        not_matching = filters.available() & ~fit.matching
+        if not not_matching.any() or self._diagnosis.is_pinned(fit.demand.pods.item(0)):
             return None
-        excluded = fit.with_room(fit.free, excluded & ~self._rejected)
+        # These nodes have room, and only a taint or a selector keeps the pods off them.
+        excluded = fit.with_room(fit.free, not_matching & ~self._rejected)
         nodes = fit.matching | excluded
         if not excluded.any() or not len(fit.domains_with_room(fit.free, nodes)):
             return None
@@ -336,29 +354,36 @@ class Obstacles:
         queue = self._diagnosis.run.simulation.queue
         return self._fit.demand.needed > 1 and queue.when_blocked == "skip" and queue.allocate is None
 
+    def _fits_in_place_of(self, bound: Ints) -> bool:
+        """Return whether the pods, and the older pods of the backlog, would fit without some bound pods."""
+        state = self._state
+        fit = self._fit
+        free = fit.free.copy()
+        np.add.at(free.T, state.pod_node[bound], state.pod_request[bound])
+        arrived_ns = self._diagnosis.run.history.arrived_ns[self._own_backlog.pods]
+        older = self._own_backlog.only(arrived_ns < arrived_ns[0])
+        return len(fit.domains_with_room(free)) > 0 and older.fits_in(free[:, fit.matching])
+
     def _overtaken(self) -> Finding | None:
         """Name the later arrivals that were scheduled first, if the pods and all older pods fit in their place."""
         state = self._state
         fit = self._fit
-        overtakers = self._diagnosis.overtakers(fit.demand.pods.item(0), fit.matching)
+        pod = fit.demand.pods.item(0)
+        overtakers = self._diagnosis.overtakers(pod, fit.matching)
+        # Even if the queue prefers no later job, smaller jobs can take each node before a whole gang fits.
         is_starved = not len(overtakers) and self._can_starve
         if is_starved:
-            overtakers = self._diagnosis.later_arrivals(fit.demand.pods.item(0), fit.matching)
-        if not len(overtakers):
+            overtakers = self._diagnosis.later_arrivals(pod, fit.matching)
+        if not len(overtakers) or not self._fits_in_place_of(overtakers):
             return None
-        # Test the pods, and the older pods of the backlog, on the capacity that would be free without the overtakers.
-        free = fit.free.copy()
-        np.add.at(free.T, state.pod_node[overtakers], state.pod_request[overtakers])
-        arrived_ns = self._diagnosis.run.history.arrived_ns[self._own_backlog.pods]
-        older = self._own_backlog.only(arrived_ns < arrived_ns[0])
-        if not (len(fit.domains_with_room(free)) and older.fits_in(free[:, fit.matching])):
-            return None
-        pod = fit.demand.pods.item(0)
         is_by_priority = (state.pod_priority[overtakers] > state.pod_priority[pod]).all()
         queue = self._diagnosis.run.simulation.queue.name
-        how = "had a higher priority" if is_by_priority else f"came first in the order of queue {queue}"
         if is_starved:
             how = f"fit sooner. Queue {queue} reserves no nodes for a waiting gang"
+        elif is_by_priority:
+            how = "had a higher priority"
+        else:
+            how = f"came first in the order of queue {queue}"
         names = listed(self._diagnosis.unit_names(overtakers))
         detail = f"It would have fit in place of {names}, which arrived later but {how}."
         return Finding(Cause.OVERTAKEN, detail, setting="priority" if is_by_priority else "queue")

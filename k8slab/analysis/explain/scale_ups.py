@@ -85,12 +85,15 @@ class PastScaleUps:
         # The times in which Karpenter avoids a group after a spot interruption.
         self._avoided = [] if karpenter is None else karpenter.avoided
         self._templates = tuple(group.template for group in cloud.groups)
-        rows = [
-            (lease.group, lease.node_row, lease.launched_ns, min(lease.joined_ns, lease.ended_ns), lease.ended_ns)
-            for lease in cloud.leases
-        ]
-        timed_out = np.array([lease.end == TIMED_OUT for lease in cloud.leases], dtype=np.bool_)
-        self._launches = _Launches(*np.array(rows, dtype=np.int64).reshape(-1, 5).T, timed_out)  # type: ignore[call-arg]
+        leases = cloud.leases
+        self._launches = _Launches(
+            group=np.array([lease.group for lease in leases], dtype=np.int64),
+            node=np.array([lease.node_row for lease in leases], dtype=np.int64),
+            launched_ns=np.array([lease.launched_ns for lease in leases], dtype=np.int64),
+            booted_ns=np.array([min(lease.joined_ns, lease.ended_ns) for lease in leases], dtype=np.int64),
+            ended_ns=np.array([lease.ended_ns for lease in leases], dtype=np.int64),
+            timed_out=np.array([lease.end == TIMED_OUT for lease in leases], dtype=np.bool_),
+        )
 
     @cached_property
     def _backoffs(self) -> list[Backoff]:
@@ -155,22 +158,19 @@ class PastScaleUps:
         if cutoff := self._cutoff(pod, suitable):
             return cutoff.along_with(at_limit)
 
-        can_grow = suitable.copy()
-        can_grow[list(limits)] = False
-        backoffs = self._current(self._backoffs, can_grow)
-        avoided = self._current(self._avoided, can_grow)
-        can_grow[[backoff.group for backoff in (*backoffs, *avoided)]] = False
+        below_limits = suitable.copy()
+        below_limits[list(limits)] = False
+        backoffs = self._current(self._backoffs, below_limits)
+        avoided = self._current(self._avoided, below_limits)
+        paused_groups = [backoff.group for backoff in (*backoffs, *avoided)]
+        can_grow = below_limits.copy()
+        can_grow[paused_groups] = False
 
         considered_ns = self._considered_ns(pod)
         booting = self._booting() & suitable[self._launches.group]
-        if can_grow.any():
-            # While a group can grow, the autoscaler launches all that pending pods need. So any launch since the pod
-            # was first considered counts as a launch for the pod.
-            is_for_pod = self._launches.launched_ns >= considered_ns
-        else:
-            # No group can grow, so the booting nodes count only if they also hold the pods that came earlier.
-            is_for_pod = booting & self._have_room_for(pod, booting)
-        if launch := self._launch_in_progress(booting & (is_for_pod | self._join_after(end_ns))):
+        is_for_pod = self._launches_for(pod, booting, can_grow, considered_ns)
+        outlasts_wait = booting & self._join_after(end_ns)
+        if launch := self._launch_in_progress(is_for_pod | outlasts_wait):
             return launch
 
         if can_grow.any():
@@ -179,6 +179,15 @@ class PastScaleUps:
             return at_limit
         pause = self._failure(backoffs[-1]) if backoffs else self._interruption(avoided[-1])
         return pause.along_with(self._limit(limits) if limits else None)
+
+    def _launches_for(self, pod: int, booting: Mask, can_grow: Mask, considered_ns: int) -> Mask:
+        """Return the booting launches that count as made for a pod."""
+        if can_grow.any():
+            # While a group can grow, the autoscaler launches all that pending pods need. So any launch since the pod
+            # was first considered counts.
+            return np.asarray(booting & (self._launches.launched_ns >= considered_ns))
+        # No group can grow, so the booting nodes count only if they also hold the pods that came earlier.
+        return booting if self._have_room_for(pod, booting) else np.zeros_like(booting)
 
     def too_large(self, fit: Fit) -> Finding | None:
         """Return a finding if some groups match the largest pod, and the nodes of each are too small for it."""
@@ -252,10 +261,13 @@ class PastScaleUps:
         state = self._state
         arrived_ns = self._diagnosis.run.history.arrived_ns
         capacity = np.array([self._templates[group].available for group in self._launches.group[booting].tolist()])
-        pods = state.pending_rows()
-        pods = pods[(arrived_ns[pods] < arrived_ns[pod]) | ((arrived_ns[pods] == arrived_ns[pod]) & (pods <= pod))]
-        requests = state.pod_request[pods]
-        return can_pack(capacity.T, requests[(requests <= capacity.max(axis=0)).all(axis=1)])
+        pending = state.pending_rows()
+        is_earlier = arrived_ns[pending] < arrived_ns[pod]
+        # The rows decide among the pods that arrived at the same time. This includes the pod itself.
+        wins_tie = (arrived_ns[pending] == arrived_ns[pod]) & (pending <= pod)
+        requests = state.pod_request[pending[is_earlier | wins_tie]]
+        is_small = (requests <= capacity.max(axis=0)).all(axis=1)
+        return can_pack(capacity.T, requests[is_small])
 
     def _join_after(self, end_ns: int) -> Mask:
         """Return the launches whose nodes join no earlier than a wait ends. A further launch would not shorten it."""
@@ -327,6 +339,7 @@ class PastScaleUps:
         if now_ns < considered_ns:
             setting = "new_pod_delay"
         # Name the group of the next launch, or else the first group that can grow.
-        group = self._groups[launches.group[later.argmax()] if later.any() else can_grow.argmax()].name
+        number = launches.group[later.argmax()] if later.any() else can_grow.argmax()
+        group = self._groups[number].name
         value = format_duration(duration_ns(getattr(scaler, setting)))
         return Finding(Cause.SCALE_UP_DELAY, f"Group {group} could grow, and {setting} is {value}.", group, setting)

@@ -17,7 +17,7 @@ from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.evidence import Evidence, collect_evidence
 from k8slab.analysis.explain.packing import equal_rows
 from k8slab.analysis.jobs.outcomes import REJECTED
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import UnknownName
 from k8slab.units import format_duration
@@ -74,7 +74,9 @@ def _job_waits(diagnosis: Diagnosis) -> Waits:
     start_ns = np.concatenate([table.submit_ns[jobs], segments.end_ns])
     end_ns = np.concatenate([np.minimum(outcomes.end_ns[jobs], diagnosis.run.until_ns), segments.start_ns])
     # Each job has as many starts as ends, so sorting both pairs them.
-    waits = Waits(table.leaders(np.sort(job)), start_ns[np.lexsort((start_ns, job))], end_ns[np.lexsort((end_ns, job))])
+    start_order = np.lexsort((start_ns, job))
+    end_order = np.lexsort((end_ns, job))
+    waits = Waits(table.leaders(np.sort(job)), start_ns[start_order], end_ns[end_order])
     return waits.take(waits.end_ns > waits.start_ns)
 
 
@@ -93,37 +95,80 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
     with one random time in each, and the column `sampled` is True.
     """
     # The pods of a gang wait for the same cause, so equal waits of one job are merged. `pod_counts` has their numbers.
-    first, pod_counts = equal_rows(np.column_stack([waits.end_ns, waits.start_ns, diagnosis.units_of(waits.pod)]))
-    pod, start_ns, end_ns = waits.take(first)
-
-    # By wait: the index in `change_ns` of the last change up to its start, and the number of states during the wait.
+    distinct, pod_counts = equal_rows(np.column_stack([waits.end_ns, waits.start_ns, diagnosis.units_of(waits.pod)]))
+    merged = waits.take(distinct)
     change_ns = diagnosis.change_ns
-    first = change_ns.searchsorted(start_ns, side="right") - 1
-    counts = change_ns.searchsorted(end_ns) - first
-
-    # Both branches give `wait`, the wait of each moment, and `change`, the last change up to the moment.
-    sampled = counts.sum() > samples
+    sampled = _states_during(merged, change_ns).counts.sum() > samples
     if sampled:
-        count = int(samples)
-        # Lay all waits end to end, each weighted by its pods, and draw one point in each equal part.
-        ends = np.cumsum((end_ns - start_ns) * pod_counts.astype(np.float64))
-        points = (np.arange(count) + np.random.default_rng(0).random(count)) * ends[-1] / count
-        wait = ends.searchsorted(points).clip(max=len(ends) - 1)
-        # Convert each point into a time within its wait, and move it back to the change that began the state.
-        before_end_ns = np.maximum((ends[wait] - points) / pod_counts[wait], 1).astype(np.int64)
-        change = change_ns.searchsorted(end_ns[wait] - before_end_ns, side="right") - 1
-        at_ns = np.maximum(change_ns[change], start_ns[wait])
-        weight_ns = np.full(count, ends[-1] / count)
+        chosen = _sampled_moments(merged, pod_counts, change_ns, int(samples))
     else:
-        wait = np.repeat(np.arange(len(pod)), counts)
-        # The consecutive indices of the changes during each wait, starting at the wait's `first`. With first [4, 9]
-        # and counts [2, 3], they are [4, 5, 9, 10, 11].
-        change = np.arange(len(wait)) + (first - np.cumsum(counts) + counts)[wait]
-        at_ns = np.maximum(change_ns[change], start_ns[wait])
-        next_ns = np.minimum(np.append(change_ns, diagnosis.run.until_ns)[change + 1], end_ns[wait])
-        weight_ns = (next_ns - at_ns) * pod_counts[wait].astype(np.float64)
-    columns = {"pod": pod[wait], "at_ns": at_ns, "end_ns": end_ns[wait], "weight_ns": weight_ns}
+        chosen = _all_moments(merged, pod_counts, change_ns, diagnosis.run.until_ns)
+    columns = {
+        "pod": merged.pod[chosen.wait],
+        "at_ns": chosen.at_ns,
+        "end_ns": merged.end_ns[chosen.wait],
+        "weight_ns": chosen.weight_ns,
+    }
     return pd.DataFrame(columns).assign(sampled=sampled)
+
+
+class _States(NamedTuple):
+    """The states of the cluster during each wait. State i lasts from `change_ns[i]` until the next change.
+
+    first  : the state at the start of the wait
+    counts : the number of states during the wait
+    """
+
+    first: Ints
+    counts: Ints
+
+
+class _Moments(NamedTuple):
+    """The moments to check.
+
+    wait      : the index of the wait to which the moment belongs
+    at_ns     : the time of the moment
+    weight_ns : the waiting that the moment stands for
+    """
+
+    wait: Ints
+    at_ns: Ints
+    weight_ns: Floats
+
+
+def _states_during(waits: Waits, change_ns: Ints) -> _States:
+    first = change_ns.searchsorted(waits.start_ns, side="right") - 1
+    return _States(first, counts=change_ns.searchsorted(waits.end_ns) - first)
+
+
+def _all_moments(waits: Waits, pod_counts: Ints, change_ns: Ints, until_ns: int) -> _Moments:
+    """Return a moment for each state during each wait."""
+    first_state, counts = _states_during(waits, change_ns)
+    # With first_state [4, 9] and counts [2, 3], `wait` is [0, 0, 1, 1, 1] and `state` is [4, 5, 9, 10, 11].
+    wait = np.repeat(np.arange(len(counts)), counts)
+    first_moment = np.cumsum(counts) - counts
+    position_in_wait = np.arange(len(wait)) - first_moment[wait]
+    state = first_state[wait] + position_in_wait
+    at_ns = np.maximum(change_ns[state], waits.start_ns[wait])
+    state_end_ns = np.append(change_ns, until_ns)[state + 1]
+    length_ns = np.minimum(state_end_ns, waits.end_ns[wait]) - at_ns
+    return _Moments(wait, at_ns, weight_ns=length_ns * pod_counts[wait].astype(np.float64))
+
+
+def _sampled_moments(waits: Waits, pod_counts: Ints, change_ns: Ints, count: int) -> _Moments:
+    """Return `count` random moments, each of which stands for an equal part of the total wait."""
+    # Lay all waits end to end on a line, each stretched by its number of pods. Draw a point in each equal part.
+    line_ends = np.cumsum((waits.end_ns - waits.start_ns) * pod_counts.astype(np.float64))
+    total_ns = line_ends[-1]
+    points = (np.arange(count) + np.random.default_rng(0).random(count)) * total_ns / count
+    wait = line_ends.searchsorted(points).clip(max=len(line_ends) - 1)
+    # Convert each point into a time within its wait.
+    before_end_ns = np.maximum((line_ends[wait] - points) / pod_counts[wait], 1).astype(np.int64)
+    drawn_ns = waits.end_ns[wait] - before_end_ns
+    # Move that time back to the start of its state, but not out of the wait.
+    state = change_ns.searchsorted(drawn_ns, side="right") - 1
+    at_ns = np.maximum(change_ns[state], waits.start_ns[wait])
+    return _Moments(wait, at_ns, weight_ns=np.full(count, total_ns / count))
 
 
 def with_causes(diagnosis: Diagnosis, chosen: pd.DataFrame, *, for_one: bool = False) -> pd.DataFrame:
@@ -233,14 +278,16 @@ def find_longest(diagnosis: Diagnosis, kind: str) -> LongestWaits:
     # Each of the longest waits needs only its main cause, so it gets a small part of the samples.
     samples = max(default_samples(diagnosis) // 30, 5)
     chosen = [moments(diagnosis, waits.take(waits.pod == pod), samples) for pod in pods]
-    rows = {}
+    causes = {}
+    details = {}
     evidence = {}
     if chosen:
         by_pod = with_causes(diagnosis, pd.concat(chosen), for_one=True).groupby("pod")
         typical = [typical_moment(checked, _heaviest(checked, "cause")) for _, checked in by_pod]
         for pod, at_ns, end_ns in sorted(typical, key=lambda moment: moment[1]):
             finding = describe(diagnosis, pod, at_ns, end_ns)
-            rows[pod] = finding.cause.value, f"At {format_duration(at_ns)}: {finding.detail}"
+            causes[pod] = finding.cause.value
+            details[pod] = f"At {format_duration(at_ns)}: {finding.detail}"
             evidence[pod] = collect_evidence(diagnosis, pod, finding)
     outcomes = diagnosis.run.frames.job_outcomes
     names = diagnosis.state.pod_names.take(pods).to_array()
@@ -250,8 +297,8 @@ def find_longest(diagnosis: Diagnosis, kind: str) -> LongestWaits:
         {
             "name": names,
             "wait_s": total_ns.to_numpy() / SECOND_NS,
-            "cause": np.array([rows[pod][0] for pod in pods], dtype=object),
-            "detail": np.array([rows[pod][1] for pod in pods], dtype=object),
+            "cause": np.array([causes[pod] for pod in pods], dtype=object),
+            "detail": np.array([details[pod] for pod in pods], dtype=object),
         }
     )
     return LongestWaits(frame, [evidence[pod] for pod in pods])

@@ -75,10 +75,12 @@ def cause_periods(waits: pd.DataFrame, checks: WaitChecks, units: Ints) -> pd.Da
     pairs = waits.assign(wait=waits.index, unit=units[waits["pod"]]).merge(moments, on="unit")
     pairs = pairs[(pairs["at"] >= pairs["start"] - _ROUNDING_S) & (pairs["at"] < pairs["end"])]
     pairs = pairs.assign(at=np.maximum(pairs["at"], pairs["start"])).sort_values(["wait", "at"], ignore_index=True)
-    return pairs.assign(
-        start=pairs["at"].where(pairs["wait"].duplicated(), pairs["start"]),
-        end=pairs.groupby("wait")["at"].shift(-1).fillna(pairs["end"]),
-    )[["wait", "at", "start", "end", "cause"]]
+    has_earlier_check = pairs["wait"].duplicated()
+    next_check = pairs.groupby("wait")["at"].shift(-1)  # NaN for the last check of a wait
+    periods = pairs.assign(
+        start=pairs["at"].where(has_earlier_check, pairs["start"]), end=next_check.fillna(pairs["end"])
+    )
+    return periods[["wait", "at", "start", "end", "cause"]]
 
 
 def _merged(periods: pd.DataFrame) -> pd.DataFrame:

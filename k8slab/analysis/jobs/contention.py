@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.application.jobs.speed import JobSpeeds
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
@@ -27,32 +29,51 @@ def contention_notices(run: RunRecord) -> list[Notice]:
     cpu = state.schema.index(CPU)
     if run.simulation.speed or not (world.usage.exceeds_requests(cpu) or world.policy.may_overfill):
         return []
-    # Each change is a pod that arrives on a node (sign 1) or leaves it (sign -1).
-    bindings = run.history.bindings()
-    # Group the changes by node (column 1). The stable sort keeps each node's changes in the order of time.
-    order = np.argsort(bindings[1], kind="stable")
-    at_ns, node, pod, sign = (column[order].astype(np.int64) for column in bindings)
-    first = np.searchsorted(node, node)  # for each change, the position of its node's first change
-
-    # After each change: the node's CPU usage, and its number of pods with a finite run time. Each is a running sum
-    # over all changes, minus the sum before the node's first change.
-    changes = sign * world.usage.full(pod, cpu), sign * (world.kubelets.lifetime(pod) < NEVER)
-    used, finite = (total[1:] - total[first] for total in (np.append(0, np.cumsum(change)) for change in changes))
-
+    at_ns, node, pod, sign = _bindings_by_node(run)
+    # After each change: the node's CPU usage, and its number of pods with a finite run time.
+    used = _running_sums(sign * world.usage.full(pod, cpu), node)
+    finite_pods = _running_sums(sign * (world.kubelets.lifetime(pod) < NEVER), node)
     # These values hold until the node's next change, or until the end of the run.
-    has_next = np.append(np.diff(node) == 0, False)[: len(node)]
+    has_next = np.zeros(len(node), dtype=np.bool_)
+    has_next[:-1] = node[1:] == node[:-1]
     next_ns = np.where(has_next, np.roll(at_ns, -1), run.until_ns)
-    (short,) = ((used > state.allocatable[cpu, node]) & (finite > 0) & (next_ns > at_ns)).nonzero()
+
+    capacity = state.allocatable[cpu, node]
+    short = np.flatnonzero((used > capacity) & (finite_pods > 0) & (next_ns > at_ns))
     if not len(short):
         return []
-    worst = short[np.argmax(used[short] - state.allocatable[cpu, node[short]])]
+    worst = short[np.argmax(used[short] - capacity[short])]
     count = len(np.unique(node[short]))
     message = (
         f"Pods used more CPU than {counted(count, 'node')} had, such as {used[worst] / 1000:g} cores of "
-        f"{state.allocatable[cpu, node[worst]] / 1000:g} on {state.node_name(node.item(worst))}, but ran at full "
+        f"{capacity[worst] / 1000:g} on {state.node_name(node.item(worst))}, but ran at full "
         "speed. To slow them down, pass speed=k8slab.simulation.CpuContention()."
     )
     return [Notice("cpu-contention", message, count)]
+
+
+class _Changes(NamedTuple):
+    """The times at which a pod arrived on a node (`sign` is 1) or left it (`sign` is -1)."""
+
+    at_ns: Ints
+    node: Ints
+    pod: Ints
+    sign: Ints
+
+
+def _bindings_by_node(run: RunRecord) -> _Changes:
+    """Return the changes of a run, sorted by node and then by time."""
+    bindings = run.history.bindings()
+    _, node, _, _ = bindings
+    order = np.argsort(node, kind="stable")
+    return _Changes(*(column[order].astype(np.int64) for column in bindings))
+
+
+def _running_sums(changes: npt.NDArray[Any], node: Ints) -> npt.NDArray[Any]:
+    """Return the sum of each node's changes so far. The nodes [0, 0, 1] and changes [2, 3, 4] give [2, 5, 4]."""
+    sum_before = np.append(0, np.cumsum(changes))
+    first_of_node = np.searchsorted(node, node)
+    return np.asarray(sum_before[1:] - sum_before[first_of_node])
 
 
 def unused_speed_notices(run: RunRecord) -> list[Notice]:

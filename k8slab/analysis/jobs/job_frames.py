@@ -17,7 +17,7 @@ from k8slab.analysis.jobs.topology_notices import topology_notices
 from k8slab.analysis.runtime import node_load
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.instants import SECOND_NS
@@ -144,16 +144,8 @@ def _fair_share_time_s(outcomes: JobOutcomes, duration_s: Floats) -> Floats:
     start_ns = table.submit_ns[jobs]
     end_ns = np.minimum(outcomes.end_ns[jobs], history.until_ns)
     competes = np.isin(outcomes.status[jobs], [COMPLETED, RUNNING, WAITING, FAILED])
-
-    # `at_ns` has the starts of all jobs, followed by their ends. `order` sorts these events by time.
-    at_ns = np.concatenate([start_ns, end_ns])
-    order = np.argsort(at_ns, kind="stable")
-    # `present` is the number of competing jobs after each sorted event. `area` is its integral up to each event, in the
-    # order of `at_ns`. So the difference between the two halves of `area` is the integral over each job's lifetime.
-    area = np.zeros(len(at_ns))
-    present = np.concatenate([competes, -1.0 * competes])[order].cumsum()
-    area[order[1:]] = (present[:-1] * np.diff(at_ns[order])).cumsum()
-    mean_jobs = (area[len(jobs) :] - area[: len(jobs)]) / np.maximum(end_ns - start_ns, 1)
+    mean_jobs = _mean_competitors(start_ns, end_ns, competes)
+    lifetimes_ns = np.column_stack([start_ns, end_ns])
 
     share = np.zeros(len(jobs))  # each job's largest fraction of any resource
     for resource, name in enumerate(table.resources):
@@ -161,11 +153,27 @@ def _fair_share_time_s(outcomes: JobOutcomes, duration_s: Floats) -> Floats:
             usable = history.usable(resource)
             varies = usable.at_ns.any()
             # The mean capacity between each job's start and end. If all changes are at time 0, their sum is enough.
-            capacity = usable.means(at_ns.reshape(2, -1).T)[:, 0] if varies else usable.change.sum()
+            capacity = usable.means(lifetimes_ns)[:, 0] if varies else usable.change.sum()
             share = np.maximum(share, requests / np.maximum(capacity, 1))
     # A job that needs more than 1 / N of the cluster runs slower on that part, by the ratio of the two.
     slowdown = np.maximum(mean_jobs * share, 1)
     return np.where(duration_s > 0, duration_s * slowdown, np.nan)
+
+
+def _mean_competitors(start_ns: Ints, end_ns: Ints, competes: Mask) -> Floats:
+    """Return the mean number of competing jobs between the start and the end of each job."""
+    # The events are the starts of all jobs, followed by their ends.
+    at_ns = np.concatenate([start_ns, end_ns])
+    change = np.concatenate([competes, -1.0 * competes])
+    order = np.argsort(at_ns, kind="stable")
+    # In order of time: the number of competing jobs after each event, and the time until the next event.
+    present = change[order].cumsum()
+    gaps_ns = np.diff(at_ns[order])
+    # The integral of that number up to each event, in the original order of the events.
+    integral = np.zeros(len(at_ns))
+    integral[order[1:]] = (present[:-1] * gaps_ns).cumsum()
+    up_to_start, up_to_end = np.split(integral, 2)
+    return np.asarray((up_to_end - up_to_start) / np.maximum(end_ns - start_ns, 1))
 
 
 def segments_frame(outcomes: JobOutcomes) -> pd.DataFrame:
@@ -250,12 +258,7 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     metrics["finish_time_fairness_mean"] = (float(jobs["finish_time_fairness"].mean()), "ratio")
     metrics["finish_time_fairness_max"] = (float(jobs["finish_time_fairness"].max()), "ratio")
     if "deadline_s" in jobs:
-        # A job that is unfinished at the end has missed its deadline only if the deadline has passed, or if the job
-        # cannot finish.
-        is_open = jobs["status"].isin(["running", "waiting", "blocked"])
-        until_s = outcomes.history.until_ns / SECOND_NS
-        end_s = jobs["end_s"].where(jobs["status"] == "completed", np.where(is_open, until_s, np.inf))
-        metrics["deadline_misses"] = (int((end_s.round(6) > jobs["deadline_s"].round(6)).sum()), "count")
+        metrics["deadline_misses"] = (_deadline_misses(jobs, outcomes.history.until_ns / SECOND_NS), "count")
     metrics["job_requeues"] = (int(jobs["requeues"].sum()), "count")
     metrics["job_preemptions"] = (int(jobs["preemptions"].sum()), "count")
     metrics["total_wait_mean"] = (float(jobs["total_wait_s"][jobs["start_s"].notna()].mean()), "s")
@@ -264,6 +267,14 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     if milli_units(outcomes.table.resources).any():
         metrics["lost_gpu_hours"] = (float(jobs["lost_gpu_s"].sum()) / 3600, "GPU-hours")
     return metrics
+
+
+def _deadline_misses(jobs: pd.DataFrame, until_s: float) -> int:
+    """Count the jobs that completed after their deadline, or that can no longer complete by it."""
+    can_still_complete = jobs["status"].isin(["running", "waiting", "blocked"])
+    earliest_end_s = np.where(can_still_complete, until_s, np.inf)
+    end_s = jobs["end_s"].where(jobs["status"] == "completed", earliest_end_s)
+    return int((end_s.round(6) > jobs["deadline_s"].round(6)).sum())
 
 
 def busy_window(outcomes: JobOutcomes, warmup_ns: int = 0) -> Ints:
@@ -280,8 +291,10 @@ def busy_window(outcomes: JobOutcomes, warmup_ns: int = 0) -> Ints:
     end_ns = outcomes.end_ns[jobs]
     gave_up = outcomes.to_completion and until_ns < outcomes.world.until_ns
     unfinished = [RUNNING] if gave_up else [RUNNING, WAITING]
-    is_busy = np.isin(outcomes.status[jobs], unfinished).any() or not (end_ns < NEVER).any()
-    return np.array([start_ns, max(until_ns if is_busy else int(end_ns[end_ns < NEVER].max()), start_ns)])
+    has_unfinished = np.isin(outcomes.status[jobs], unfinished).any()
+    has_ended = end_ns < NEVER
+    last_ns = until_ns if has_unfinished or not has_ended.any() else int(end_ns[has_ended].max())
+    return np.array([start_ns, max(last_ns, start_ns)])
 
 
 def bin_edges(window_ns: Ints, bins: int) -> Ints:

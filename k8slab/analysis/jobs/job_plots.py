@@ -123,13 +123,14 @@ def gantt(
     ax.hlines(rows, submit_s * scale, end_s * scale, colors=waiting_color, linewidth=width)
     ax.hlines(row, start, end, colors=style.theme().background, linewidth=width)
     ax.hlines(row, start, end, colors=[colors[index] for index in row], linewidth=width * np.maximum(size, 0.25))
-    marks = [
-        ax.plot(
-            end[chosen], row[chosen], marker, color=style.theme().ink, markersize=min(max(width, 3), 7), label=label
-        )[0]
-        for cause, (marker, label) in _MARKS.items()
-        if (chosen := ended_by == cause).any()
-    ]
+    marks = []
+    mark_size = min(max(width, 3), 7)
+    for cause, (marker, label) in _MARKS.items():
+        chosen = ended_by == cause
+        if chosen.any():
+            marks += ax.plot(
+                end[chosen], row[chosen], marker, color=style.theme().ink, markersize=mark_size, label=label
+            )
     entries = {"waiting": waiting_color, **color_of, "other tenants": style.theme().ink}
     shown = {name: color for name, color in entries.items() if color in (waiting_color, *colors)}
     bars = [Line2D([], [], color=color, linewidth=5, label=name) for name, color in shown.items()]

@@ -90,9 +90,13 @@ def _absent_request_texts(queue: str, attributes: set[str], table: JobTable) -> 
         "cpu": CPU in requested,
         "memory_bytes": MEMORY in requested,
     }
-    # Both dicts map the word for a resource to the job attribute that reads it.
+    # Both dicts map the word for a resource to the job attribute that reads it, such as "GPUs" to "gpus".
     present = {_REQUESTS[attribute]: attribute for attribute, is_requested in by_attribute.items() if is_requested}
-    absent = {_REQUESTS[name]: name for name in sorted(attributes & _REQUESTS.keys()) if _REQUESTS[name] not in present}
+    absent = {}
+    for attribute in sorted(attributes & _REQUESTS.keys()):
+        word = _REQUESTS[attribute]
+        if word not in present:
+            absent[word] = attribute
     others = [f"{word} (job.{attribute})" for word, attribute in present.items()]
     others += [name for name in requested if is_scalar(name) and name not in MILLI_PER_UNIT]
     hint = f" The jobs request {joined(others)}." if others else ""

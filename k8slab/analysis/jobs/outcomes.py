@@ -39,6 +39,7 @@ _BOUND, _UNBOUND, _RESTARTED, _FINISHED, _REMOVED = (
     EVENT_TYPES.index(name) for name in ("BOUND", "UNBOUND", "RESTARTED", "FINISHED", "POD_REMOVED")
 )
 SEGMENT_ENDS: Final = ("completion", "stop", "resize", "running")
+_COMPLETION, _STOP, _RESIZE, _STILL_RUNNING = range(len(SEGMENT_ENDS))
 _NAMES_LISTED: Final = 5
 # By status, the code and the message of its notice. A message takes the number of jobs and their names.
 _UNSTARTED: Final = {
@@ -64,6 +65,24 @@ class Segments(NamedTuple):
     pods: Ints
     milli_gpus: Ints
     ended_by: Ints
+
+
+class _JobSteps(NamedTuple):
+    """The times at which the bound pods of jobs changed, sorted by job and time.
+
+    pods, milli_gpus : what the job held after all changes of that time
+    """
+
+    job: Ints
+    at_ns: Ints
+    pods: Ints
+    milli_gpus: Ints
+
+
+def _sums_between(values: Ints, first: Ints, last: Ints) -> Ints:
+    """Return the sum of `values[first[k] : last[k] + 1]` for each k."""
+    sum_before = np.append(0, np.cumsum(values))
+    return np.asarray(sum_before[last + 1] - sum_before[first])
 
 
 class JobOutcomes:
@@ -161,12 +180,9 @@ class JobOutcomes:
             return np.zeros(0)
         event_type, pod, node, time_ns = state.record(0)
         # A cut is an entry at which a bound pod loses its node or fails, or at which its container restarts.
-        is_cut = (
-            (event_type == _UNBOUND)
-            | (event_type == _REMOVED)
-            | ((event_type == _FINISHED) & (state.pod_phase[pod] != SUCCEEDED))
-        )
-        is_cut = (is_cut & (node >= 0)) | (event_type == _RESTARTED)
+        fails = (event_type == _FINISHED) & (state.pod_phase[pod] != SUCCEEDED)
+        stops = (event_type == _UNBOUND) | (event_type == _REMOVED) | fails
+        is_cut = (stops & (node >= 0)) | (event_type == _RESTARTED)
         if not is_cut.any():
             return np.zeros(state.pod_count)
         # Take the bindings and the cuts of the pods that have a cut, grouped by pod in time order. Each cut then
@@ -185,6 +201,24 @@ class JobOutcomes:
     @cached_property
     def segments(self) -> Segments:
         """When each job ran, and with how many pods."""
+        job, at_ns, pods, milli_gpus = self._job_steps()
+        # A segment starts at each step that leaves its job with pods, and ends at the next step.
+        starts = np.flatnonzero(pods)
+        ends = np.minimum(starts + 1, len(job) - 1)
+        # If there is no next step, or if it belongs to another job, the segment lasts until the end of the run.
+        is_open = (ends == starts) | (job[ends] != job[starts])
+        end_ns = np.where(is_open, self.history.until_ns, at_ns[ends])
+
+        ending_job = job[ends]
+        loses_all_pods = pods[ends] == 0
+        completes = loses_all_pods & (self.status[ending_job] == COMPLETED) & (self.end_ns[ending_job] == at_ns[ends])
+        # A job that has as many pods after the step as before has lost pods and got others at once.
+        stops = loses_all_pods | (pods[ends] == pods[starts])
+        ended_by = np.select([is_open, completes, stops], [_STILL_RUNNING, _COMPLETION, _STOP], default=_RESIZE)
+        return Segments(job[starts], at_ns[starts], end_ns, pods[starts], milli_gpus[starts], ended_by)
+
+    def _job_steps(self) -> _JobSteps:
+        """Return what each job held after each time at which its pods arrived on nodes or left them."""
         state = self.world.state
         # Each entry is a pod that arrives on a node (sign 1) or leaves it (sign -1).
         at_ns, _, pod, sign = self.history.bindings()
@@ -193,27 +227,18 @@ class JobOutcomes:
         order = np.argsort(job, kind="stable")[np.count_nonzero(job < 0) :]
         job, at_ns, pod, sign = job[order], at_ns[order], pod[order], sign[order]
 
-        # A step is all entries of one job at one time. `last` is the last entry of each step, and `first` is the first
-        # entry of the step's job.
-        last = np.flatnonzero(np.append((np.diff(job) != 0) | (np.diff(at_ns) != 0), True)[: len(job)])
-        changes = sign, sign * (state.pod_request @ milli_units(state.schema.names))[pod]
-        first = np.searchsorted(job, job[last])
-        # The job's pods and milli-GPUs after each step are the sums of the changes from `first` to `last`.
-        sums = (np.append(0, np.cumsum(change)) for change in changes)
-        pods, gpus = (total[last + 1] - total[first] for total in sums)
-
-        # A segment starts at each step that leaves the job with pods, and ends at the job's next step, if any.
-        # `starts` and `ends` are indices of steps. A segment is open if its job has no later step.
-        (starts,) = pods.nonzero()
-        ends = np.minimum(starts + 1, len(last) - 1)
-        job, at_ns = job[last], at_ns[last]
-        is_open = (ends == starts) | (job[ends] != job[starts])
-        completes = (pods[ends] == 0) & (self.status[job[ends]] == COMPLETED) & (self.end_ns[job[ends]] == at_ns[ends])
-        # The numbers are indices into SEGMENT_ENDS: running, completion, stop, and otherwise resize. A job that has as
-        # many pods after the step as before has lost pods and got others at once, which counts as a stop.
-        ended_by = np.select([is_open, completes, (pods[ends] == 0) | (pods[ends] == pods[starts])], [3, 0, 1], 2)
-        end_ns = np.where(is_open, self.history.until_ns, at_ns[ends])
-        return Segments(job[starts], at_ns[starts], end_ns, pods[starts], gpus[starts], ended_by)
+        # A step is all entries of one job at one time.
+        is_last_of_step = np.ones(len(job), dtype=np.bool_)
+        is_last_of_step[:-1] = (np.diff(job) != 0) | (np.diff(at_ns) != 0)
+        last_of_step = np.flatnonzero(is_last_of_step)
+        first_of_job = np.searchsorted(job, job[last_of_step])
+        milli_gpus_by_pod = state.pod_request @ milli_units(state.schema.names)
+        return _JobSteps(
+            job=job[last_of_step],
+            at_ns=at_ns[last_of_step],
+            pods=_sums_between(sign, first_of_job, last_of_step),
+            milli_gpus=_sums_between(sign * milli_gpus_by_pod[pod], first_of_job, last_of_step),
+        )
 
     @cached_property
     def totals(self) -> dict[str, Ints]:
@@ -224,11 +249,6 @@ class JobOutcomes:
         table = self.table
         progress = self.world.parts.progress
         until_ns = self.history.until_ns
-        journal = self.world.state.journal.columns(copy=False)
-        preempted = (journal["verb"] == EVENT_TYPES.index("LEAVING")) & (journal["value"] == LEAVING.index("preempted"))
-        jobs = table.jobs_of(journal["pod_row"][preempted].astype(np.int64))
-        # The pods of a job that are preempted at the same time count as one preemption.
-        jobs = np.unique(np.stack([jobs, journal["time_ns"][preempted]])[:, jobs >= 0], axis=1)[0]
         totals = {name: np.zeros(table.count, dtype=np.int64) for name in ("resizes", "overhead_ns", "preemptions")}
         if progress is None:
             totals["lost_ns"] = np.rint(table.over_all_pods(np.maximum, self.lost_s, 0) * SECOND_NS).astype(np.int64)
@@ -239,7 +259,7 @@ class JobOutcomes:
             totals = {name: getattr(progress, name)[: table.count].copy() for name in (*totals, "lost_ns")}
             for job in progress.running:
                 totals["overhead_ns"][job] += progress.overhead_until(job, until_ns)
-        totals["preemptions"] += np.bincount(jobs, minlength=table.count)
+        totals["preemptions"] += self._pod_preemptions()
 
         # The wait is the job's lifetime without the time in which it ran.
         totals["wait_ns"] = np.minimum(self.end_ns, until_ns) - table.submit_ns[: table.count]
@@ -248,6 +268,16 @@ class JobOutcomes:
         else:
             np.subtract.at(totals["wait_ns"], self.segments.job, self.segments.end_ns - self.segments.start_ns)
         return totals
+
+    def _pod_preemptions(self) -> Ints:
+        """Return int64[J]: how often pods of each job were preempted. Pods that are preempted together count once."""
+        journal = self.world.state.journal.columns(copy=False)
+        preempted = (journal["verb"] == EVENT_TYPES.index("LEAVING")) & (journal["value"] == LEAVING.index("preempted"))
+        jobs = self.table.jobs_of(journal["pod_row"][preempted].astype(np.int64))
+        times_ns = journal["time_ns"][preempted]
+        has_job = jobs >= 0
+        distinct_pairs = np.unique(np.stack([jobs[has_job], times_ns[has_job]]), axis=1)
+        return np.bincount(distinct_pairs[0], minlength=self.table.count)
 
     @property
     def _run_without_gaps(self) -> bool:
@@ -262,35 +292,39 @@ class JobOutcomes:
         """Return float64[T, B, R]: the mean requests of each tenant's pods on ready nodes in each bin."""
         state = self.world.state
         table = self.table
-        event_type, pod, node, time_ns = state.record(0)
+        event_types, event_pods, event_nodes, event_times_ns = state.record(0)
         # The entries at which a pod of a job arrives on a node or leaves it, before the end of the last bin.
-        (entries,) = (np.isin(event_type, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
-        entries = entries[(table.jobs_of(pod[entries]) >= 0) & (time_ns[entries] < edges_ns[-1])]
-        at_ns = np.maximum(time_ns[entries], edges_ns[0])
+        moves = np.flatnonzero(np.isin(event_types, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (event_nodes >= 0))
+        entries = moves[(table.jobs_of(event_pods[moves]) >= 0) & (event_times_ns[moves] < edges_ns[-1])]
+        pod = event_pods[entries]
+        node = event_nodes[entries]
+        time_ns = event_times_ns[entries]
+        sign = np.where(event_types[entries] == _BOUND, 1.0, -1.0)
+        job = table.job_of[pod]
+        tenant = table.tenant[job]
+
         bins = len(edges_ns) - 1
         tenants = len(table.tenants)
         # For each entry: its bin, its index in a flattened [T, B] table, and the part of the bin that lies before it.
-        position = np.searchsorted(edges_ns, at_ns, side="right") - 1
-        cell = table.tenant[table.job_of[pod[entries]]] * bins + position
-        fraction_before = (at_ns - edges_ns[position]) / np.diff(edges_ns)[position]
-        sign = np.where(event_type[entries] == _BOUND, 1.0, -1.0)
+        at_ns = np.maximum(time_ns, edges_ns[0])
+        time_bin = np.searchsorted(edges_ns, at_ns, side="right") - 1
+        cell = tenant * bins + time_bin
+        fraction_before = (at_ns - edges_ns[time_bin]) / np.diff(edges_ns)[time_bin]
         usage = np.zeros((tenants, bins, len(state.schema)))
         for resource in range(len(state.schema)):
-            change = sign * state.pod_request[pod[entries], resource]
+            change = sign * state.pod_request[pod, resource]
             # The mean is the level at the end of a bin, minus each change for the part of the bin before it.
             level = np.bincount(cell, change, tenants * bins).reshape(tenants, bins).cumsum(axis=1)
             absent = np.bincount(cell, change * fraction_before, tenants * bins).reshape(tenants, bins)
             usage[:, :, resource] = np.maximum(level - absent, 0.0)
 
         # Excluding outages is slower, so it is done only for the tenants that had a pod on a node with an outage.
-        tenant = table.tenant[table.job_of[pod[entries]]]
-        node = node[entries]
         outages = self.history.outages
         for number in np.unique(tenant[np.isin(node, outages.node)]).tolist():
             of_tenant = tenant == number
             for resource in range(len(state.schema)):
-                change = sign[of_tenant] * state.pod_request[pod[entries[of_tenant]], resource]
-                changes = NodeChanges(time_ns[entries[of_tenant]], node[of_tenant], change).outside(outages)
+                change = sign[of_tenant] * state.pod_request[pod[of_tenant], resource]
+                changes = NodeChanges(time_ns[of_tenant], node[of_tenant], change).outside(outages)
                 usage[number, :, resource] = np.maximum(changes.total().means(edges_ns), 0.0)
         return usage
 

@@ -181,15 +181,17 @@ def _sections(comparison: QueueComparison, distributions: list[dict[str, str]]) 
     shares = [
         embed_plot(partial(job_plots.shares, run), 3.4, f"Tenant shares under {queue}") for queue, run in runs.items()
     ]
-    texts = {
-        "Distributions": "A job's completion time (JCT) runs from its submission to its end. Its bounded slowdown is "
-        "its JCT divided by its run time, which counts as at least 10 s.",
-        "Schedules": f"The {counted(min(_GANTT_JOBS, len(waits)), 'consecutive job')} with the longest total wait "
-        f"under {next(iter(runs))}. Each bar runs from a job's submission to its end, and is gray while it waits.",
-        "Tenant shares": "A tenant's dominant share is the largest fraction of any resource that its running jobs "
-        "hold.",
-    }
-    figures = distributions, charts, shares
+    distributions_text = (
+        "A job's completion time (JCT) runs from its submission to its end. Its bounded slowdown is "
+        "its JCT divided by its run time, which counts as at least 10 s."
+    )
+    schedules_text = (
+        f"The {counted(min(_GANTT_JOBS, len(waits)), 'consecutive job')} with the longest total wait "
+        f"under {next(iter(runs))}. Each bar runs from a job's submission to its end, and is gray while it waits."
+    )
+    shares_text = "A tenant's dominant share is the largest fraction of any resource that its running jobs hold."
     return [
-        section(*title_and_text, figures=shown) for title_and_text, shown in zip(texts.items(), figures, strict=True)
+        section("Distributions", distributions_text, figures=distributions),
+        section("Schedules", schedules_text, figures=charts),
+        section("Tenant shares", shares_text, figures=shares),
     ]

@@ -23,13 +23,17 @@ def pods_with_cpu_limit(run: RunRecord) -> Ints:
     """Return the pods that ran under a CPU limit for the whole pod."""
     containers = Containers(run)
     limits = containers.limits(np.arange(len(containers.pod)), CPU)
-    return np.asarray(_positions(run)[containers.pod[limits.container[np.isfinite(limits.amount)]]])
+    limited_runs = limits.container[np.isfinite(limits.amount)]  # indices into the runs that `containers` lists
+    pod_rows = containers.pod[limited_runs]
+    return np.asarray(_positions(run)[pod_rows])
 
 
 def container_quotas(run: RunRecord, workload: str) -> dict[int, float]:
-    """Return by pod the millicores of the whole pod at which the first of several containers spends its own quota.
+    """Return the CPU usage, in millicores, at which each pod with several containers begins to be throttled.
 
-    A request is taken to use each container in proportion to that container's mean usage.
+    Each container is assumed to use a fixed share of its pod's CPU, as given by its mean usage. For example, a sidecar
+    with a limit of 100m uses a fifth of the pod's CPU. It reaches its limit when the whole pod uses 500m. The result
+    for a pod is the lowest such value among its containers. Pods without such a value are left out.
     """
     world = run.world
     if world.delivered is None:
@@ -41,10 +45,12 @@ def container_quotas(run: RunRecord, workload: str) -> dict[int, float]:
         samples = containers.shares[CPU].samples(row)
         if samples is None or len(samples.names) < 2:
             continue
-        limits = containers.limits(row, CPU, world.state.pod_request.item(row, world.state.schema.index(CPU)))
+        request = world.state.pod_request.item(row, world.state.schema.index(CPU))
+        limits = containers.limits(row, CPU, request)
         totals = np.nansum(samples.values, axis=1)
         used = {name: total for name, total in zip(samples.names, totals.tolist(), strict=True) if total > 0}
-        quota = min((limits[name] * totals.sum() / used[name] for name in used.keys() & limits), default=math.inf)
+        throttled_from = [limits[name] * totals.sum() / used[name] for name in used.keys() & limits]
+        quota = min(throttled_from, default=math.inf)
         if quota < math.inf:
             quotas[int(positions[row])] = quota
     return quotas

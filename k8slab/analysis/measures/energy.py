@@ -240,13 +240,9 @@ class Energy(SteppedReporter):
         node_kwh = np.zeros(len(nodes))
         pod_kwh = np.zeros(len(pods))
         for column in ("cpu_milli", *gpus.columns):
-            stem = column.removesuffix("_milli")
             capacity = nodes[column].to_numpy() * present_s
-            # For "cpu_milli", the columns of the pods are "cpu_used_milli" and "cpu_requested_milli".
-            used, requested = (
-                (pods[column.replace(stem, f"{stem}_{measure}")] * pods["running_s"]).to_numpy()
-                for measure in ("used", "requested")
-            )
+            used = _amount_seconds(pods, column, "used")
+            requested = _amount_seconds(pods, column, "requested")
             node_used = np.bincount(node_row, used, len(nodes)).astype(np.float64)
             utilization = np.minimum(_ratio(node_used, capacity), 1)
             if column == "cpu_milli":
@@ -254,7 +250,8 @@ class Energy(SteppedReporter):
                 watts = self._cpu_watts(nodes["node_type"], utilization)
             else:
                 devices = gpus[column].reindex(nodes["node"]).to_numpy()
-                idle_watts, max_watts = devices * nodes[["gpu_idle_watts", "gpu_max_watts"]].fillna(0).to_numpy().T
+                idle_watts = devices * nodes["gpu_idle_watts"].fillna(0).to_numpy()
+                max_watts = devices * nodes["gpu_max_watts"].fillna(0).to_numpy()
                 watts = idle_watts + utilization * (max_watts - idle_watts)
             total_kwh = watts * present_s / _JOULES_PER_KWH
             idle_kwh = idle_watts * present_s / _JOULES_PER_KWH
@@ -328,12 +325,24 @@ class Energy(SteppedReporter):
         return problems
 
 
+def _amount_seconds(pods: pd.DataFrame, column: str, measure: str) -> Floats:
+    """Return an amount of each pod times its running time. "cpu_milli" and "used" select "cpu_used_milli"."""
+    stem = column.removesuffix("_milli")
+    amounts = pods[column.replace(stem, f"{stem}_{measure}")]
+    return np.asarray((amounts * pods["running_s"]).to_numpy())
+
+
 def _step_means(series: pd.DataFrame, start_s: Floats, end_s: Floats) -> Floats:
     """Return the mean intensity in each interval. The first value also holds before its time."""
     times_s = series["time_s"].to_numpy()
-    knots_s = np.concatenate([[start_s.min(initial=times_s[0])], times_s[1:], [end_s.max(initial=times_s[-1]) + 1]])
+    # The first and the last step are extended so that the steps cover all intervals.
+    first_s = start_s.min(initial=times_s[0])
+    last_s = end_s.max(initial=times_s[-1]) + 1
+    knots_s = np.concatenate([[first_s], times_s[1:], [last_s]])
+    # The integral of a step function is linear between the knots, so interpolation is exact.
     integral = np.append(0, np.cumsum(series["grams_per_kwh"] * np.diff(knots_s)))
-    return np.asarray((np.interp(end_s, knots_s, integral) - np.interp(start_s, knots_s, integral)) / (end_s - start_s))
+    within_interval = np.interp(end_s, knots_s, integral) - np.interp(start_s, knots_s, integral)
+    return np.asarray(within_interval / (end_s - start_s))
 
 
 def _ratio(part: Floats, whole: Floats) -> Floats:

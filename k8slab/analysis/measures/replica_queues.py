@@ -139,7 +139,9 @@ def _by_formula(replicas: pd.DataFrame, cpu_time_s: float) -> pd.DataFrame:
     alone = Queues.steady(replicas["burst_cores"].to_numpy(), load, cpu_time_s)
     together = Queues.steady(node_cores, siblings * load, cpu_time_s)
     node_wait_s = np.maximum(together.mean_s() - alone.mean_s(), 0)
-    queues = pd.DataFrame(np.where(node_wait_s > 0, together, alone).T, columns=Queues._fields)
+    is_node_tighter = node_wait_s > 0
+    fields = zip(Queues._fields, together, alone, strict=True)
+    queues = pd.DataFrame({name: np.where(is_node_tighter, of_node, own) for name, of_node, own in fields})
     utilization = replicas["demand_s"] / replicas["capacity_s"]
     # The factor allows for rounding errors.
     competes = (siblings > 1) & (node_cores < 0.999 * siblings * cores)
@@ -188,21 +190,23 @@ def _by_sampling(
     statistics = np.array([sample.statistics for sample in samples])
     below, above = curves.reshape(2, -1)
     jumps = (statistics[above] > _MAX_JUMP * statistics[below]).any(axis=1)
+    is_noisy = np.array([sample.error > _MAX_ERROR for sample in samples])
+    active_share = np.array([sample.active for sample in samples])
+    throttled_share = np.array([sample.throttled for sample in samples])
     unit_s = server.cpu_time_s * slowdown * beyond_grid
 
     # Divide each replica's requests between its two neighbors, by its distance from each.
     parts = []
     for curve, weight in ((below, 1 - position + lower), (above, position - lower)):
         mean = statistics[curve, 0]
-        is_noisy = np.array([sample.error > _MAX_ERROR for sample in samples])[curve]
         part = queues.assign(
             curve=curve,
             mean=mean,
             unit_s=unit_s + queues["node_wait_s"] / mean,
             requests=weight * queues["requests"],
-            is_unchecked=queues["is_unchecked"] | is_noisy | jumps,
-            active_s=weight * queues["active_s"] * np.array([sample.active for sample in samples])[curve],
-            throttled_s=weight * queues["active_s"] * np.array([sample.throttled for sample in samples])[curve],
+            is_unchecked=queues["is_unchecked"] | is_noisy[curve] | jumps,
+            active_s=weight * queues["active_s"] * active_share[curve],
+            throttled_s=weight * queues["active_s"] * throttled_share[curve],
         )
         parts.append(part[weight > 0])
     return pd.concat(parts), np.array([sample.share_above for sample in samples])

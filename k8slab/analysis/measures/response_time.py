@@ -283,13 +283,13 @@ class ResponseTime(SteppedReporter):
 
         others_s = pods.groupby(["node", "start_s"])["serving_s"].transform("sum") - pods["serving_s"]
         siblings = 1 + others_s / (pods["end_s"] - pods["start_s"])
-        # Siblings can always get what they use, plus what one of them could add. On a full node, they still get
-        # their requests.
-        node_cores = np.maximum(
-            available + (siblings - 1) * np.minimum(load, available), siblings * pods["cpu_requested_milli"] / 1000
-        )
-        # On a node with spare cores, they can get at least their loads and all spare cores.
-        node_cores = np.fmax(node_cores, (siblings * load + pods["spare"]).where(pods["spare"] > 0))
+        # The siblings' cores together are the largest of three amounts. First, what one of them can get plus what the
+        # others use. Second, their requests, which they get even on a full node. Third, their loads plus the node's
+        # spare cores, which is NaN on a node without spare cores.
+        by_usage = available + (siblings - 1) * np.minimum(load, available)
+        by_requests = siblings * pods["cpu_requested_milli"] / 1000
+        with_spare = (siblings * load + pods["spare"]).where(pods["spare"] > 0)
+        node_cores = np.fmax(np.maximum(by_usage, by_requests), with_spare)
 
         # A replica cannot use more cores than it has threads. Under a limit, it bursts on the node's free cores.
         cores = np.minimum(available, self.threads or np.inf)
@@ -320,7 +320,8 @@ class ResponseTime(SteppedReporter):
         times_s = np.union1d(edges_s, changes["time_s"])
         middles_s = (times_s[:-1] + times_s[1:]) / 2
         cores = self._load(run).at((middles_s * SECOND_NS).astype(np.int64)) / 1000
-        work_s = cores * np.diff(times_s) * lost_share[changes["time_s"].searchsorted(middles_s)]
+        changes_so_far = changes["time_s"].searchsorted(middles_s)
+        work_s = cores * np.diff(times_s) * lost_share[changes_so_far]
         time_bin = edges_s.searchsorted(times_s[:-1], side="right") - 1
         return np.bincount(time_bin, work_s, len(edges_s) - 1) / _seconds(self.cpu_time)
 

@@ -214,8 +214,9 @@ class _Copies:
         # A quota that cannot be spent keeps infinities out of the arithmetic.
         self.quota = for_each_copy([min(setting.limit, 2 * setting.cores) for setting in settings])
         # Each copy starts at its own place in the requests of its setting.
-        places = settings[0].length * np.arange(settings[0].copies)
-        self.next_arrival = np.add.outer(len(arrivals[0]) * np.arange(len(settings)), places).ravel()
+        start_of_setting = len(arrivals[0]) * np.arange(len(settings))
+        offset_of_copy = settings[0].length * np.arange(settings[0].copies)
+        self.next_arrival = np.add.outer(start_of_setting, offset_of_copy).ravel()
         self.next_start = self.next_arrival.copy()
         self.now = self.arrival[self.next_arrival]
         self.quota_left = self.quota.copy()
@@ -276,8 +277,11 @@ class _Copies:
         first = np.minimum(wanted, self.quota_left)
         last = np.minimum(speed * (end - last_period), self.quota) * is_refilled
         is_busy = speed > 0
-        self.active += (is_refilled & (is_busy | (self.quota_left < self.quota))) + whole_periods * is_busy
-        self.throttled += (is_refilled & (wanted > self.quota_left)) + whole_periods * (speed > self.quota)
+        # The current period counts once it has ended. It was active if it has work now, or has spent some quota.
+        was_active = is_busy | (self.quota_left < self.quota)
+        was_throttled = wanted > self.quota_left
+        self.active += (is_refilled & was_active) + whole_periods * is_busy
+        self.throttled += (is_refilled & was_throttled) + whole_periods * (speed > self.quota)
         self.quota_left = np.where(is_refilled, self.quota - last, self.quota_left - first)
         self.now = end
         return np.asarray(first + whole_periods * np.minimum(speed, self.quota) + last)

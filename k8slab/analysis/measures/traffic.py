@@ -83,16 +83,16 @@ class Traffic(SteppedReporter):
         pods = run.pod_usage(self.step)
         pods = pods[pods["workload"].isin([*flows["source"], *flows["destination"]]) & (pods["serving_s"] > 0)]
         pods = pods.assign(zone=pods["node"].map(_zones(run)).fillna(""))
-        shares = {domain: _shares(pods, domain) for domain in ("node", "zone")}
+        node_shares = _shares(pods, "node")
+        zone_shares = _shares(pods, "zone")
         edges_s = step_edges_ns(run.until_ns, duration_ns(self.step)) / SECOND_NS
         availability = run.frames.availability
         rows = np.zeros((len(flows), len(_DISTANCES) + 1))
         # Most rows of a matrix are 0.
         for row, source, destination, rate in flows[flows["bytes_per_second"] > 0].itertuples():
             sent = rate * _seconds_both_serve(availability, source, destination, edges_s)
-            same_node, same_zone = (
-                _overlap(by_workload, source, destination, edges_s) @ sent for by_workload in shares.values()
-            )
+            same_node = _overlap(node_shares, source, destination, edges_s) @ sent
+            same_zone = _overlap(zone_shares, source, destination, edges_s) @ sent
             # The bytes for each of _DISTANCES, and then the unsent bytes.
             parts = [same_node, same_zone - same_node, sent.sum() - same_zone, rate * edges_s[-1] - sent.sum()]
             rows[row] = np.maximum(np.round(parts), 0)
@@ -185,6 +185,8 @@ def _seconds_both_serve(availability: pd.DataFrame, source: str, destination: st
     seconds = np.diff(times_s)
     for steps in changes:
         # No pod serves before a workload's first change.
-        seconds *= np.append(0, steps["serving"])[steps["time_s"].searchsorted(times_s[:-1], side="right")] > 0
+        serving_after = np.append(0, steps["serving"])
+        changes_so_far = steps["time_s"].searchsorted(times_s[:-1], side="right")
+        seconds *= serving_after[changes_so_far] > 0
     # Add up the pieces of each bin. Every edge is among the times, so `searchsorted` finds each bin's first piece.
     return np.add.reduceat(seconds, times_s.searchsorted(edges_s[:-1]))

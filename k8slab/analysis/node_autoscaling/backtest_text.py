@@ -130,28 +130,27 @@ def _cost_and_wait(result: Backtest) -> str:
         # No pod arrived.
         return f"{text}."
     # Break ties in one metric by the other.
-    best = _lowest(waits[cheapest])  # the fastest of the cheapest
-    others = _cheapest_of(fastest, cost)  # the cheapest of the fastest
-    if not best or np.isnan(cost[others[0]]):
+    fastest_of_cheapest = _lowest(waits[cheapest])
+    cheapest_of_fastest = _cheapest_of(fastest, cost)
+    price_of_speed = cost[cheapest_of_fastest[0]]
+    if not fastest_of_cheapest or np.isnan(price_of_speed):
         # The cheapest variants have no pending time that can be ranked, or the fastest variants have no such cost.
-        best = best or cheapest
-        text += f"; the 95th percentile pending time is shortest with {joined(others)}."
+        text += f"; the 95th percentile pending time is shortest with {joined(cheapest_of_fastest)}."
     elif set(cheapest) <= set(fastest):
-        # All of the cheapest variants are also among the fastest.
         text += "; no other has a shorter 95th percentile pending time."
-    elif best[0] in fastest:
-        # Some of the cheapest variants are among the fastest.
-        text += f"; the 95th percentile pending time is shortest with {joined(best)}."
+    elif fastest_of_cheapest[0] in fastest:
+        text += f"; the 95th percentile pending time is shortest with {joined(fastest_of_cheapest)}."
     else:
         # A shorter pending time costs more, so give both figures.
+        cheap_names = "it" if len(cheapest) == 1 else joined(fastest_of_cheapest)
+        verb = "costs" if len(cheapest_of_fastest) == 1 else "cost"
         text += (
-            f"; the 95th percentile pending time is {waits[best[0]]:,.0f} s with "
-            f"{'it' if len(cheapest) == 1 else joined(best)}, and {waits[fastest[0]]:,.0f} s with "
-            f"{joined(others)}, "
-            f"which {'costs' if len(others) == 1 else 'cost'} {cost[others[0]]:,.2f}."
+            f"; the 95th percentile pending time is {waits[fastest_of_cheapest[0]]:,.0f} s with {cheap_names}, and "
+            f"{waits[fastest[0]]:,.0f} s with {joined(cheapest_of_fastest)}, which {verb} {price_of_speed:,.2f}."
         )
+    named = [*(fastest_of_cheapest or cheapest), *cheapest_of_fastest]
     # An autoscaler can look cheap because it leaves pods unscheduled.
-    never = {name: means.loc[name, "pods_never_placed"] for name in dict.fromkeys((*best, *others))}
+    never = {name: means.loc[name, "pods_never_placed"] for name in dict.fromkeys(named)}
     notes = [f" With {name}, {pods:,.1f} pods were never scheduled." for name, pods in never.items() if pods]
     return text + "".join(notes)
 

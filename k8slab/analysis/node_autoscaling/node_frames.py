@@ -109,10 +109,9 @@ def node_intervals_frame(world: World, history: History) -> pd.DataFrame:
     leases = cloud.leases if cloud is not None else []
     groups = cloud.groups if cloud is not None else ()
     group = np.array([lease.group for lease in leases], dtype=np.int64)
-    start, joined, end = (
-        np.array([getattr(lease, f"{name}_ns") for lease in leases], dtype=np.int64)
-        for name in ("launched", "joined", "ended")
-    )
+    start = np.array([lease.launched_ns for lease in leases], dtype=np.int64)
+    joined = np.array([lease.joined_ns for lease in leases], dtype=np.int64)
+    end = np.array([lease.ended_ns for lease in leases], dtype=np.int64)
     ended = np.minimum(end, history.until_ns)
     price = np.array([] if cloud is None else _mean_prices(cloud, history.until_ns))
     return pd.DataFrame(
@@ -190,8 +189,9 @@ def _mean_cost(steps: PriceSteps, start: Ints, end: Ints, edges: Ints) -> npt.ND
 def _time_after(start_ns: Ints | Floats, edges: Ints | Floats) -> npt.NDArray[np.float64]:
     """Return float64[B], the time in each bin after each start time, summed over the start times."""
     sorted_ns = np.sort(start_ns)
-    # The total time up to an edge is the sum of edge - start over the earlier starts, which is their count times the
-    # edge, minus their sum. The differences between the edges give the bins.
-    count = np.searchsorted(sorted_ns, edges)
-    sums = np.concatenate([[0.0], np.cumsum(sorted_ns.astype(np.float64))])[count]
-    return np.asarray(np.diff(count * edges.astype(np.float64) - sums))
+    # The time up to an edge is the sum of (edge - start) over the earlier starts. For the starts 2 and 5 and the
+    # edge 10, that is 2 * 10 - (2 + 5).
+    earlier_count = np.searchsorted(sorted_ns, edges)
+    prefix_sums = np.concatenate([[0.0], np.cumsum(sorted_ns.astype(np.float64))])
+    up_to_edge = earlier_count * edges.astype(np.float64) - prefix_sums[earlier_count]
+    return np.asarray(np.diff(up_to_edge))

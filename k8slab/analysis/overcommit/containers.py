@@ -84,12 +84,13 @@ def latest_before(keys: Ints, times_ns: Ints, key: Ints, at_ns: Ints) -> Ints:
 
     The entries, `keys` and `times_ns`, are sorted by key and then by time.
     """
-    # Sort entries and queries together, and count the entries before each query. Entries come first in a tie.
+    # Sort the entries and the queries together. The entries are listed first, so they come first in a tie.
     order = np.lexsort((np.append(times_ns, at_ns), np.append(keys, key)))
-    is_entry = order < len(keys)
+    is_query = order >= len(keys)
+    entries_so_far = np.cumsum(~is_query)
+    query_index = order[is_query] - len(keys)
     found = np.empty(len(key), dtype=np.int64)
-    # Positions from `len(keys)` on are the queries, so the subtraction gives each query's own index.
-    found[order[~is_entry] - len(keys)] = np.cumsum(is_entry)[~is_entry] - 1
+    found[query_index] = entries_so_far[is_query] - 1
     return found
 
 
@@ -144,30 +145,25 @@ class Containers:
         on_chosen = np.flatnonzero(chosen_nodes[self.node])
         counts = np.bincount(self.node[on_chosen], minlength=len(chosen_nodes))
         # The running count of containers gives each node a batch number, and each container gets that of its node.
-        batch = (np.cumsum(counts) // batch_size)[self.node[on_chosen]]
+        batch_of_node = np.cumsum(counts) // batch_size
+        batch = batch_of_node[self.node[on_chosen]]
         order = batch.argsort(kind="stable")
-        return np.split(on_chosen[order], np.flatnonzero(np.diff(batch[order])) + 1) if len(order) else []
+        if not len(order):
+            return []
+        batch_starts = np.flatnonzero(np.diff(batch[order])) + 1
+        return np.split(on_chosen[order], batch_starts)
 
     def requests(self, chosen: Ints, resource: str) -> Steps:
         """Return the requests, which a vertical autoscaler may have changed in place."""
         state = self._world.state
         column = state.schema.index(resource)
-        final = state.pod_request[:, column].astype(np.float64)
+        last_request = state.pod_request[:, column].astype(np.float64)
         resizes = self._resizes
         pods = self.pod[chosen]
         start_ns = self.start_ns[chosen]
         if column not in resizes.growth or not len(resizes.at_ns):
-            return Steps(chosen, start_ns, final[pods])
-        # The state has only a pod's last request, so its history is rebuilt from the first one.
-        first = final - np.bincount(resizes.pod_rows, resizes.growth[column], len(final))
-        changes = merged(
-            [
-                Steps(np.arange(len(first)), np.zeros(len(first), dtype=np.int64), first),
-                Steps(resizes.pod_rows, resizes.at_ns, resizes.growth[column].astype(np.float64)),
-            ]
-        )
-        # The request of each pod over time. In these steps, the field `container` holds pod rows.
-        by_pod = changes._replace(amount=sums_by_group(changes.container, changes.amount))
+            return Steps(chosen, start_ns, last_request[pods])
+        by_pod = _requests_over_time(last_request, resizes, column)
 
         # A container has a step at its start, and one at each resize while it runs.
         resized = self._running_at(resizes.pod_rows, resizes.at_ns)
@@ -189,11 +185,12 @@ class Containers:
         if resource not in self._may_exceed:
             self._may_exceed[resource] = self.peak_demand(resource) > self._parts.safe_demand(self.pod, resource)
         # Compute those lower limits only where they can occur, and keep the pod's limit for the others.
-        held = chosen[self._may_exceed[resource][chosen]]
-        is_other = ~np.isin(limits.container, held)
+        may_exceed = self._may_exceed[resource]
+        lowered = chosen[may_exceed[chosen]]
+        is_other = ~np.isin(limits.container, lowered)
         parts = [Steps(limits.container[is_other], limits.at_ns[is_other], limits.amount[is_other])]
-        for start in range(0, len(held), _SPLIT_AT_ONCE):
-            parts.append(self._held_limits(held[start : start + _SPLIT_AT_ONCE], resource, limits))
+        for start in range(0, len(lowered), _SPLIT_AT_ONCE):
+            parts.append(self._held_limits(lowered[start : start + _SPLIT_AT_ONCE], resource, limits))
         return merged(parts)
 
     def _held_limits(self, chosen: Ints, resource: str, pod_limits: Steps) -> Steps:
@@ -331,6 +328,17 @@ class Containers:
             return np.zeros(1, dtype=np.int64)
         step_ns = max(duration_ns(load.period) // _STEPS_PER_PERIOD, until_ns // _STEPS_PER_RUN, 1)
         return np.concatenate([np.arange(0, until_ns, step_ns), self._edges_ns, [until_ns]])
+
+
+def _requests_over_time(last_request: Floats, resizes: Resizes, column: int) -> Steps:
+    """Rebuild each pod's request for one resource from its last value. The steps' `container` holds pod rows."""
+    pod_count = len(last_request)
+    growth = resizes.growth[column]
+    first_request = last_request - np.bincount(resizes.pod_rows, growth, pod_count)
+    initial = Steps(np.arange(pod_count), np.zeros(pod_count, dtype=np.int64), first_request)
+    resized = Steps(resizes.pod_rows, resizes.at_ns, growth.astype(np.float64))
+    changes = merged([initial, resized])
+    return changes._replace(amount=sums_by_group(changes.container, changes.amount))
 
 
 def positions_in_groups(counts: Ints) -> Ints:

@@ -127,14 +127,17 @@ class Delivery:
         for chosen in self._containers.by_whole_nodes(self.nodes):
             hosts = np.unique(self._containers.node[chosen])
             on_hosts = np.isin(outages.node, hosts)
-            spans_ns = np.minimum([outages.start_ns[on_hosts], outages.end_ns[on_hosts]], edges_ns[-1])
-            # Split the bins at the ends of the outages, so that each outage covers whole bins.
-            fine_ns = np.union1d(edges_ns, spans_ns)
+            outage_host = hosts.searchsorted(outages.node[on_hosts])
+            start_ns = np.minimum(outages.start_ns[on_hosts], edges_ns[-1])
+            end_ns = np.minimum(outages.end_ns[on_hosts], edges_ns[-1])
+            # Split the bins at the starts and ends of the outages, so that each outage covers whole fine bins.
+            fine_ns = np.union1d(edges_ns, np.concatenate([start_ns, end_ns]))
             integrals = self._integrals(chosen, hosts, fine_ns)
-            for host, first, stop in zip(
-                hosts.searchsorted(outages.node[on_hosts]), *fine_ns.searchsorted(spans_ns), strict=True
-            ):
+            first_bins = fine_ns.searchsorted(start_ns)
+            stop_bins = fine_ns.searchsorted(end_ns)
+            for host, first, stop in zip(outage_host, first_bins, stop_bins, strict=True):
                 integrals[host, first:stop] = 0
+            # Add each fine bin to the bin that contains it.
             time_bin = edges_ns.searchsorted(fine_ns[:-1], side="right") - 1
             total += np.bincount(time_bin, integrals.sum(axis=0), len(total))
         return total

@@ -69,11 +69,12 @@ class _Cells:
         USAGE_ROWS.check(size, "the usage of pods")
         self.container = np.repeat(np.arange(len(counts)), counts)
         self.time_bin = first_bin[self.container] + positions_in_groups(counts)
-        # The cell of a container and a bin is `_cell_of_bin_0[container] + bin`.
-        self._cell_of_bin_0 = np.where(is_shown, np.cumsum(counts) - counts - first_bin, size)
-        self.batches = containers.by_whole_nodes(
-            np.bincount(containers.node[is_shown], minlength=self._state.node_count) > 0
-        )
+        # The cell of a container and a bin is `_cell_of_bin_0[container] + bin`. A container whose cells start at 10
+        # with bin 3 has the value 7. The spare cells start at `size`.
+        first_cell = np.cumsum(counts) - counts
+        self._cell_of_bin_0 = np.where(is_shown, first_cell - first_bin, size)
+        has_shown_container = np.bincount(containers.node[is_shown], minlength=self._state.node_count) > 0
+        self.batches = containers.by_whole_nodes(has_shown_container)
         names = ["running_s", "serving_s"]
         for resource in self._resources:
             measures = ("requested", "demand", "used", "available") if resource == CPU else ("requested", "used")
@@ -117,6 +118,7 @@ class _Cells:
     def _note_first_serving(self, serving: Steps) -> None:
         """Record in each cell the first time in its bin at which the container serves."""
         serves = serving.amount > 0
+        container = serving.container[serves]
         start_ns = serving.at_ns[serves]
         end_ns = serving.ends_ns(self.containers.end_ns)[serves]
         # Repeat each step of serving once for every bin that it overlaps.
@@ -124,8 +126,9 @@ class _Cells:
         counts = self.edges_ns.searchsorted(end_ns) - first_bin
         step = np.repeat(np.arange(len(counts)), counts)
         time_bin = first_bin[step] + positions_in_groups(counts)
-        cell = self._cell_of_bin_0[serving.container[serves][step]] + time_bin
-        np.fmin.at(self.serving_from_s, cell, np.maximum(start_ns[step], self.edges_ns[time_bin]) / SECOND_NS)
+        cell = self._cell_of_bin_0[container[step]] + time_bin
+        from_ns = np.maximum(start_ns[step], self.edges_ns[time_bin])
+        np.fmin.at(self.serving_from_s, cell, from_ns / SECOND_NS)  # fmin replaces the initial NaN
 
 
 def add_cpu_shares(

@@ -50,9 +50,10 @@ def doubtful_usage_notices(run: RunRecord) -> list[Notice]:
         return []
     # A table without dates may be an experiment with more demand than fits.
     is_measured = record.usage._is_dated
-    rows = np.flatnonzero(series.of_pods >= 0)
+    with_series = np.flatnonzero(series.of_pods >= 0)
     # The new pods of a workload all have the same series, so keep one pod of each series.
-    rows = rows[np.unique(series.of_pods[rows], return_index=True)[1]]
+    _, first_of_series = np.unique(series.of_pods[with_series], return_index=True)
+    rows = with_series[first_of_series]
     notices = []
     for column, track in series.resources.items():
         name = world.state.schema.names[column]
@@ -118,7 +119,8 @@ def _above_limits(world: World, series: PodSeries, rows: Ints, peaks: Floats, re
                 container_peak = float(np.fmax.reduce(values, initial=0))  # fmax skips NaN
                 candidates.append(_Excess(row, container_peak, limits.get(name, np.inf), name))
         # The sum of the limits does not apply to init containers, so named containers are judged by their own limits.
-        if not candidates or (pod is not None and pod.limits[axis]):
+        has_pod_level_limit = pod is not None and pod.limits[axis]
+        if has_pod_level_limit or not candidates:
             candidates.append(_Excess(row, peak, pod_limit))
         found += [excess for excess in candidates if excess.peak > margin * excess.bound]
     return found

@@ -33,7 +33,8 @@ def recommendations_of(run: RunRecord) -> pd.DataFrame | None:
 def by_activity(frame: pd.DataFrame) -> list[str]:
     """Return the workloads, starting with the one whose targets changed most often."""
     targets = frame.groupby(["workload", "container"])[[f"target_{column}" for column in COLUMNS.values()]]
-    changes = targets.diff().fillna(0).ne(0).any(axis="columns").groupby(frame["workload"]).sum()
+    has_changed = (targets.diff().fillna(0) != 0).any(axis="columns")
+    changes = has_changed.groupby(frame["workload"]).sum()
     return list(changes.sort_values(ascending=False, kind="stable").index)
 
 

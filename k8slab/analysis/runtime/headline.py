@@ -91,17 +91,20 @@ def headline(run: RunRecord) -> str:
         f"{counted(int(value['pods_arrived']), 'pod')} arrived {period}; "
         f"{running} {'was' if running == '1' else 'were'} running on average."
     )
-    # The optional sentences are dropped from the end, apart from the first `required` of them.
-    optional = [arrivals, _waits(value, has_events=bool(events)), _utilization(value)]
-    # The user asked for what a reporter measures, so its sentences are the last to be left out.
-    position = 1 if run.interrupted else 0
-    optional[position:position] = run.reporter_sentences
-    # A reader must learn of an interruption, however long the text is. The sentence about arrivals reports it.
-    required = 1 if run.interrupted or not events else 0
+    # The details are dropped from the end until the text is short enough. The user asked for what a reporter measures,
+    # so its sentences come early.
+    routine = [_waits(value, has_events=bool(events)), _utilization(value)]
+    if run.interrupted:
+        # The sentence about arrivals reports the interruption, of which a reader must learn however long the text is.
+        details = [arrivals, *run.reporter_sentences, *routine]
+        least_kept = 1
+    else:
+        details = [*run.reporter_sentences, arrivals, *routine]
+        least_kept = 0 if events else 1
     rejections = _rejections(run)
-    while len(optional) > required and len(_sentences(*lead, *optional, rejections).split()) > MAX_WORDS:
-        optional.pop()
-    return _sentences(*lead, *optional, rejections)
+    while len(details) > least_kept and len(_sentences(*lead, *details, rejections).split()) > MAX_WORDS:
+        details.pop()
+    return _sentences(*lead, *details, rejections)
 
 
 def recovery_sentence(run: RunRecord) -> str:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.runtime.history import Outages, StepFunction
@@ -37,36 +37,42 @@ class NodeChanges(NamedTuple):
 
     def outside(self, *outages: Outages) -> NodeChanges:
         """Return the same functions, but with the value 0 during the outages of their nodes. These may overlap."""
-        node, start_ns, end_ns = map(np.concatenate, zip(*outages, strict=True))
-        is_affected = np.isin(self.node, node)
+        all_outages = Outages(*map(np.concatenate, zip(*outages, strict=True)))
+        is_affected = np.isin(self.node, all_outages.node)
         if not is_affected.any():
             return self
 
-        # Add an entry without a change at each start and each end of an outage. `toggles` is 1 for a start, -1 for an
-        # end, and 0 for the original changes.
-        affected = self._take(is_affected)
-        ends = end_ns < NEVER
-        toggles = np.concatenate([np.zeros_like(affected.at_ns), np.ones_like(start_ns), -np.ones_like(end_ns[ends])])
-        merged = NodeChanges(
-            np.concatenate([affected.at_ns, start_ns, end_ns[ends]]),
-            np.concatenate([affected.node, node, node[ends]]),
-            np.concatenate(
-                [affected.change, np.zeros(len(toggles) - len(affected.change), dtype=affected.change.dtype)]
-            ),
-        )
-
-        # Sort by node and time. `first` is the first entry of each entry's node.
-        order = np.lexsort((merged.at_ns, merged.node))
-        merged = merged._take(order)
-        first = merged.node.searchsorted(merged.node)
-        # The value after each entry is the sum of the node's changes, or 0 while any outage is in progress.
-        level = _sums_since(merged.change, first) * (_sums_since(toggles[order], first) == 0)
-
-        # Turn the values back into changes, and join them with the changes of the other nodes.
-        previous = np.where(first == np.arange(len(first)), 0, np.roll(level, 1))
-        columns = zip(self._take(~is_affected), merged._replace(change=level - previous), strict=True)
+        unaffected = self._take(~is_affected)
+        zeroed = self._take(is_affected)._zeroed(all_outages)
+        columns = zip(unaffected, zeroed, strict=True)
         result = NodeChanges(*map(np.concatenate, columns))
         return result._take(result.at_ns.argsort(kind="stable"))
+
+    def _zeroed(self, outages: Outages) -> NodeChanges:
+        """Do the work of `outside`, but return the changes sorted by node and then by time."""
+        has_end = outages.end_ns < NEVER
+        ends_ns = outages.end_ns[has_end]
+        # The entries are the original changes, the starts of the outages, and their ends.
+        at_ns = np.concatenate([self.at_ns, outages.start_ns, ends_ns])
+        node = np.concatenate([self.node, outages.node, outages.node[has_end]])
+        no_changes = np.zeros(len(outages.start_ns) + len(ends_ns), dtype=self.change.dtype)
+        value_change = np.concatenate([self.change, no_changes])
+        outage_change = np.concatenate(
+            [np.zeros_like(self.at_ns), np.ones_like(outages.start_ns), -np.ones_like(ends_ns)]
+        )
+
+        order = np.lexsort((at_ns, node))
+        sorted_node = node[order]
+        first_of_node = sorted_node.searchsorted(sorted_node)
+        # After each entry: the node's value, and the number of its outages that are in progress.
+        value = _sums_since(value_change[order], first_of_node)
+        open_outages = _sums_since(outage_change[order], first_of_node)
+        level = value * (open_outages == 0)
+
+        # Turn the levels back into changes. Each node starts at 0.
+        is_first = first_of_node == np.arange(len(order))
+        previous_level = np.where(is_first, 0, np.roll(level, 1))
+        return NodeChanges(at_ns[order], sorted_node, level - previous_level)
 
     def _take(self, chosen: npt.NDArray[Any]) -> NodeChanges:
         return NodeChanges(*(column[chosen] for column in self))
@@ -111,17 +117,22 @@ def used(run: RunRecord, resource: int, edges: Ints) -> Floats:
         return _demand(world, run.history, resource, edges, outages)
 
     # On `delivery.nodes`, the pods may have got less than their demand, so `delivery` gives their usage. On all other
-    # nodes, the usage is the demand. To leave the former nodes out of the demand, give them an endless outage in
-    # place of their own outages.
+    # nodes, the usage is the demand.
     delivery = run.deliveries[name]
-    (nodes,) = delivery.nodes.nonzero()
-    is_of_other_node = ~delivery.nodes[outages.node]
-    endless = nodes, np.zeros_like(nodes), np.full(len(nodes), NEVER)
-    left_out = Outages(
-        *(np.append(column[is_of_other_node], added) for column, added in zip(outages, endless, strict=True))
-    )
+    left_out = _with_endless_outages(outages, delivery.nodes)
     delivered = delivery.outside(outages, edges) / np.maximum(np.diff(edges), 1)
     return np.asarray(delivered + _demand(world, run.history, resource, edges, left_out))
+
+
+def _with_endless_outages(outages: Outages, nodes: Mask) -> Outages:
+    """Replace the outages of some nodes with one that lasts for the whole run, so that `_demand` leaves them out."""
+    rows = np.flatnonzero(nodes)
+    is_kept = ~nodes[outages.node]
+    return Outages(
+        node=np.append(outages.node[is_kept], rows),
+        start_ns=np.append(outages.start_ns[is_kept], np.zeros_like(rows)),
+        end_ns=np.append(outages.end_ns[is_kept], np.full(len(rows), NEVER)),
+    )
 
 
 def _demand(world: World, history: History, resource: int, edges: Ints, outages: Outages) -> Floats:
@@ -158,15 +169,18 @@ def _shares_of_loads(world: World, history: History, left_out: tuple[Outages, ..
     signs = np.repeat([1, -1], len(ready.pod_rows))
     readiness = NodeChanges(np.concatenate([ready.start_ns, ready.end_ns]), np.tile(ready.node_rows, 2), signs)
     ready_pods = _by_owner(readiness, np.tile(pod_owner[ready.pod_rows], 2), owners)
-    # The ready pods come second, so their fraction overwrites that of the bound pods whenever any pod is ready.
-    for bound_and_ready in zip(bound_pods, ready_pods, strict=True):
-        share = np.zeros(len(at_ns))
-        for pods in bound_and_ready:
-            is_relevant = np.isin(outages.node, pods.node)
-            counted = pods.outside(Outages(*(column[is_relevant] for column in outages)))
-            total = pods.total().value_at(at_ns)
-            np.divide(counted.total().value_at(at_ns), total, out=share, where=total > 0)
-        yield share
+    for bound_of_owner, ready_of_owner in zip(bound_pods, ready_pods, strict=True):
+        of_bound = _fraction_outside(bound_of_owner, outages, at_ns, without_pods=np.zeros(len(at_ns)))
+        yield _fraction_outside(ready_of_owner, outages, at_ns, without_pods=of_bound)
+
+
+def _fraction_outside(pods: NodeChanges, outages: Outages, at_ns: Ints, without_pods: Floats) -> Floats:
+    """Return the fraction of some pods that is outside the outages at each time, or `without_pods` if there is none."""
+    is_relevant = np.isin(outages.node, pods.node)
+    relevant = Outages(*(column[is_relevant] for column in outages))
+    outside = pods.outside(relevant).total().value_at(at_ns)
+    total = pods.total().value_at(at_ns)
+    return np.asarray(np.divide(outside, total, out=without_pods.copy(), where=total > 0))
 
 
 def _by_owner(changes: NodeChanges, owner: npt.NDArray[Any], owners: list[int]) -> Iterator[NodeChanges]:

@@ -189,7 +189,8 @@ class _Tracker:
             # A pod that serves is no longer lost. A replaceable pod stays lost, as a replacement without a node.
             self._failed.pop(subject, None)
             self._starting.discard(subject)
-            self._unplaced += kind == _Kind.REPLACEABLE
+            if kind == _Kind.REPLACEABLE:
+                self._unplaced += 1
 
     def _lose(self, loss: Loss) -> None:
         # A reaction to an earlier failure of the pod keeps that failure's cause, and only marks its detection.
@@ -342,13 +343,14 @@ def _track(
     desired_counts = _counts_at(desired, instants_ns)
     serving_counts = _counts_at(serving, instants_ns)
     tracker = _Tracker(losses)
-    instant = 0
+    loss_instants = np.searchsorted(instants_ns, [loss.at_ns for loss in losses]).tolist()
+    end_of_run = len(instants_ns) - 1
+    first_unhandled = 0
     # Jump to each loss that has not been handled yet, and go on from there until no replica is lost.
-    for loss_instant in np.searchsorted(instants_ns, [loss.at_ns for loss in losses]).tolist():
-        if loss_instant < instant:
+    for loss_instant in loss_instants:
+        if loss_instant < first_unhandled:
             continue
-        instant = loss_instant
-        while instant < len(instants_ns) - 1 and (instant == loss_instant or not tracker.is_idle):
+        for instant in range(loss_instant, end_of_run):
             for event in range(first_event.item(instant), first_event.item(instant + 1)):
                 tracker.handle(events.kind.item(event), events.subject.item(event))
             tracker.end_instant(
@@ -357,7 +359,9 @@ def _track(
                 desired=desired_counts.item(instant),
                 serving=serving_counts.item(instant),
             )
-            instant += 1
+            first_unhandled = instant + 1
+            if tracker.is_idle:
+                break
     return tracker.recoveries
 
 

@@ -107,9 +107,11 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
     is_eviction = is_release | ((event == LEAVING_EVENT) & (journal["value"] != 0))
     # `rows` selects the journal entries that bind or evict these pods. The stable sort groups the entries by pod, and
     # keeps those of each pod in order of time.
-    rows = np.flatnonzero(is_eviction | (event == BOUND_EVENT))
-    rows = rows[np.isin(world.state.pod_owner[journal["pod_row"][rows]], owners)]
-    rows = rows[np.argsort(journal["pod_row"][rows], kind="stable")]
+    of_all_pods = np.flatnonzero(is_eviction | (event == BOUND_EVENT))
+    entry_pod = journal["pod_row"][of_all_pods]
+    is_of_replica = np.isin(world.state.pod_owner[entry_pod], owners)
+    by_pod = np.argsort(entry_pod[is_of_replica], kind="stable")
+    rows = of_all_pods[is_of_replica][by_pod]
     # `pod` and `time_ns` have a value for each selected entry. A position is an index into them, and into `rows`.
     pod = journal["pod_row"][rows]
     time_ns = journal["time_ns"][rows]
@@ -152,8 +154,10 @@ class LossFinder:
         # Heartbeat faults can number millions, so a node's faults are converted only when they are needed.
         of_nodes = np.flatnonzero(faults["pod_row"] < 0)
         # In the same way, `_fault_starts` divides `_fault_rows` by node. Each node's faults are sorted by their start.
-        self._fault_rows = of_nodes[np.lexsort((faults["start_ns"][of_nodes], faults["node_row"][of_nodes]))]
-        self._fault_starts = np.searchsorted(faults["node_row"][self._fault_rows], np.arange(len(self._node_starts)))
+        fault_node = faults["node_row"][of_nodes]
+        order = np.lexsort((faults["start_ns"][of_nodes], fault_node))
+        self._fault_rows = of_nodes[order]
+        self._fault_starts = np.searchsorted(fault_node[order], np.arange(world.state.node_count + 1))
         # By node, the time of its first spot warning.
         self._warned_ns: dict[int, int] = {}
         for row in np.flatnonzero(faults["detail"] == SPOT_WARNING).tolist():
@@ -202,10 +206,12 @@ class LossFinder:
         active = self._active_faults(node, at_ns)
         for effect, cause in _SILENCING.items():
             if effect in active:
-                is_outage = cause is Cause.NODE_DOWN
-                return self._outage_cause(node, at_ns) if is_outage else cause, active[effect]
-        # At time 0, the node is unhealthy in the input. Later, the detector has given up on a node that is up.
-        return Cause.HEARTBEATS if at_ns else Cause.NOT_READY, at_ns
+                if cause is Cause.NODE_DOWN:
+                    return self._outage_cause(node, at_ns), active[effect]
+                return cause, active[effect]
+        if at_ns == 0:
+            return Cause.NOT_READY, at_ns  # The node is unhealthy in the input.
+        return Cause.HEARTBEATS, at_ns  # The detector has given up on a node that is up.
 
     def _outage_cause(self, node: int, at_ns: int) -> Cause:
         return Cause.SPOT if self._warned_ns.get(node, NEVER) <= at_ns else Cause.NODE_DOWN

@@ -33,7 +33,7 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     manifest = run.manifest()
     seeds = 1 if against is None else len(against.pairs)
-    metrics = section("Metrics", _note(run, against), table=_metric_table(run, against))
+    metrics = section("Metrics", _note(against), table=_metric_table(run, against))
     lead = embed_plot(partial(timeline, run), _LEAD_HEIGHT, "Running and pending pods over time")
     recovery = render_sections(RecoveryReporter().sections(run))
     sections = [*recovery, *_waits(run), *remedies, *run.custom_sections]
@@ -95,30 +95,35 @@ def _metric_table(run: RunRecord, against: Counterfactual | None) -> pd.DataFram
     The metrics that end in "_told" count the rows of event tables. They are omitted if they are zero.
     """
     table = pd.DataFrame(columns=["metric", run.simulation.policy.name]) if against is None else against.table()
-    rows = [
-        [metric_label(name), format_metric(value, unit), *"-" * (table.shape[1] - 2)]
-        for name, (value, unit) in run.metrics.items()
-        if (value or not name.endswith("_told")) and (against is None or name not in against.trials.metrics)
-    ]
+    compared = () if against is None else against.trials.metrics
+    dashes = ["-"] * (table.shape[1] - 2)
+    rows = []
+    for name, (value, unit) in run.metrics.items():
+        is_empty_table = name.endswith("_told") and not value
+        if name not in compared and not is_empty_table:
+            rows.append([metric_label(name), format_metric(value, unit), *dashes])
     return pd.DataFrame([*table.to_numpy().tolist(), *rows], columns=table.columns)
 
 
-def _note(run: RunRecord, against: Counterfactual | None) -> str:
-    pairs = 1 if against is None else len(against.pairs)
-    used = [run.simulation.seed] if against is None else list(against.seeds)
-    seeds = f"{used[0]} to {used[-1]}" if used == list(range(used[0], used[0] + pairs)) else ", ".join(map(str, used))
-    pairs_note = (
-        f" Values are means over {pairs} pairs of runs (seeds {seeds}). Parentheses show the 95 % confidence interval "
-        "of the paired difference."
-    )
-    if against is not None and against.exact:
-        pairs_note = f" Seeds {seeds} all gave the same result, so the differences are exact."
+def _note(against: Counterfactual | None) -> str:
     note = "Means of pod counts, node counts and utilization are time-weighted."
-    if against is not None:
-        first, second = against.names
-        note += f" The metrics that changed come first. The plots over time show {first}."
-        note += f" Differences are {second} minus {first} (pp: percentage points)."
-    return note + (pairs_note if pairs > 1 else "")
+    if against is None:
+        return note
+    first, second = against.names
+    note += f" The metrics that changed come first. The plots over time show {first}."
+    note += f" Differences are {second} minus {first} (pp: percentage points)."
+    pairs = len(against.pairs)
+    if pairs <= 1:
+        return note
+    used = list(against.seeds)
+    are_consecutive = used == list(range(used[0], used[0] + pairs))
+    seeds = f"{used[0]} to {used[-1]}" if are_consecutive else ", ".join(map(str, used))
+    if against.exact:
+        return f"{note} Seeds {seeds} all gave the same result, so the differences are exact."
+    return (
+        f"{note} Values are means over {pairs} pairs of runs (seeds {seeds}). Parentheses show the 95 % confidence "
+        "interval of the paired difference."
+    )
 
 
 def _waits(run: RunRecord) -> list[dict[str, Any]]:

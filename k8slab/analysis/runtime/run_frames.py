@@ -223,7 +223,8 @@ def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
     added_ns, removed_ns = history.node_lifetimes()
     # By node and bin, the time for which the node was in the cluster. Each positive entry becomes a row.
     present_ns = np.minimum(removed_ns[:, None], edges[1:]) - np.maximum(added_ns[:, None], edges[:-1])
-    node, time_bin = present = np.nonzero(present_ns > 0)
+    present = np.nonzero(present_ns > 0)
+    node, time_bin = present
     frame: dict[str, Any] = {
         "node": _names(state.node_names, node),
         "start_s": edges[time_bin] / SECOND_NS,
@@ -269,13 +270,16 @@ def _add_shared_loads(used: Floats, world: World, history: History, edges: Ints)
         changes = node_load.NodeChanges(at_ns[of_owner], nodes[of_owner], sign[of_owner]).outside(downtimes)
         grid = np.union1d(samples, changes.at_ns)
         replicas = np.maximum(changes.total().value_at(grid[:-1]), 1)
-        # `cpu_time` is the CPU time that one replica has used up to each time of the grid. With that as the clock,
-        # each pod has a constant usage of 1, so the integral of a node's pod count is the node's usage.
-        cpu_time = np.append(0, np.cumsum(load.at((grid[:-1] + grid[1:]) // 2) / replicas * np.diff(grid)))
+        load_per_replica = load.at((grid[:-1] + grid[1:]) // 2) / replicas
+        # The CPU time that one replica has used from the start of the run up to each time of the grid. A pod that runs
+        # from a to b uses cpu_time(b) - cpu_time(a).
+        cpu_time = np.append(0, np.cumsum(load_per_replica * np.diff(grid)))
+        # So a node's usage is the integral of its number of pods, with `cpu_time` in place of the time.
+        cpu_time_at_changes = cpu_time[np.searchsorted(grid, changes.at_ns)]
+        cpu_time_at_edges = cpu_time[np.searchsorted(grid, edges)]
         # Integrate only the nodes that ran the workload. `host` is each change's position among those nodes.
         hosts, host = np.unique(changes.node, return_inverse=True)
-        positions, bounds = (cpu_time[np.searchsorted(grid, times)] for times in (changes.at_ns, edges))
-        used[hosts] += node_integrals(positions, host, changes.change, bounds, len(hosts))
+        used[hosts] += node_integrals(cpu_time_at_changes, host, changes.change, cpu_time_at_edges, len(hosts))
 
 
 def node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: int) -> Floats:
@@ -289,13 +293,14 @@ def node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: i
     change = change[inside].astype(np.float64)
     time_bin = np.searchsorted(edges, at, side="right") - 1
     cell = node[inside].astype(np.int64) * bins + time_bin
-    # A change counts for the rest of its own bin (`first`), and in full for all later bins (the running sum of `net`).
-    net, first = (
-        np.bincount(cell, weights, nodes * bins).reshape(nodes, bins)
-        for weights in (change, change * (edges[time_bin + 1] - at))
-    )
+    # A bin's integral has two parts. The changes of earlier bins give a level that holds for the whole bin.
+    net_change = np.bincount(cell, change, nodes * bins).reshape(nodes, bins)
+    level_at_start = np.cumsum(net_change, axis=1) - net_change
+    # Each change within the bin counts for the rest of the bin.
+    rest_of_bin = edges[time_bin + 1] - at
+    within_bin = np.bincount(cell, change * rest_of_bin, nodes * bins).reshape(nodes, bins)
     # Rounding can leave a tiny negative rest on an empty node.
-    return np.asarray(np.maximum(first + (np.cumsum(net, axis=1) - net) * np.diff(edges), 0.0))
+    return np.asarray(np.maximum(within_bin + level_at_start * np.diff(edges), 0.0))
 
 
 def table_frame(world: World, table: str) -> pd.DataFrame:
@@ -322,10 +327,11 @@ def _effective_faults(faults: dict[str, Any], world: World) -> dict[str, Any]:
     # The current time cuts faults only if the run has stopped before its planned end.
     now_ns = world.clock.now() if world.clock.now() < world.until_ns else NEVER
     # A fault without a node has the row -1, which selects the appended NEVER.
-    until = np.append(removed_ns(world), NEVER)[faults["node_row"]]
-    order = np.argsort(faults["pod_row"] >= 0, kind="stable")
-    effective = order[((faults["start_ns"] < until) & (faults["start_ns"] <= now_ns))[order]]
-    cut = {**faults, "end_ns": np.minimum(faults["end_ns"], until.clip(max=now_ns))}
+    node_removed_ns = np.append(removed_ns(world), NEVER)[faults["node_row"]]
+    has_happened = (faults["start_ns"] < node_removed_ns) & (faults["start_ns"] <= now_ns)
+    nodes_first = np.argsort(faults["pod_row"] >= 0, kind="stable")
+    effective = nodes_first[has_happened[nodes_first]]
+    cut = {**faults, "end_ns": np.minimum(faults["end_ns"], node_removed_ns.clip(max=now_ns))}
     return {name: column[effective] for name, column in cut.items()}
 
 

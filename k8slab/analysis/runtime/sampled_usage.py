@@ -23,12 +23,16 @@ def integrals_by_node(world: World, series: PodSeries, resource: int, edges: Int
 def integrals_outside(world: World, series: PodSeries, resource: int, edges: Ints, outages: Outages) -> Floats:
     """Return float64[B]: the integral over each bin for all nodes, without the outages, which do not overlap."""
     spans = _spans(world, series, resource)
-    # Put all spans into one group, and subtract their parts during outages from their whole integral.
-    total, left_out = (
-        series.integrals(part._replace(group=np.zeros_like(part.group)), resource, edges, 1)[0]
-        for part in (spans, _during(spans, outages))
-    )
-    return np.asarray(total - left_out)
+    whole = _cluster_integrals(series, spans, resource, edges)
+    during_outages = _cluster_integrals(series, _during(spans, outages), resource, edges)
+    return np.asarray(whole - during_outages)
+
+
+def _cluster_integrals(series: PodSeries, spans: Spans, resource: int, edges: Ints) -> Floats:
+    """Return float64[B]: the integral over each bin of all spans together."""
+    in_one_group = spans._replace(group=np.zeros_like(spans.group))
+    by_group = series.integrals(in_one_group, resource, edges, 1)
+    return np.asarray(by_group[0])
 
 
 def _spans(world: World, series: PodSeries, resource: int) -> Spans:
@@ -41,12 +45,15 @@ def _spans(world: World, series: PodSeries, resource: int) -> Spans:
 
 def _during(spans: Spans, outages: Outages) -> Spans:
     """Return the intersection of each span with each outage of its node. Most are empty."""
-    order = outages.node.argsort()
-    # With the outages sorted by node, those from `first` up to `stop` are on each span's node.
-    first, stop = (outages.node[order].searchsorted(spans.group, side=side) for side in ("left", "right"))
+    by_node = outages.node.argsort()
+    sorted_nodes = outages.node[by_node]
+    # For each span: the position in `by_node` of its node's first outage, and the number of that node's outages.
+    first = sorted_nodes.searchsorted(spans.group, side="left")
+    counts = sorted_nodes.searchsorted(spans.group, side="right") - first
     # Repeat each span once for each of these outages. `outage` is the outage of each pair.
-    pairs = Spans(*(np.repeat(column, stop - first) for column in spans))
-    outage = order[np.repeat(first, stop - first) + positions_in_groups(stop - first)]
+    pairs = Spans(*(np.repeat(column, counts) for column in spans))
+    position = np.repeat(first, counts) + positions_in_groups(counts)
+    outage = by_node[position]
     return pairs._replace(
         from_ns=np.maximum(pairs.from_ns, outages.start_ns[outage]),
         until_ns=np.minimum(pairs.until_ns, outages.end_ns[outage]),

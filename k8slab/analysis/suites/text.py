@@ -95,7 +95,8 @@ def _worst_first(result: SuiteComparison, policy: str) -> list[Any]:
 def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) -> str:
     """Give the wins, the aggregates and the cautions.
 
-    The cautions are always included. The `extras`, which the table also shows, are added only within the word limit.
+    The wins, the main `figures` and the cautions are always included. The `extras`, which the table also shows, are
+    added only within the word limit.
 
     differ_in_scale : whether the inputs differ so much in scale that the geometric mean ratio is the main figure
     is_unclear      : whether the interquartile mean and the geometric mean ratio have different leaders
@@ -116,13 +117,15 @@ def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) 
         f"{with_interval(others[0].iqm, others[0])} for {others[0].policy}; "
         f"{'higher' if result.higher_is_better else 'lower'} is better."
     )
-    figures = []
-    extras = [interquartile]
-    if not differ_in_scale and not is_unclear:
+    if is_unclear:
+        figures: list[str] = []  # A caution already names both leaders and gives their ratios.
+        extras = [interquartile]
+    elif differ_in_scale:
+        figures = [_ratio_sentence(heading, subject, others)]
+        extras = [interquartile]
+    else:
         figures = [interquartile]
         extras = []
-    elif not is_unclear:  # otherwise a caution has the ratios
-        figures = [_ratio_sentence(heading, subject, others)]
     if not cautions:
         extras.append(_worst_sentence(result))
     for sentence in extras:

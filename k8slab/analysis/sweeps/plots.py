@@ -169,23 +169,19 @@ class _Section:
         fixed = {name: 0 for name in grid if name not in (x, rows)}
         fixed |= {name: sweep.position(name, value) for name, value in (where or {}).items()}
         intervals = sweep.intervals(metric)
-        # Arrange the row numbers of `intervals` with one axis per parameter, and slice them to [rows, x values].
-        numbers = np.arange(len(intervals)).reshape([len(labels) for labels in grid.values()])
-        numbers = np.atleast_2d(numbers[tuple(fixed.get(name, slice(None)) for name in grid)])
-        if rows is not None and list(grid).index(x) < list(grid).index(rows):
-            numbers = numbers.T
+        numbers = _row_numbers(grid, len(intervals), fixed, x, rows)
         mean, low, high, seeds = (intervals[name].to_numpy()[numbers] for name in ("mean", "low", "high", "seeds"))
         return cls(
-            x,
-            grid[x],
-            rows,
-            ("",) if rows is None else grid[rows],
-            mean,
-            low,
-            high,
-            style.sentence(sweep.heading(metric)),
-            NumberFormat(intervals),
-            seeds_note(seeds),
+            x=x,
+            x_labels=grid[x],
+            rows=rows,
+            row_labels=("",) if rows is None else grid[rows],
+            mean=mean,
+            low=low,
+            high=high,
+            heading=style.sentence(sweep.heading(metric)),
+            number=NumberFormat(intervals),
+            seeds=seeds_note(seeds),
             fixed=describe_combination(
                 {name: grid[name][index] for name, index in fixed.items() if len(grid[name]) > 1}
             ),
@@ -202,6 +198,20 @@ class _Section:
     def note(self, detail: str = "") -> str:
         unfinished = unfinished_note(int(self.unfinished.sum()))
         return f"{self.seeds}{detail}{'; ' if self.fixed else ''}{self.fixed}.{unfinished}"
+
+
+def _row_numbers(
+    grid: Mapping[str, Sequence[Label]], count: int, fixed: Mapping[str, int], x: str, rows: str | None
+) -> Ints:
+    """Return int64[rows, x values]: which of the `count` combinations of a sweep each point of a plot shows."""
+    # The combinations form an array with one axis per parameter, in the order of the grid.
+    by_parameter = np.arange(count).reshape([len(labels) for labels in grid.values()])
+    # Indexing with the position of each fixed parameter leaves only the axes of `x` and `rows`.
+    selection = tuple(fixed.get(name, slice(None)) for name in grid)
+    numbers: Ints = np.atleast_2d(by_parameter[selection])
+    names = list(grid)
+    is_x_first = rows is not None and names.index(x) < names.index(rows)
+    return numbers.T if is_x_first else numbers
 
 
 def _draw_lines(section: _Section, ax: Axes | None) -> Axes:

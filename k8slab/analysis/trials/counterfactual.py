@@ -29,9 +29,12 @@ def changed_settings(base: Simulation, other: Simulation) -> dict[str, tuple[str
     for key in manifests[0] | manifests[1]:
         if manifests[0].get(key) != manifests[1].get(key) and hasattr(base, key):
             name = "workload" if key == "parts" else key
-            leaves = list(_differing(name, getattr(base, key), getattr(other, key))) or [(name, "", "")]
-            # Values that differ can have the same short text.
-            changes |= {path: (a, b) if a != b else ("original", "modified") for path, a, b in leaves}
+            differences = list(_differing(name, getattr(base, key), getattr(other, key)))
+            if not differences:  # Only the manifests show the difference.
+                changes[name] = ("original", "modified")
+            for path, first, second in differences:
+                # Values that differ can have the same short text.
+                changes[path] = (first, second) if first != second else ("original", "modified")
     return changes
 
 

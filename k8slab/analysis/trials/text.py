@@ -69,7 +69,9 @@ def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], st
         predicate = f"has no {value} and is" if lacking.sum() == 1 else f"have no {value} and are"
         sentences.append(f"{lacking.sum():,} of {runs}{_where(trials, lacking, describe)} {predicate} left out.")
     # Runs in which no replica was lost have no recovery time, and the cells of a table count them as left out too.
-    without_failure = (omissions.runs & ~omissions.used & ~omissions.lost)[omissions.used.any(axis=1)]
+    has_mean = omissions.used.any(axis=1)
+    is_unused = omissions.runs & ~omissions.used
+    without_failure = (is_unused & ~omissions.lost)[has_mean]
     if metric in RECOVERY_TIMES and without_failure.any():
         sentences.append(f"The means also omit {counted(int(without_failure.sum()), 'run')} without a lost replica.")
     return sentences

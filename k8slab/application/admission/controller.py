@@ -7,6 +7,7 @@ in the state's journal of changes, and releases their charges. R is the number o
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -168,9 +169,11 @@ class AdmissionController:
             return AdmissionResult(1, request)  # finished pods are not charged
         charge = self._charged.get(pod_row)
         # A pod that is not charged to this namespace counts as a new pod.
-        if namespace not in self._rules or charge is None or charge[0] != namespace:
+        if namespace not in self._rules or charge is None:
             return self.check_create(namespace, request, priority, 1, limits)
-        old_pod = charge[1]
+        old_namespace, old_pod = charge
+        if old_namespace != namespace:
+            return self.check_create(namespace, request, priority, 1, limits)
         pod = self._resized(old_pod, request, priority, limits)
         result = admit(AdmissionRequest("Update", pod, old_pod, "resize"), self._quotas[namespace], ())
         return AdmissionResult(int(result.admitted), request, result.message, result.detail, result.exceeded)
@@ -185,8 +188,9 @@ class AdmissionController:
             for resource, name in enumerate(self._state.schema.names):
                 unit = _MILLI if unit_of(name) == "milli" else 1
                 # The bounds can be fractions. Round the minimum up and the maximum down.
-                lower[resource] = -(-low.get(name, 0) * unit // 1)
-                upper[resource] = high[name] * unit // 1 if name in high else upper[resource]
+                lower[resource] = math.ceil(low.get(name, 0) * unit)
+                if name in high:
+                    upper[resource] = math.floor(high[name] * unit)
         return lower, upper
 
     def charge_pods(self, pod_rows: Ints) -> None:
@@ -227,15 +231,16 @@ class AdmissionController:
         if charge is None:
             self.charge_pods(rows)
             return
-        self._charge(*charge, release=True)
+        namespace, old_pod = charge
+        self._charge(namespace, old_pod, release=True)
         pods = self._state.pod_columns(rows)
         limits = self._limits_of(pod_row)
         # A pod that has moved to another namespace is charged there as a new pod.
-        if pods.namespaces[0] != charge[0]:
+        if pods.namespaces[0] != namespace:
             self._terminating.pop(pod_row, None)
             self.charge_pods(rows)
             return
-        self._hold(pod_row, charge[0], self._resized(charge[1], pods.requests[0], int(pods.priority[0]), limits))
+        self._hold(pod_row, namespace, self._resized(old_pod, pods.requests[0], int(pods.priority[0]), limits))
 
     def adopt(self) -> None:
         """Recompute all charges from the existing pods, at startup or when taking over from another member."""
@@ -250,8 +255,8 @@ class AdmissionController:
 
     def _deletion_times(self) -> dict[int, int]:
         """Return when each pod began to terminate, earliest first."""
-        version = self._checkpoint[0]
-        times = dict(self._checkpoint[1])
+        version, times_at_compaction = self._checkpoint
+        times = dict(times_at_compaction)
         for change in self._state.changes(version):
             if change.event_type != "LEAVING":
                 continue
@@ -275,7 +280,8 @@ class AdmissionController:
         intents.keep("DeletionTimes", self._export, self._restore)
 
     def _export(self) -> dict[str, Any]:
-        return {"version": self._checkpoint[0], "deleted_ns": dict(self._checkpoint[1])}
+        version, deleted_ns = self._checkpoint
+        return {"version": version, "deleted_ns": dict(deleted_ns)}
 
     def _restore(self, stored: Mapping[str, Any]) -> None:
         checkpoint = stored["version"], stored["deleted_ns"]
@@ -311,7 +317,8 @@ class AdmissionController:
         for row in pod_rows.tolist():
             charge = self._charged.get(row)
             if charge is not None:
-                request = self._request(charge[1])
+                _, pod = charge
+                request = self._request(pod)
                 if (request != self._state.pod_request[row]).any():
                     self._state.update_pod(row, request=request)
 
@@ -386,10 +393,11 @@ class AdmissionController:
                 charge = self._charged.pop(row, None)
                 if charge is not None:
                     self._quota_freed = True
-                    self._charge(*charge, release=True)
+                    namespace, pod = charge
+                    self._charge(namespace, pod, release=True)
                     # A finished pod still exists, so it is charged again with its final phase, for count/pods.
                     if change.event_type == "FINISHED":
-                        self._hold(row, charge[0], replace(charge[1], phase=_ENDED[change.value]))
+                        self._hold(row, namespace, replace(pod, phase=_ENDED[change.value]))
         self._seen = self._state.version
 
     def _hold(self, row: int, namespace: str, pod: AdmittedPod) -> None:
@@ -449,7 +457,7 @@ class AdmissionController:
             1 if name == PODS else amounts.get(name, 0) * (_MILLI if unit_of(name) == "milli" else 1)
             for name in self._state.schema.names
         ]
-        return np.array([-(-value // 1) for value in values], dtype=np.int64)
+        return np.array([math.ceil(value) for value in values], dtype=np.int64)
 
 
 def _equal_pods(pods: PodColumns, phases: list[int], *, is_each_distinct: bool) -> Iterable[list[int]]:

@@ -84,10 +84,10 @@ class SchedulingLoop:
         # The pods whose last attempt failed, and that wait for `_diagnose`.
         self._undiagnosed: set[ObjectKey] = set()
         self._listed_ns = 0  # when the pods of the first list entered the queue; 0 until the first `_sync`
-        # `_next_flush_ns` is when `_step` next advances the bindings and flushes the queue.
-        # `_started_ns` is when `_schedule` began the current batch.
-        # `_postponed_until_ns` is when the last postponed gang is due. `_step` resets it to 0 after that time.
-        self.busy_since_ns = self._next_flush_ns = self._started_ns = self._postponed_until_ns = 0
+        self.busy_since_ns = 0
+        self._next_flush_ns = 0  # when `_step` next advances the bindings and flushes the queue
+        self._started_ns = 0  # when `_schedule` began the current batch
+        self._postponed_until_ns = 0  # when the last postponed gang is due; `_step` resets it after that time
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
         """Schedule while `keep_running` is true. With `once`, return True as soon as no pod is left to try."""
@@ -208,16 +208,19 @@ class SchedulingLoop:
         self._undiagnosed.difference_update(keys)
         # The groups that have had their turn. None means that the pods are not a gang, as for the empty group.
         gangs: dict[tuple[str, ...], Gang | None] = {(): None}
-        for key, group in [(pod.stored.key, pod.group) for pod in self._pending(keys)]:
-            if group not in gangs and not self._is_out_of_time():
-                gangs[group] = gang = self._cache.gang(key)
+        keys_and_groups = [(pod.stored.key, pod.group) for pod in self._pending(keys)]
+        for key, group in keys_and_groups:
+            if group not in gangs:
+                if self._is_out_of_time():
+                    self._queue.postpone(key, 0)  # The group waits for a later step.
+                    continue
+                gang = self._cache.gang(key)
+                gangs[group] = gang
                 if gang is not None:
-                    # The pods before the gang go first. A gang that has already started begins the next batch.
+                    # The pods before the gang go first. The pods that the gang hands back begin the next batch.
                     self._schedule_pods(batch)
                     batch = self._schedule_gang(gang)
-            if group not in gangs:
-                self._queue.postpone(key, 0)  # This step is out of time, so the group waits for a later step.
-            elif gangs[group] is None:
+            if gangs[group] is None:
                 batch.append(key)
         self._schedule_pods(batch)
 
@@ -271,50 +274,62 @@ class SchedulingLoop:
         for key in keys:
             self._queue.take(key)
             self._undiagnosed.discard(key)
-        # Without a minimum count, only a pause shows that all pods have been created. If the previous leader has
-        # bound some of the pods, it has already paused, and a second pause would give their capacity to other pods.
-        added_ns = max(self._queue[key].added_ns for key in keys)
-        is_resumed = bool(peers) and added_ns == self._listed_ns
-        until_ns = 0 if gang.min_count or is_resumed else added_ns + GANG_PAUSE_NS
-        if any(map(self._bindings.is_reserved, gang.members)):
-            until_ns = self._clock.now() + SECOND_NS
+        until_ns = self._earliest_attempt_ns(gang, keys, has_peers=bool(peers))
         if until_ns > self._started_ns and not gang.problem:
             self._postponed_until_ns = max(self._postponed_until_ns, until_ns)
             for key in keys:
                 self._queue.postpone(key, until_ns)
-        elif needed > 0 or gang.topology_key or gang.problem:
+            return []
+        if needed > 0 or gang.topology_key or gang.problem:
             self._place_gang(gang, self._without_obstacles(pods), max(needed, 1), peers)
-        else:
-            return keys
-        return []
+            return []
+        return keys
+
+    def _earliest_attempt_ns(self, gang: Gang, pending: list[ObjectKey], *, has_peers: bool) -> int:
+        """Return the time before which a gang must not be tried, or 0."""
+        if any(map(self._bindings.is_reserved, gang.members)):
+            return self._clock.now() + SECOND_NS  # The binding of a member is under way.
+        if gang.min_count:
+            return 0
+        # Without a minimum count, only a pause shows that all pods have been created. If the previous leader has
+        # bound some of the pods, it has already paused, and a second pause would give their capacity to other pods.
+        added_ns = max(self._queue[key].added_ns for key in pending)
+        is_resumed = has_peers and added_ns == self._listed_ns
+        return 0 if is_resumed else added_ns + GANG_PAUSE_NS
 
     def _place_gang(self, gang: Gang, pods: list[PodEntry], needed: int, peers: list[PodEntry]) -> None:
-        """Bind at least `needed` of a gang's pods, or fail all of them.
-
-        The cases are, in order: the gang is invalid, it has too few pods, it fits, or it does not fit. In the last
-        case, the message stays empty and nothing is reported unless a new explanation is due.
-        """
-        reason = "SchedulerError"
-        message = gang.problem
-        if not message and len(pods) < needed:
+        """Bind at least `needed` of a gang's pods, or fail all of them."""
+        if gang.problem:
+            self._fail_gang(pods, peers, "SchedulerError", gang.problem)
+        elif len(pods) < needed:
             message = f"gang {gang.name} needs {needed + len(peers)} pods, but fewer are ready to be scheduled."
-        elif not message and self._placer.place_gang(pods, needed, gang.topology_key, peers):
-            placed = [pod for pod in pods if pod.node]
-            if gang.warning:
-                _LOG.warning("Gang %s: %s", gang.name, gang.warning)
-            name = gang.name if len(placed) + len(peers) > 1 else ""
-            self._bindings.start(placed, choose_volumes(self._cache, placed), self._started_ns, name)
-            self._queue.cluster_changed()
-            # The optional pods that did not fit return to the queue at once.
-            for pod in pods:
-                if not pod.node:
-                    self._queue.postpone(pod.stored.key, 0)
-            return
-        elif not message and self._is_due(pods):
+            self._fail_gang(pods, peers, "SchedulerError", message)
+        elif self._placer.place_gang(pods, needed, gang.topology_key, peers):
+            self._bind_gang(gang, pods, peers)
+        elif self._is_due(pods):
             cause = self._placer.explain_gang(pods, gang.topology_key)
-            reason = "Unschedulable"
             message = f"gang {gang.name} needs {counted(needed, 'pod')} at once, but {cause}"
-        if message and peers:
+            self._fail_gang(pods, peers, "Unschedulable", message)
+        else:
+            # The gang does not fit, and its last explanation is recent, so nothing is reported.
+            for pod in pods:
+                self._fail(pod)
+
+    def _bind_gang(self, gang: Gang, pods: list[PodEntry], peers: list[PodEntry]) -> None:
+        """Start to bind the pods of a gang that have got a node."""
+        placed = [pod for pod in pods if pod.node]
+        if gang.warning:
+            _LOG.warning("Gang %s: %s", gang.name, gang.warning)
+        name = gang.name if len(placed) + len(peers) > 1 else ""
+        self._bindings.start(placed, choose_volumes(self._cache, placed), self._started_ns, name)
+        self._queue.cluster_changed()
+        # The optional pods that did not fit return to the queue at once.
+        for pod in pods:
+            if not pod.node:
+                self._queue.postpone(pod.stored.key, 0)
+
+    def _fail_gang(self, pods: list[PodEntry], peers: list[PodEntry], reason: str, message: str) -> None:
+        if peers:
             message = f"The gang is partly bound, with {counted(len(peers), 'pod')} on nodes: {message}"
         for pod in pods:
             self._fail(pod, reason, message)

@@ -154,8 +154,9 @@ class CachePlacer:
         """
         self._sync()
         largest_first = self._largest_first(pods)
-        # The given order is not tried again if it is the same.
-        orders = [largest_first] if list(map(id, largest_first)) == list(map(id, pods)) else [largest_first, pods]
+        orders: list[Sequence[PodEntry]] = [largest_first]
+        if any(first is not second for first, second in zip(largest_first, pods, strict=True)):
+            orders.append(pods)
         tried = []
         for nodes in self._domains(largest_first, needed, topology_key, peers):
             tried.append(nodes)
@@ -186,36 +187,44 @@ class CachePlacer:
         return bool((requests != requests[0]).any() and (free.sum(axis=1, dtype=np.float64) >= least).all())
 
     def _largest_first(self, pods: Sequence[PodEntry]) -> list[PodEntry]:
-        return [pods[index] for index in np.lexsort(-_size_keys(self._cache.state.pod_columns(_rows(pods))))]
+        columns = self._cache.state.pod_columns(_rows(pods))
+        order = np.lexsort(-_size_keys(columns))
+        return [pods[index] for index in order]
 
     def _domains(
         self, pods: Sequence[PodEntry], needed: int, key: str, peers: Sequence[PodEntry]
     ) -> Iterator[Mask | None]:
         """Yield the node sets to try, in the order of the policy's preference for the first pod. None is all nodes."""
         state = self._cache.state
-        if not key and state.node_alive.any():
-            yield None
-        if not key or (label := state.node_columns().labels.get(key)) is None:
+        if not key:
+            if state.node_alive.any():
+                yield None
             return
-        # Nodes that are ruled out get the domain -1.
+        label = state.node_columns().labels.get(key)
+        if label is None:
+            return
+        # By node, the code of its domain. A node that is ruled out gets -1.
         domain_of = np.where(state.node_alive, label.codes, -1)
-        rows = [peer.row for peer in peers if peer.row >= 0]
-        if rows:
-            # Only the domain of the bound peers is allowed.
-            domain_of[domain_of != domain_of[state.pod_node[rows[0]]]] = -1
+        peer_rows = [peer.row for peer in peers if peer.row >= 0]
+        if peer_rows:
+            peer_node = state.pod_node[peer_rows[0]]
+            domain_of[domain_of != domain_of[peer_node]] = -1
         if not self._policy.may_overfill:
             # Rule out the domains that lack free capacity for the smallest requests. The extra row is for domain -1.
-            free = np.zeros((len(label.values) + 1, len(state.schema)))
-            np.add.at(free, domain_of, np.maximum(state.allocatable - state.requested, 0).T)
+            free_by_domain = np.zeros((len(label.values) + 1, len(state.schema)))
+            np.add.at(free_by_domain, domain_of, np.maximum(state.allocatable - state.requested, 0).T)
             least = np.sort(state.pod_request[_rows(pods)], axis=0)[:needed].sum(axis=0, dtype=np.float64)
-            domain_of[(free < least).any(axis=1)[domain_of]] = -1
+            is_domain_short = (free_by_domain < least).any(axis=1)
+            is_in_short_domain = is_domain_short[domain_of]
+            domain_of[is_in_short_domain] = -1
 
         # Yield the domain of the node that the policy chooses for the first pod, and repeat without that domain.
-        # If the pod fits no node, `argmax` takes the first remaining node instead.
         while (remaining := domain_of >= 0).any():
             preferred = self._try(pods[:1], remaining).nodes.item(0)
             self._service.forget(_rows(pods[:1]))
-            in_domain = domain_of == domain_of[preferred if preferred >= 0 else remaining.argmax()]
+            if preferred < 0:  # The pod fits no node, so take the first remaining node.
+                preferred = int(remaining.argmax())
+            in_domain = domain_of == domain_of[preferred]
             yield in_domain
             domain_of[in_domain] = -1
 
@@ -251,9 +260,9 @@ class CachePlacer:
         state = self._cache.state
         rows = _rows(pods)
         # Without preemption, no pod counts as having a higher priority than a bound pod.
-        lowest = (
-            state.pod_priority.min(where=state.pod_node >= 0, initial=_MAX_PRIORITY) if self.preempts else _MAX_PRIORITY
-        )
+        lowest = _MAX_PRIORITY
+        if self.preempts:
+            lowest = int(state.pod_priority.min(where=state.pod_node >= 0, initial=_MAX_PRIORITY))
         return list((state.pod_priority[rows] > lowest) | (state.pod_nominated[rows] >= 0))
 
     def diagnose(self, pods: Sequence[PodEntry]) -> Iterator[Diagnosis]:

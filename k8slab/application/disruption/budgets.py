@@ -234,9 +234,13 @@ class DisruptionBudgets:
             self._invalidate_changed()
         # Recorded evictions expire with time, so the status of a budget that has any is always computed again.
         cached = None if self._disrupted[number] else self._status_cache.get(number)
-        if cached is None or int(now_ns) not in cached.valid_ns or cached.scales != [*map(self._scale, cached.owners)]:
-            cached = self._status_cache[number] = self._compute_status(number, now_ns)
-        return cached.status
+        if cached is not None and int(now_ns) in cached.valid_ns:
+            current_scales = [*map(self._scale, cached.owners)]
+            if cached.scales == current_scales:
+                return cached.status
+        computed = self._compute_status(number, now_ns)
+        self._status_cache[number] = computed
+        return computed.status
 
     def _invalidate_changed(self) -> None:
         """Drop the cached status of each budget whose pods have changed."""
@@ -298,25 +302,31 @@ class DisruptionBudgets:
 
     def _matches(self, rows: Ints) -> Iterator[tuple[int, Ints]]:
         """Yield the budgets that cover some of these pods, in order, each with the pods that it covers."""
-        by_owner, keys, index = self._index
+        by_owner, keys, _ = self._index
         owners = self._state.pod_owner[rows]
-        # Budget number -> arrays of pod rows. The budgets of workloads come first, and then those with selectors.
-        matched = {
-            number: [rows[owners == owner]] for owner in by_owner.keys() & owners.tolist() for number in by_owner[owner]
-        }
+        # By budget number, the rows of its pods in one or more parts.
+        matched: dict[int, list[Ints]] = {}
+        for owner in by_owner.keys() & owners.tolist():
+            for number in by_owner[owner]:
+                matched[number] = [rows[owners == owner]]
         if keys:
-            pods = self._state.pod_columns(rows)
-            columns = {NAMESPACE: pods.namespaces, **{key: pods.labels[key] for key in keys if key in pods.labels}}
-            # Pods with the same namespace and relevant labels match the same budgets, so one of each group is matched.
-            # `group` is the group of each pod, `first` the first pod of each group, and `members` the rows by group.
-            group, first = number_distinct_rows([column.codes for column in columns.values()])
-            members = RowsByCode(group, len(first), rows)
-            for code, pod in enumerate(first.tolist()):
-                labels = {key: value for key, column in columns.items() if (value := column[pod]) is not None}
-                for number in index.matching(labels):
-                    matched.setdefault(number, []).append(members[code])
+            for number, members in self._selector_matches(rows):
+                matched.setdefault(number, []).append(members)
         for number in sorted(matched):
             yield number, np.sort(np.concatenate(matched[number]))
+
+    def _selector_matches(self, rows: Ints) -> Iterator[tuple[int, Ints]]:
+        """Yield the number of a budget and some pods that its selector matches. A budget can occur several times."""
+        _, keys, index = self._index
+        pods = self._state.pod_columns(rows)
+        columns = {NAMESPACE: pods.namespaces, **{key: pods.labels[key] for key in keys if key in pods.labels}}
+        # Pods with the same namespace and relevant labels match the same budgets, so one of each group is matched.
+        group_of_pod, first_of_group = number_distinct_rows([column.codes for column in columns.values()])
+        rows_of_group = RowsByCode(group_of_pod, len(first_of_group), rows)
+        for group, pod in enumerate(first_of_group.tolist()):
+            labels = {key: value for key, column in columns.items() if (value := column[pod]) is not None}
+            for number in index.matching(labels):
+                yield number, rows_of_group[group]
 
     @cached_property
     def _index(self) -> tuple[dict[int, list[int]], set[str], SelectorIndex]:

@@ -265,7 +265,8 @@ class Cycle:
             if term.topology_key in self.nodes.labels:
                 # Rule out the nodes of the pods that the term selects, if these nodes have the topology label.
                 occupied = self.node[self.rivals(pod, term)]
-                fitting[occupied[self.nodes.labels[term.topology_key].codes[occupied] >= 0]] = False
+                has_label = self.nodes.labels[term.topology_key].codes[occupied] >= 0
+                fitting[occupied[has_label]] = False
         return fitting
 
     def fits_elsewhere(self, pod: int, nodes: Mask) -> bool:

@@ -254,12 +254,19 @@ def remove_for_anti_affinity(cycle: Cycle, strategy: Strategy, evict: Evict) -> 
             return False
         domain_of = cycle.nodes.labels[term.topology_key].codes
         domain = domain_of[cycle.node[pod]]  # -1 if the node lacks the label
-        return bool(domain >= 0 and (domain_of[cycle.node[cycle.rivals(pod, term) & present]] == domain).any())
+        if domain < 0:
+            return False
+        rival_nodes = cycle.node[cycle.rivals(pod, term) & present]
+        return bool((domain_of[rival_nodes] == domain).any())
 
     candidates = cycle.evictable(strategy) & cycle.with_spec(lambda spec: spec.anti_affinity)
-    for pods in _pods_by_node(cycle, candidates, np.zeros((len(cycle.rows), 0), dtype=np.int64)).values():
+    no_amounts = np.zeros((len(cycle.rows), 0), dtype=np.int64)  # The order of evictions does not depend on amounts.
+    for pods in _pods_by_node(cycle, candidates, no_amounts).values():
         for pod in (entry.pod for entry in eviction_order(pods)):
-            if any(is_violated(pod, term) for term in cycle.pods.spec(pod).anti_affinity) and evict(pod):
+            if not any(is_violated(pod, term) for term in cycle.pods.spec(pod).anti_affinity):
+                continue
+            is_evicted = evict(pod)
+            if is_evicted:
                 present[pod] = False  # An evicted pod no longer violates the anti-affinity of other pods.
 
 

@@ -217,17 +217,17 @@ class NodeLifecycleController:
     def export(self) -> LifecycleMemory:
         """Return what a Raft member needs to taint the same nodes at the same times as the other members."""
         return LifecycleMemory(
-            frozenset(self._changed),
-            tuple(self._initial),
-            tuple(self._unhealthy_rows),
-            dict(self._evicting),
-            tuple(map(self._zone, range(len(self._zone_of)))),
-            tuple(self._counts_in_zone.tolist()),
-            dict(self._states),
-            {zone: queue.export() for zone, queue in self._queues.items()},
-            self._seen,
-            self._pass_ns,
-            self._evicted_ns,
+            changed=frozenset(self._changed),
+            initial=tuple(self._initial),
+            unhealthy=tuple(self._unhealthy_rows),
+            evicting=dict(self._evicting),
+            zones=tuple(map(self._zone, range(len(self._zone_of)))),
+            counted=tuple(self._counts_in_zone.tolist()),
+            zone_states=dict(self._states),
+            queues={zone: queue.export() for zone, queue in self._queues.items()},
+            seen_version=self._seen,
+            pass_ns=self._pass_ns,
+            evicted_ns=self._evicted_ns,
         )
 
     def restore(self, memory: LifecycleMemory) -> None:
@@ -399,12 +399,14 @@ class NodeLifecycleController:
 
     def _nodes_to_check(self, unhealthy: np.ndarray) -> list[int]:
         """Return the nodes that are unhealthy, queued, or have a readiness NoExecute taint."""
-        rows = unhealthy.copy()
+        needs_check = unhealthy.copy()
         for row, taints in self._evicting.items():
             # For a ready node, `no_execute_taints` removes the readiness taints and keeps all other taints.
-            rows[row] |= tuple(no_execute_taints("True", taints)) != taints
-        rows[[int(name) for queue in self._queues.values() for name in queue]] = True
-        return self._live_rows(rows)
+            has_readiness_taint = tuple(no_execute_taints("True", taints)) != taints
+            needs_check[row] |= has_readiness_taint
+        queued = [int(name) for queue in self._queues.values() for name in queue]
+        needs_check[queued] = True
+        return self._live_rows(needs_check)
 
     def _update_node(self, row: int, unhealthy: bool, now_ns: int) -> None:
         """Clear a healthy node, swap the readiness taint of an unhealthy node that has one, or queue the node."""
@@ -481,11 +483,13 @@ class NodeLifecycleController:
         event_types = record.event_type.tobytes()
         found: set[int] = set()
         if _ADDED in event_types or _UPDATED in event_types:
-            for row in {*record.node[_SETS_TAINTS[record.event_type]].tolist()}:
+            may_set_taints = _SETS_TAINTS[record.event_type]
+            for row in set(record.node[may_set_taints].tolist()):
                 if _no_execute(self._taints(row)) != self._evicting.get(row, ()) and self._state.node_alive[row]:
                     found.add(row)
         if self._evicting and not self._evicting.keys().isdisjoint(record.node.tolist()):
-            found.update(self._evicting.keys() & record.node[record.event_type == _BOUND].tolist())
+            got_pods = record.node[record.event_type == _BOUND].tolist()
+            found.update(self._evicting.keys() & got_pods)
         return sorted(found)
 
     def _update_timers(self, row: int, now_ns: int) -> None:
@@ -504,31 +508,38 @@ class NodeLifecycleController:
         bound_ns = dict(zip(pods.tolist(), state.pod_started[pods].tolist(), strict=True))
         before = {pod: timer for pod, timer in before.items() if bound_ns.get(pod, now_ns) <= timer.created_ns}
 
-        # `timers` gets the timer of each pod that must be evicted. `groups` gets the pods of each new timer.
-        tolerations = state.pod_columns(pods).tolerations
-        daemon = [False] * len(pods) if self._daemons is None else self._daemons(pods).tolist()
-        timers: dict[int, EvictionTimer] = {}
-        groups: dict[EvictionTimer, list[int]] = {}
-        # Pods get the same timer if they agree in their tolerations, in being DaemonSet pods and in their old timer.
-        cache: dict[tuple[int, bool, EvictionTimer | None], EvictionTimer | None] = {}
-        for pod, code, is_daemon in zip(pods.tolist(), tolerations.codes.tolist(), daemon, strict=True):
-            case = code, is_daemon, before.get(pod)
-            if case not in cache:
-                declared = tolerations.values[code] if code >= 0 else ()
-                cache[case] = eviction_timer(
-                    taints, admitted_tolerations(declared, daemon_set=is_daemon), before.get(pod), now_ns
-                )
-            timer = cache[case]
-            if timer is not None:
-                timers[pod] = timer = self._paced(timer, bound_ns[pod])
-                if timer != before.get(pod):
-                    groups.setdefault(timer, []).append(pod)
-
+        timers = self._new_timers(pods, taints, before, bound_ns, now_ns)
         self._timers[row] = timers
+        # A timer that has not changed is already in the heap. The other pods get one entry for each distinct timer.
+        groups: dict[EvictionTimer, list[int]] = {}
+        for pod, timer in timers.items():
+            if timer != before.get(pod):
+                groups.setdefault(timer, []).append(pod)
         for timer, group in groups.items():
             self._sequence += 1
             entry = _DueEviction(timer.fires_ns, self._sequence, row, timer, np.array(group, dtype=np.int64))
             heapq.heappush(self._due, entry)
+
+    def _new_timers(
+        self, pods: Ints, taints: Taints, before: Mapping[int, EvictionTimer], bound_ns: Mapping[int, int], now_ns: int
+    ) -> dict[int, EvictionTimer]:
+        """Return the timer of each pod that these NoExecute taints evict. `before` has the pods' earlier timers."""
+        tolerations = self._state.pod_columns(pods).tolerations
+        daemon = [False] * len(pods) if self._daemons is None else self._daemons(pods).tolist()
+        timers: dict[int, EvictionTimer] = {}
+        # Pods get the same timer if they agree in their tolerations, in being DaemonSet pods and in their old timer.
+        cache: dict[tuple[int, bool, EvictionTimer | None], EvictionTimer | None] = {}
+        for pod, code, is_daemon in zip(pods.tolist(), tolerations.codes.tolist(), daemon, strict=True):
+            old_timer = before.get(pod)
+            case = code, is_daemon, old_timer
+            if case not in cache:
+                declared = tolerations.values[code] if code >= 0 else ()
+                admitted = admitted_tolerations(declared, daemon_set=is_daemon)
+                cache[case] = eviction_timer(taints, admitted, old_timer, now_ns)
+            timer = cache[case]
+            if timer is not None:
+                timers[pod] = self._paced(timer, bound_ns[pod])
+        return timers
 
     def _paced(self, timer: EvictionTimer, bound_ns: int) -> EvictionTimer:
         """Delay the eviction of a pod that was bound since the last eviction; see REPEAT_EVICTION_NS."""

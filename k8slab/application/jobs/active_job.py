@@ -250,6 +250,8 @@ class ActiveJob(QueuedJob):
         pods = self.pod_rows
         nodes = self.node_rows
         if self._trial:
-            # Add the trial's pods that are not bound yet: sum their amounts by node, and look up each pod's node.
-            used = used + np.bincount(nodes, amounts(pods) * (state.pod_node[pods] < 0))[nodes]
+            # `used` lacks the trial's pods that are not bound yet.
+            is_unbound = state.pod_node[pods] < 0
+            added_by_node = np.bincount(nodes, amounts(pods) * is_unbound)
+            used = used + added_by_node[nodes]
         return np.asarray(used / np.maximum(state.allocatable[resource, nodes], 1))

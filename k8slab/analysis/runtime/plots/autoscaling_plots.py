@@ -65,9 +65,9 @@ def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
         height_ratios=[1.3, *[1.0] * len(metrics)],
         FigureClass=style.ReturnedFigure,
     )
-    _, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     # The nanoseconds per unit of the time axis.
-    divisor = run.until_ns / scale_time_axis(np.array([0]), np.array([run.until_ns]))[0][-1]
+    divisor = run.until_ns / edges[-1]
     _draw_replicas(axes[0, 0], samples[samples["metric"] == metrics[0]], events, divisor, run.until_ns)
     note = f"{run_caption(run)} {counted(len(events), 'scaling event')}."
     style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "Replicas", note=note)

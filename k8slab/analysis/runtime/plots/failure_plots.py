@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -34,31 +34,18 @@ def failures(run: RunRecord, ax: Axes | None = None) -> Axes:
     health = frames.health[frames.health["pod"].isna()]
     if not len(outages) and not len(health):
         raise InputError("nothing to plot: no node was down or marked unreachable. Pass faults to the Simulation")
-    is_marked = (health["condition"] != "Ready").astype(int)
-    # A node whose first change is a recovery was unhealthy from the start.
-    was_marked = is_marked.groupby(health["node"], observed=True).shift().fillna(1 - is_marked).astype(int)
-    initially_marked = int(was_marked[~health["node"].duplicated()].sum())
     edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     # The factor from nanoseconds to the unit of the time axis.
     unit = edges[-1] / run.until_ns
     ax = style.new_axes(ax, 9.0, 4.0)
-    # Each curve is given by the times at which its count changes, and by the change at each time.
-    down_at = np.concatenate([outages["down_s"], outages["up_s"]]) * 1e9
-    down_delta = np.repeat([1, -1], len(outages))
-    removed_ns = _removed_while_unreachable(health, frames.node_intervals)
-    marked_at = np.concatenate([np.zeros(initially_marked), health["time_ns"].to_numpy(), removed_ns])
-    marked_delta = np.concatenate([np.ones(initially_marked), is_marked - was_marked, np.full(len(removed_ns), -1)])
-    marked = "marked unreachable or not ready" if (health["condition"] == "NotReady").any() else "marked unreachable"
-    series = (("actually down", down_at, down_delta), (marked, marked_at, marked_delta))
-    for position, (label, at, delta) in enumerate(series):
-        order = np.argsort(at, kind="stable")
-        times = np.concatenate([[0], at[order], [run.until_ns]]) * unit
-        level = np.concatenate([[0], np.cumsum(delta[order])])
-        # Use an area and a line, because two lines would mostly overlap.
-        if position == 0:
-            ax.stairs(level, times, fill=True, color=style.SECOND, alpha=0.35, linewidth=0, label=label)
-        else:
-            ax.stairs(level, times, baseline=None, color=style.ACCENT, linewidth=1.4, label=label)
+    down = _down_nodes(outages, run.until_ns)
+    marked = _marked_nodes(health, frames.node_intervals, run.until_ns)
+    label = "marked unreachable or not ready" if (health["condition"] == "NotReady").any() else "marked unreachable"
+    # Use an area and a line, because two lines would mostly overlap.
+    ax.stairs(
+        down.nodes, down.edges_ns * unit, fill=True, color=style.SECOND, alpha=0.35, linewidth=0, label="actually down"
+    )
+    ax.stairs(marked.nodes, marked.edges_ns * unit, baseline=None, color=style.ACCENT, linewidth=1.4, label=label)
     style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
@@ -66,6 +53,49 @@ def failures(run: RunRecord, ax: Axes | None = None) -> Axes:
     evicted, restarts = (run.metrics[name][0] for name in ("pods_evicted", "restarts"))
     note = f"{run_caption(run)} {counted(int(evicted), 'pod')} evicted, {counted(int(restarts), 'container restart')}."
     return style.finish(ax, "Node failures", f"Simulated time ({scale})", "Nodes", note=note)
+
+
+class _NodeCount(NamedTuple):
+    """A number of nodes over time. It is `nodes[i]` from `edges_ns[i]` to `edges_ns[i + 1]`."""
+
+    edges_ns: Floats
+    nodes: Floats
+
+
+def _count_over_time(at_ns: Floats, changes: npt.NDArray[Any], until_ns: int) -> _NodeCount:
+    """Add up the changes of a count that starts at 0. They may be in any order."""
+    order = np.argsort(at_ns, kind="stable")
+    edges_ns = np.concatenate([[0], at_ns[order], [until_ns]])
+    return _NodeCount(edges_ns, nodes=np.concatenate([[0], np.cumsum(changes[order])]))
+
+
+def _down_nodes(outages: pd.DataFrame, until_ns: int) -> _NodeCount:
+    """Count the nodes that were actually down."""
+    at_ns = np.concatenate([outages["down_s"], outages["up_s"]]) * 1e9
+    return _count_over_time(at_ns, np.repeat([1, -1], len(outages)), until_ns)
+
+
+def _marked_nodes(health: pd.DataFrame, node_intervals: pd.DataFrame, until_ns: int) -> _NodeCount:
+    """Count the nodes that were marked unreachable or not ready, given the changes of their conditions."""
+    times_ns: list[float] = []
+    changes: list[int] = []
+    was_marked: dict[str, bool] = {}
+    for node, time_ns, condition in zip(health["node"], health["time_ns"], health["condition"], strict=True):
+        is_marked = condition != "Ready"
+        if node not in was_marked:
+            # A node whose first change is a recovery was unhealthy from the start.
+            was_marked[node] = not is_marked
+            if was_marked[node]:
+                times_ns.insert(0, 0)
+                changes.insert(0, 1)
+        times_ns.append(time_ns)
+        changes.append(int(is_marked) - int(was_marked[node]))
+        was_marked[node] = is_marked
+    # A marked node that is removed no longer counts.
+    for removed_ns in _removed_while_unreachable(health, node_intervals):
+        times_ns.append(removed_ns)
+        changes.append(-1)
+    return _count_over_time(np.array(times_ns, dtype=np.float64), np.array(changes, dtype=np.float64), until_ns)
 
 
 def detectors(run: RunRecord, ax: Axes | None = None) -> Axes:
@@ -137,12 +167,18 @@ def recoveries(run: RunRecord, ax: Axes | None = None) -> Axes:
 def _phase_edges_s(frame: pd.DataFrame, until_s: float) -> Floats:
     """Return float64[rows, 5]: the start and the end of each phase, in seconds since the failure began."""
     end_s = frame["recovered_s"].fillna(until_s)
+    # A failure that was never detected stays in the first phase.
     detected_s = frame["detected_s"].fillna(end_s)
-    # A pod that is not evicted waits for its container or its node, which belongs to the last phase.
+    # Without an eviction, the second and third phases are empty. The wait for the container or node is the last phase.
     evicted_s = frame["evicted_s"].fillna(detected_s)
-    rescheduled_s = frame["rescheduled_s"].fillna(end_s.where(frame["evicted_s"].notna(), detected_s))
+    # An evicted pod whose replacement was never bound stays in the third phase.
+    was_evicted = frame["evicted_s"].notna()
+    if_not_rescheduled_s = end_s.where(was_evicted, other=detected_s)
+    rescheduled_s = frame["rescheduled_s"].fillna(if_not_rescheduled_s)
     edges_s = np.column_stack([frame["start_s"], detected_s, evicted_s, rescheduled_s, end_s])
-    return np.asarray(np.maximum.accumulate(edges_s, axis=1) - edges_s[:, :1])
+    # The running maximum keeps a phase from ending before it starts.
+    ascending_s = np.maximum.accumulate(edges_s, axis=1)
+    return np.asarray(ascending_s - edges_s[:, :1])
 
 
 def _recovery_label(workload: str, cause: str, start_s: float) -> str:

@@ -106,7 +106,8 @@ class Allocator:
         if period_ns and self._round_ns == NEVER:
             # After an idle time, rounds resume at the next multiple of the period that has had no call.
             earliest_ns = max(now_ns, self._last_ns + 1)
-            self._round_ns = earliest_ns + -earliest_ns % period_ns
+            until_multiple_ns = -earliest_ns % period_ns
+            self._round_ns = earliest_ns + until_multiple_ns
         if not period_ns or now_ns >= min(self._round_ns, self._asked_ns):
             self._allocate(now_ns)
             progress.update_timed_speeds(now_ns)
@@ -138,7 +139,9 @@ class Allocator:
             return
         # Each changed job has either left, and loses its view, or is new, and gets one.
         for job in changed:
-            if views.pop(job, None) is None:
+            if job in views:
+                del views[job]
+            else:
                 views[job] = ActiveJob(inputs, job)
         listed = np.fromiter(views, dtype=np.int64, count=len(views))
         jobs = parts.table.by_submission(listed)
@@ -361,28 +364,28 @@ class _Placing(SchedulingPass):
             self._start_reserved(job, wanted, wanted.profile)
             return
         # `_place` reads the job's pods from `_waiting`, so that entry is replaced with each group of pods in turn.
-        # `whole_job` keeps the original entry, and `pods` holds the pods that are not bound yet.
-        waiting = whole_job = self._waiting[job]
-        pods = waiting.pods
+        whole_job = self._waiting[job]
+        entry = whole_job
+        bound_count = 0
         for count, allowed, description in self._groups(wanted):
-            self._waiting[job] = waiting._replace(pods=pods[:count], needed=count)
+            group = slice(bound_count, bound_count + count)
+            pods = whole_job.pods[group]
+            self._waiting[job] = entry._replace(pods=pods, needed=count)
             placed = self._place(job, allowed)
             if placed is None:
-                reason = self._shortage(pods[:count], allowed)
+                reason = self._shortage(pods, allowed)
                 name = self._parts.table.name_of(job)
                 self._waiting[job] = whole_job
-                # Undo the groups that are already bound.
-                if len(pods) < len(whole_job.pods):
-                    self._stopper.unbind_job(job)
+                if bound_count:
+                    self._stopper.unbind_job(job)  # Undo the earlier groups.
                 raise _DoesNotFit(f"{counted(count, 'pod')} of job {name} cannot run on {description}: {reason}")
             if wanted.gpus is None:
                 self._parts.bind(placed.pods, placed.nodes)
             else:
-                first = len(whole_job.pods) - len(pods)
-                self._bind_to_gpus(job, placed, wanted.gpus[first : first + count])
-            pods = pods[count:]
+                self._bind_to_gpus(job, placed, wanted.gpus[group])
+            bound_count += len(pods)
             # Later groups must stay in the topology domain of this one.
-            waiting = waiting._replace(peer_node=placed.nodes.item(0))
+            entry = entry._replace(peer_node=placed.nodes.item(0))
 
     def _start_reserved(self, job: int, wanted: _Wanted, profile: Profile) -> None:
         """Bind pods where the policy prefers if that breaks no reservation, and else on the reserved nodes.
@@ -399,21 +402,27 @@ class _Placing(SchedulingPass):
         # reservation lasts.
         free = profile.free_for(job)
         has_room = (np.maximum(free.resources, 0) >= needs.request[pods].min(axis=0)).all(axis=1)
-        room = self._choose_room(job, pods, has_room if wanted.allowed is None else has_room & wanted.allowed)
-        if room is None or not kernels.reservations.has_room(free, needs, *room):
-            if room is not None:
-                parts.placer.forget(room.pods)
-            # Second, try the reserved nodes. If the policy found no nodes at all, do so only if the pods have no
-            # constraints that depend on other pods.
-            may_fit = room is not None or parts.state.plain(pods).all()
-            if may_fit and self._bind_room(job, reservation.room._replace(pods=pods)):
+        preferred = self._choose_room(job, pods, has_room if wanted.allowed is None else has_room & wanted.allowed)
+        if preferred is not None:
+            if kernels.reservations.has_room(free, needs, *preferred):
+                parts.bind(preferred.pods, preferred.nodes)
+                profile.reserve(job, reservation._replace(room=preferred))
                 return
-            # Third, let the policy choose without regard to the reservations.
-            room = self._choose_room(job, pods, wanted.allowed)
-            self.has_intruded = room is not None and not kernels.reservations.has_room(free, needs, *room)
+            parts.placer.forget(preferred.pods)
+
+        # Second, try the reserved nodes. If the policy found no nodes at all, do so only if the pods have no
+        # constraints that depend on other pods.
+        if preferred is not None or parts.state.plain(pods).all():
+            is_bound = self._bind_room(job, reservation.room._replace(pods=pods))
+            if is_bound:
+                return
+
+        # Third, let the policy choose without regard to the reservations.
+        room = self._choose_room(job, pods, wanted.allowed)
         if room is None:
             name = parts.table.name_of(job)
             raise _DoesNotFit(f"job {name} cannot run on its reserved nodes or any others: a filter rejects them")
+        self.has_intruded = not kernels.reservations.has_room(free, needs, *room)
         parts.bind(room.pods, room.nodes)
         profile.reserve(job, reservation._replace(room=room))
 

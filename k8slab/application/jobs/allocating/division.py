@@ -8,7 +8,7 @@ cluster.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab import kernels
 from k8slab.application.jobs.allocating.reservations import Demand, Profile, Reservation, Room, Staying
@@ -19,6 +19,10 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.active_job import ActiveJob
     from k8slab.application.jobs.allocating.allocation_capacity import Capacity
     from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
+
+# The signs with which a room is added to a free capacity.
+_RELEASE: Final = 1
+_CHARGE: Final = -1
 
 
 class _Restriction(NamedTuple):
@@ -71,7 +75,7 @@ class Division:
         self._ungranted = Staying.until(kept, capacity).free if kept else capacity._free.copy()
         self._idle = self._ungranted.copy()
         for room in self._undecided.values():
-            self._add(self._idle, room, -1)
+            self._add(self._idle, room, _CHARGE)
         # The last result of `_needs_within`.
         self._restriction = _Restriction(None, None, self._needs)
 
@@ -112,31 +116,27 @@ class Division:
         held = self._undecided.pop(number, None)
         if held is not None:
             if accepts is None and self._may_stay(held, size, allowed, avoided):  # as most jobs do
-                self._add(self._ungranted, held, -1)
+                self._add(self._ungranted, held, _CHARGE)
                 self.rooms[number] = held
                 return True
-            self._add(self._idle, held, 1)
+            self._add(self._idle, held, _RELEASE)
 
         # The job may reuse the room of its earlier grant, so release that room for the search.
         earlier = self.rooms.get(number) or (self._held_room(job) if number in self._kept else None)
         if earlier is not None:
-            self._add_grant(earlier, 1)
+            self._add_grant(earlier, _RELEASE)
 
-        # Prefer the job's current room, unless it is on avoided nodes and there is idle room elsewhere. A job that
-        # cannot keep its room, and finds no such idle room, takes any room and may displace undecided jobs.
         current = self._own_room(job, size, allowed)
-        room = current
-        if current is None or (avoided is not None and any(avoided[current.nodes].tolist())):
-            demand = demand or self._capacity.demand(job, size)
-            if avoided is not None:
-                room = self._pack(self._idle, demand, self._needs_within(allowed, avoided)) or current
-            room = room or self._take_room(demand, self._needs_within(allowed, None))
+        if current is not None and (avoided is None or not any(avoided[current.nodes].tolist())):
+            room: Room | None = current
+        else:
+            room = self._best_room(demand or self._capacity.demand(job, size), current, allowed, avoided)
 
         if room is None or (accepts is not None and not accepts(room)):
             if earlier is not None:
-                self._add_grant(earlier, -1)
+                self._add_grant(earlier, _CHARGE)
             return False
-        self._add_grant(room, -1)
+        self._add_grant(room, _CHARGE)
         self.rooms[number] = room
         if room is current:
             self._moved.discard(number)
@@ -184,6 +184,21 @@ class Division:
             return None
         return room if kernels.reservations.has_room(self._ungranted, self._needs, *room) else None
 
+    def _best_room(
+        self, demand: Demand, current: Room | None, allowed: Mask | None, avoided: Mask | None
+    ) -> Room | None:
+        """Return room for a job that cannot keep its room (`current` is None), or whose room is on avoided nodes.
+
+        The choices are, in order: idle room outside the avoided nodes, the current room, and any allowed room.
+        """
+        if avoided is not None:
+            elsewhere = self._pack(self._idle, demand, self._needs_within(allowed, avoided))
+            if elsewhere is not None:
+                return elsewhere
+        if current is not None:
+            return current
+        return self._take_room(demand, self._needs_within(allowed, None))
+
     def _needs_within(self, allowed: Mask | None, avoided: Mask | None) -> PodNeeds:
         """Return the needs of pods that are restricted to some nodes. Consecutive grants mostly share the result."""
         if allowed is None and avoided is None:
@@ -201,7 +216,8 @@ class Division:
         if room is None or not self._undecided:  # Without undecided jobs, all ungranted room is idle.
             return room
         while (room := self._pack(self._idle, demand, needs)) is None:
-            self._add(self._idle, self._undecided.popitem()[1], 1)
+            _, displaced_room = self._undecided.popitem()
+            self._add(self._idle, displaced_room, _RELEASE)
         return room
 
     def _pack(self, free: FreeCapacity, demand: Demand, needs: PodNeeds) -> Room | None:
@@ -214,5 +230,5 @@ class Division:
         self._add(self._idle, room, sign)
 
     def _add(self, free: FreeCapacity, room: Room, sign: int) -> None:
-        """Release room with a sign of 1, or charge it with -1."""
+        """Change the free capacity by a room. `sign` is _RELEASE or _CHARGE."""
         kernels.capacity.add_pods(free, self._needs, *room, sign)
