@@ -30,12 +30,16 @@ def plot_counts(counts: pd.DataFrame, title: str, unit: str, bad: Collection[str
     """Draw a bar per row, with a part per column. The columns in `bad` get warm colors, and their rows come first."""
     is_bad = counts.columns.isin(list(bad))
     # `lexsort` sorts by its last key first: by the sum of the bad columns, and then by the total, both descending.
-    order = np.lexsort((-counts.sum(axis="columns"), -counts.loc[:, is_bad].sum(axis="columns")))
+    totals = counts.sum(axis="columns")
+    bad_totals = counts.loc[:, is_bad].sum(axis="columns")
+    order = np.lexsort((-totals, -bad_totals))
     shown = counts.iloc[order[:_MAX_BARS]]
     positions = np.arange(len(shown))
     left = np.zeros(len(shown))
-    for columns, colors in (shown.loc[:, is_bad], _BAD_COLORS), (shown.loc[:, ~is_bad], _OTHER_COLORS):
-        for (name, values), color in zip(columns.loc[:, columns.any()].items(), cycle(colors)):
+    for in_group, colors in ((is_bad, _BAD_COLORS), (~is_bad, _OTHER_COLORS)):
+        group = shown.loc[:, in_group]
+        nonzero = group.loc[:, group.any()]
+        for (name, values), color in zip(nonzero.items(), cycle(colors)):
             ax.barh(positions, values, 0.66, left=left, color=color, label=str(name))
             left += values.to_numpy()
     for position, total in zip(positions, left, strict=True):

@@ -45,8 +45,8 @@ class Window(NamedTuple):
 
     def covering(self, steps: Steps) -> Steps:
         """Return the steps that determine the values within the window."""
-        first, after_last = steps.start.searchsorted(self, side="right")
-        kept = slice(max(first - 1, 0), after_last)
+        first, after_last = steps.start.searchsorted((self.start, self.end), side="right")
+        kept = slice(max(first - 1, 0), after_last)  # The step before `first` gives the value at the window's start.
         return Steps(steps.start[kept], steps.value[kept])
 
 
@@ -160,7 +160,8 @@ def _aggregated(timeline: Timeline, window: Window) -> Timeline:
     means = {}
     for column in request_columns(stays):
         change = np.concatenate([stays[column], -stays[column]])
-        means[column] = (node_integrals(positions, nodes, change, edges, node_count) / np.diff(edges)).ravel().round(2)
+        integrals = node_integrals(positions, nodes, change, edges, node_count)
+        means[column] = (integrals / np.diff(edges)).ravel().round(2)
     node, time_bin = np.divmod(np.arange(node_count * bins), bins)
     cells = pd.DataFrame({"pod": -1, "node": node, "start": edges[time_bin], "end": edges[time_bin + 1], **means})
     cells = cells[cells[PODS] > 0].assign(ended_by="")
@@ -172,9 +173,12 @@ def _peaks(steps: Steps, window: Window) -> Steps:
     """Return the largest value in each of a fixed number of bins."""
     edges = np.linspace(window.start, window.end, _PEAK_BINS, endpoint=False)
     # Start with the value at each bin's left edge, which is 0 before the first step.
-    peaks = np.append(0.0, steps.value)[np.searchsorted(steps.start, edges, side="right")]
+    steps_before_edge = np.searchsorted(steps.start, edges, side="right")
+    peaks = np.append(0.0, steps.value)[steps_before_edge]
+    # Each step within the window can raise the peak of its bin.
     inside = (steps.start >= window.start) & (steps.start < window.end)
-    np.maximum.at(peaks, np.searchsorted(edges, steps.start[inside], side="right") - 1, steps.value[inside])
+    bin_of_step = np.searchsorted(edges, steps.start[inside], side="right") - 1
+    np.maximum.at(peaks, bin_of_step, steps.value[inside])
     return Steps(edges, peaks)
 
 

@@ -78,24 +78,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
         ("warm-up", format_duration(comparison.warmup_ns) if comparison.warmup_ns else "none"),
         ("seeds", f"{seeds:,}"),
     ]
-    text = (
-        "Wait times cover the jobs that started, and JCT and slowdown those that completed. Jain's index is 1 if all "
-        "tenants are equal."
-    )
-    if waits_again(comparison.frame):
-        text += " Only the total wait includes the time for which jobs were suspended or requeued."
-    if seeds > 1:
-        text += " Values are means over the seeds. Distributions, schedules and shares show the first seed."
-    if comparison.trials.blocks:
-        text += " Each seed drew one sample of the trace."
-    table = metric_table(comparison, dict.fromkeys(["jobs_completed", *comparison.main_metrics]))
-    sections = [section("Metrics", text, table=table), *differences_sections(comparison, comparison.main_metrics)]
-    if comparison.trials.blocks:
-        shown = with_total_wait(["jct_mean", "wait_mean", "wait_p50", "bounded_slowdown_mean"], comparison.frame)
-        legend = f"Means over the samples, with 95 % confidence intervals. {table_note(comparison, shown)}"
-        sections.insert(1, section("Intervals", legend, table=narrow_table(comparison, shown)))
-        if len(comparison.runs) > 1:
-            sections.insert(0, _ranking(comparison))
+    sections = _result_sections(comparison)
     if comparison.kueue_frames:
         sections += render_sections(kueue_sections(comparison.kueue_frames))
     distributions = _distributions(comparison) if len(jobs) else []
@@ -111,6 +94,34 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
     # The note of the section "Intervals" has the warning about unreliable intervals.
     notices = [notice for notice in comparison.notices if notice.code != "unreliable-interval"]
     return page(comparison, title, lead, facts, [*sections, *folded(details)], notices)
+
+
+def _result_sections(comparison: QueueComparison) -> list[dict[str, Any]]:
+    """Return the tables of metrics and differences. A resampled trace also gets a ranking and intervals."""
+    table = metric_table(comparison, dict.fromkeys(["jobs_completed", *comparison.main_metrics]))
+    metrics = section("Metrics", _metrics_text(comparison), table=table)
+    differences = differences_sections(comparison, comparison.main_metrics)
+    if not comparison.trials.blocks:
+        return [metrics, *differences]
+    shown = with_total_wait(["jct_mean", "wait_mean", "wait_p50", "bounded_slowdown_mean"], comparison.frame)
+    legend = f"Means over the samples, with 95 % confidence intervals. {table_note(comparison, shown)}"
+    intervals = section("Intervals", legend, table=narrow_table(comparison, shown))
+    ranking = [_ranking(comparison)] if len(comparison.runs) > 1 else []
+    return [*ranking, metrics, intervals, *differences]
+
+
+def _metrics_text(comparison: QueueComparison) -> str:
+    text = (
+        "Wait times cover the jobs that started, and JCT and slowdown those that completed. Jain's index is 1 if all "
+        "tenants are equal."
+    )
+    if waits_again(comparison.frame):
+        text += " Only the total wait includes the time for which jobs were suspended or requeued."
+    if len(comparison.trials.seeds) > 1:
+        text += " Values are means over the seeds. Distributions, schedules and shares show the first seed."
+    if comparison.trials.blocks:
+        text += " Each seed drew one sample of the trace."
+    return text
 
 
 def _ranking(comparison: QueueComparison) -> dict[str, Any]:

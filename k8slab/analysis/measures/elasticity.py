@@ -117,7 +117,8 @@ class Elasticity(Reporter):
         # Division that rounds up.
         demand = -(-load.at(middles_ns) // capacity_milli)
         # The supply is that of the last change before each middle, and 0 before the first change.
-        supply = np.append(0, changes["serving"])[supply_ns.searchsorted(middles_ns, side="right")]
+        changes_so_far = supply_ns.searchsorted(middles_ns, side="right")
+        supply = np.append(0, changes["serving"])[changes_so_far]
         # Merge the consecutive intervals in which neither curve changes.
         is_new = np.append(True, (np.diff(demand) != 0) | (np.diff(supply) != 0))
         edges_s = np.append(edges_ns[:-1][is_new], run.until_ns) / SECOND_NS
@@ -210,8 +211,10 @@ def _demand_times(load: Load | RecordedLoad, capacity_milli: int, until_ns: int)
     if 2 * periods * (highest - lowest + 1) > STEPS.maximum:
         raise InputError("the demand changes too often. Shorten the run, or raise cpu_per_replica or the load's period")
     # The load is rounded to whole mCPU, so it exceeds a multiple of the capacity from half a mCPU above it.
-    cosines = (np.arange(lowest, highest + 1) * capacity_milli + 0.5 - mean_milli) / amplitude_milli
-    offsets_ns = np.rint(np.arccos(cosines[np.abs(cosines) < 1]) / (2 * np.pi) * period_ns).astype(np.int64)
+    thresholds_milli = np.arange(lowest, highest + 1) * capacity_milli + 0.5
+    cosines = (thresholds_milli - mean_milli) / amplitude_milli
+    is_crossed = np.abs(cosines) < 1
+    offsets_ns = np.rint(np.arccos(cosines[is_crossed]) / (2 * np.pi) * period_ns).astype(np.int64)
     peaks_ns = duration_ns(load.peak) % period_ns + period_ns * (np.arange(periods) - 1)
     return np.asarray(np.add.outer(peaks_ns, np.concatenate([-offsets_ns, offsets_ns])).ravel())
 

@@ -60,7 +60,8 @@ def _unchecked_limits(run: RunRecord, containers: PodContainers, resource: str) 
             # Any container may account for all of a measured sum. An assumed usage is a fraction of each request.
             share = 1.0 if has_samples else container.requests[axis] / max(declared.requests[axis], 1)
             is_named = container.name in containers.shares[resource].names(row)
-            if not is_named and peaks[row] * share > limits.get(container.name, np.inf) + 1:
+            may_exceed = peaks[row] * share > limits.get(container.name, np.inf) + 1
+            if may_exceed and not is_named:
                 amount = format_amount(resource, round(limits[container.name]))
                 found.setdefault((subject, container.name), f"{amount} of {container.name} in {subject}")
     return list(found.values())

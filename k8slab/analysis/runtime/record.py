@@ -176,6 +176,7 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         # A custom reporter may have taken any name but these, so the custom reporters must run first.
         if name not in FIRST_FRAMES and name not in RESERVED_FRAMES and self._complete is not None:
             self._complete()
+        # Listing the names runs the custom reporters, which may add the frame.
         if name not in self._cache and name not in list(self):
             raise UnknownName("frame", name, list(self))
         return self._built(name)
@@ -432,7 +433,8 @@ class RunRecord(TextFromAnswer):
                 self._claim(owner, "frame", name, frames._cache, taken=is_taken)
                 frames._cache[name] = partial(build, name, frame) if callable(frame) else build(name, frame)
         with reporting.blamed_on(owner, "metrics"):
-            later: list[str] = getattr(reporter, "__k8slab_later_metrics__", list)()
+            list_later = getattr(reporter, "__k8slab_later_metrics__", None)
+            later: list[str] = [] if list_later is None else list_later()
             for name, metric in reporting.checked_names(reporter.metrics(self), "metric").items():
                 name = self._give_way(name, is_later=name in later)
                 is_taken = name in RESERVED_METRICS or (name in FIRST_METRICS and name in metrics)
@@ -442,15 +444,15 @@ class RunRecord(TextFromAnswer):
     def _give_way(self, name: str, *, is_later: bool) -> str:
         """Return the name under which to store a reporter's metric.
 
-        A metric that a reporter of k8slab gained in a later release (`is_later`) leaves its name to a user's metric,
-        whichever of the two is added first.
+        A reporter of k8slab, such as `ResponseTime`, can gain a metric in a later release (`is_later`). If a user's
+        reporter has a metric of the same name, the user's metric keeps the name, whichever of the two is added first.
         """
-        is_owned = ("metric", name) in self._owners
-        if is_later and is_owned:
-            return DISPLACED + name
         if is_later:
+            if ("metric", name) in self._owners:  # The user's metric came first.
+                return DISPLACED + name
             self._later_metrics |= {name}
-        elif name in self._later_metrics:
+            return name
+        if name in self._later_metrics:  # The metric of k8slab came first, so move it aside.
             self._later_metrics -= {name}
             self._metrics[DISPLACED + name] = self._metrics.pop(name)
             self._owners["metric", DISPLACED + name] = self._owners.pop(("metric", name))
@@ -461,10 +463,13 @@ class RunRecord(TextFromAnswer):
 
         Raises InputError if another custom reporter has the name, or if k8slab keeps it (`taken`).
         """
-        first = self._owners.get((kind, name), "k8slab" if taken else owner)
-        if first != owner:
-            raise InputError(f"{first} already uses the {kind} name {name!r}. Choose another name")
-        if name in results and (kind, name) not in self._owners:
+        holder = self._owners.get((kind, name))
+        if holder is None and taken:
+            holder = "k8slab"
+        if holder is not None and holder != owner:
+            raise InputError(f"{holder} already uses the {kind} name {name!r}. Choose another name")
+        is_built_in = name in results and (kind, name) not in self._owners
+        if is_built_in:
             results[DISPLACED + name] = results.pop(name)
         self._owners[kind, name] = owner
 

@@ -47,19 +47,29 @@ def _differing(path: str, first: Any, second: Any) -> Iterator[tuple[str, str, s
     """
     if first is second:
         return
-    if isinstance(first, tuple) and isinstance(second, tuple) and len(first) == len(second):
-        for a, b in zip(first, second, strict=True):
-            yield from _differing(path, a, b)
-    elif isinstance(first, tuple) and isinstance(second, tuple):
-        common = set(map(repr, first)) & set(map(repr, second))
-        only_first, only_second = ([item for item in side if repr(item) not in common] for side in (first, second))
-        yield f"other {path}" if common else path, _text(only_first), _text(only_second)
-    elif _text(first) != _text(second) or not is_dataclass(first) or path in ("policy", "queue"):
+    if isinstance(first, tuple) and isinstance(second, tuple):
+        yield from _differing_items(path, first, second)
+        return
+    is_compared_by_field = _text(first) == _text(second) and is_dataclass(first) and path not in ("policy", "queue")
+    if not is_compared_by_field:
         if repr(first) != repr(second):
             yield path, _text(first), _text(second)
     elif type(first) is type(second):
         for field in fields(first):
             yield from _differing(f"{path}.{field.name}", getattr(first, field.name), getattr(second, field.name))
+
+
+def _differing_items(path: str, first: tuple[Any, ...], second: tuple[Any, ...]) -> Iterator[tuple[str, str, str]]:
+    """Like `_differing`, for two tuples."""
+    if len(first) == len(second):
+        for first_item, second_item in zip(first, second, strict=True):
+            yield from _differing(path, first_item, second_item)
+        return
+    common = set(map(repr, first)) & set(map(repr, second))
+    only_first = [item for item in first if repr(item) not in common]
+    only_second = [item for item in second if repr(item) not in common]
+    label = f"other {path}" if common else path
+    yield label, _text(only_first), _text(only_second)
 
 
 def _text(value: Any) -> str:
