@@ -6,7 +6,7 @@ import numpy as np
 
 from k8slab import kernels
 from k8slab.application.jobs.scheduling_pass import QueueParts
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.ports.state import is_terminating
 
 
@@ -27,54 +27,62 @@ class Candidates:
         self._parts = parts
         self._jobs = jobs
 
-        # Sort the pods by the place of their job, and count the pods at each place.
-        place_of = np.empty(parts.table.count, dtype=np.int64)
-        place_of[jobs] = np.arange(len(jobs))
-        pod_places = place_of[parts.table.job_of[pods]]
-        pods = pods[pod_places.argsort(kind="stable")]
-        sizes = np.bincount(pod_places)
-        # The place in the queue of each running job.
-        (self._place,) = sizes.nonzero()
-        # Running job i is at `_place[i]`, and has `pods[bounds[i] : bounds[i + 1]]`.
+        # The running jobs are numbered in the queue's order. Running job i is at the place `_place[i]`.
+        place_of_job = np.empty(parts.table.count, dtype=np.int64)
+        place_of_job[jobs] = np.arange(len(jobs))
+        job_of_pod = parts.table.job_of[pods]
+        place_of_pod = place_of_job[job_of_pod]
+        pod_count_at_place = np.bincount(place_of_pod)
+        (self._place,) = pod_count_at_place.nonzero()
+
+        # Running job i has the pods `sorted_pods[bounds[i] : bounds[i + 1]]`.
+        sorted_pods = pods[place_of_pod.argsort(kind="stable")]
         bounds = np.zeros(len(self._place) + 1, dtype=np.int64)
-        sizes[self._place].cumsum(out=bounds[1:])
-        self._running = kernels.victims.RunningJobs(bounds, pods, *parts.model.held(pods))
+        pod_count_at_place[self._place].cumsum(out=bounds[1:])
+        self._running = kernels.victims.RunningJobs(bounds, sorted_pods, *parts.model.held(sorted_pods))
 
-        # For each running job: whether none of its pods is terminating, and the sum of its pods' requests.
-        stays = ~np.logical_or.reduceat(is_terminating(parts.state, pods), bounds[:-1])
-        requests = np.add.reduceat(parts.state.pod_request.take(pods, axis=0), bounds[:-1])
-        # A terminating job keeps its capacity, so it neither frees nor asks for any.
-        requests[~stays] = 0
+        # The remaining arrays are indexed by running job. `reduceat` combines the values of each job's pods.
+        is_stopping = np.logical_or.reduceat(is_terminating(parts.state, sorted_pods), bounds[:-1])
+        requests = np.add.reduceat(parts.state.pod_request.take(sorted_pods, axis=0), bounds[:-1])
+        # A job that is already stopping keeps its capacity, so it neither frees nor asks for any.
+        requests[is_stopping] = 0
+        would_fit = self._would_fit_if_refilled(requests, least, free_total)
 
-        # Fill the emptied cluster in the queue's order. `within_capacity` says, by place, which jobs fit.
-        # The `einsum` sums the requests over the jobs.
-        wanted = least.copy()
-        wanted[self._place] = requests
-        within_capacity = np.empty(len(jobs), dtype=np.bool_)
-        kernels.victims.fill_in_order(free_total + np.einsum("ij->j", requests), wanted, within_capacity)
+        # Later places get lower keys. Adding the number of places puts the jobs that would fit after all others.
+        sort_key = would_fit * len(jobs) - self._place
+        order = sort_key.argsort()
+        # The running jobs that can still be stopped, in the order in which they are tried.
+        self._order = order[~is_stopping[order]]
 
-        # The sort key puts the jobs that did not fit first, and later places before earlier ones within each group.
-        order = (within_capacity[self._place] * len(jobs) - self._place).argsort()
-        # The running jobs that can still be stopped, as indices into `_place`, in the order in which they are tried.
-        self._order = order[stays[order]]
+    def _would_fit_if_refilled(self, running_requests: Ints, least: Ints, free_total: Ints) -> Mask:
+        """Return which running jobs would fit if the cluster were emptied and then filled in the queue's order."""
+        request_at_place = least.copy()
+        request_at_place[self._place] = running_requests
+        emptied_total = free_total + np.einsum("ij->j", running_requests)  # The `einsum` sums over the jobs.
+        fits_at_place = np.empty(len(self._jobs), dtype=np.bool_)
+        kernels.victims.fill_in_order(emptied_total, request_at_place, fits_at_place)
+        return fits_at_place[self._place]
 
     def victims(self, place: int) -> list[int]:
         """Return the places of the jobs that must stop for the job at `place`. Empty if stopping all is not enough."""
         model = self._parts.model
         job = self._jobs.item(place)
         waiting = self._parts.tracker.waiting[job]
-        later = self._order[self._place[self._order] > place]
+        candidate_places = self._place[self._order]
+        later = self._order[candidate_places > place]
         free = self._parts.free_now.capacity.copy()
         count = kernels.victims.select_victims(
             free, model.needs, waiting.pods, waiting.needed, model.domains(job, waiting), self._running, later
         )
         # The kernel has tried the first `count` candidates, and has overwritten those that may keep running with -1.
         tried = later[:count]
-        places: list[int] = self._place[tried[tried >= 0]].tolist()
+        must_stop = tried[tried >= 0]
+        places: list[int] = self._place[must_stop].tolist()
         return places
 
     def remove(self, places: list[int]) -> None:
         """Record that the jobs at these places have stopped."""
         is_stopped = np.zeros(len(self._jobs), dtype=np.bool_)
         is_stopped[places] = True
-        self._order = self._order[~is_stopped[self._place[self._order]]]
+        candidate_places = self._place[self._order]
+        self._order = self._order[~is_stopped[candidate_places]]

@@ -158,8 +158,12 @@ class CapacityModel:
         if self._devices.allocatable != self._state.allocatable.tobytes():
             self._devices = self._read_devices()
         # Topology -1 has one domain with all nodes, which stays valid while the number of nodes is the same.
-        whole = self._domains.get(-1)
-        self._domains = {-1: whole} if whole and len(whole[1]) == self._state.node_count else {}
+        all_nodes = self._domains.get(-1)
+        self._domains = {}
+        if all_nodes is not None:
+            _, domain_of = all_nodes
+            if len(domain_of) == self._state.node_count:
+                self._domains[-1] = all_nodes
         self._tree = None
         self.other_pods_changed()
 
@@ -245,10 +249,13 @@ class CapacityModel:
         """Return the nodes' GPU devices. If single devices are not tracked, D is 0 and every size is -1."""
         state = self._state
         allocatable = state.allocatable.tobytes()
-        if self._has_devices and (nodes := state.node_columns()).devices is not None and nodes.devices.used.shape[1]:
-            free, size = free_devices(nodes)
-            return _NodeDevices(free + nodes.devices.used, size, allocatable)
-        return _NodeDevices(np.zeros((state.node_count, 0), dtype=np.int64), np.full(state.node_count, -1), allocatable)
+        if self._has_devices:
+            nodes = state.node_columns()
+            if nodes.devices is not None and nodes.devices.used.shape[1]:
+                free, size = free_devices(nodes)
+                return _NodeDevices(capacity=free + nodes.devices.used, size=size, allocatable=allocatable)
+        no_devices = np.zeros((state.node_count, 0), dtype=np.int64)
+        return _NodeDevices(capacity=no_devices, size=np.full(state.node_count, -1), allocatable=allocatable)
 
     @property
     def device_count(self) -> int:
@@ -342,25 +349,33 @@ class CapacityModel:
         if waiting.peer_node < 0:
             return domains
         domain = domain_of[waiting.peer_node]
-        # Two bounds describe one domain. A single bound describes none, for a peer on a node without the label.
-        return domains._replace(bounds=domains.bounds[domain : domain + 2] if domain >= 0 else domains.bounds[:1])
+        if domain < 0:
+            # The running pods are on a node without the label, so no domain is usable. A single bound describes none.
+            return domains._replace(bounds=domains.bounds[:1])
+        # Keep only the start and the end of that domain.
+        return domains._replace(bounds=domains.bounds[domain : domain + 2])
 
     def domains_by(self, topology: int) -> tuple[Domains, Ints]:
         """Return the domains of a topology key, and the domain of each node. Key -1 has one domain with all nodes."""
         if topology not in self._domains:
-            nodes = self._state.node_columns()
-            domain_of = np.full(len(nodes), 0 if topology < 0 else -1)
-            key = list(self._table.topology_keys)[topology] if topology >= 0 else ""
-            if key in self.levels:  # Racks of the same name in different blocks are different domains.
-                domain_of[self.tree.nodes] = self.tree.domains_of_nodes(self.levels.index(key))
-            elif key in nodes.labels:
-                domain_of = nodes.labels[key].codes.astype(np.int64)
+            domain_of = self._domain_of_nodes(topology)
             # Sort the nodes by domain, so that domain k has `order[bounds[k] : bounds[k + 1]]`. The nodes without a
             # domain (-1) come before the first bound. Domains [1, -1, 0, 1] give order [1, 2, 0, 3], bounds [1, 2, 4].
             order = np.argsort(domain_of, kind="stable")
             bounds = np.searchsorted(domain_of[order], np.arange(domain_of.max(initial=0) + 2))
             self._domains[topology] = kernels.capacity.Domains(order, bounds), domain_of
         return self._domains[topology]
+
+    def _domain_of_nodes(self, topology: int) -> Ints:
+        """Return each node's domain for a topology key, int64[N], or -1 for a node that lacks the label."""
+        nodes = self._state.node_columns()
+        domain_of = np.full(len(nodes), 0 if topology < 0 else -1)
+        key = list(self._table.topology_keys)[topology] if topology >= 0 else ""
+        if key in self.levels:  # Racks of the same name in different blocks are different domains.
+            domain_of[self.tree.nodes] = self.tree.domains_of_nodes(self.levels.index(key))
+        elif key in nodes.labels:
+            return nodes.labels[key].codes.astype(np.int64)
+        return domain_of
 
     def fits(self, free: FreeCapacity, job: int, waiting: WaitingJob) -> bool:
         """Return whether first fit places enough of a job's pods in one domain."""
@@ -426,12 +441,17 @@ class CapacityModel:
             return np.zeros(len(members), dtype=np.bool_)
         requests = self._state.pod_request[members]
         classes = self._classes.class_of[members]
-        step = requests[1:] - requests[:-1]
         is_last = np.zeros(len(members), dtype=np.bool_)
         # A job ends just before the next begins. For the first job, the index -1 marks the last job's last pod.
         is_last[first - 1] = True
+
+        # Compare each pod from the second on with the previous pod.
+        increase = requests[1:] - requests[:-1]
+        requests_more = (increase > 0).any(axis=1)
+        requests_other = increase.any(axis=1)
+        has_other_class = classes[1:] != classes[:-1]
         irregular = np.zeros(len(members), dtype=np.bool_)
-        irregular[1:] = (classes[1:] != classes[:-1]) | np.where(is_last[1:], (step > 0).any(axis=1), step.any(axis=1))
+        irregular[1:] = has_other_class | np.where(is_last[1:], requests_more, requests_other)
         irregular[first] = False
         return irregular
 

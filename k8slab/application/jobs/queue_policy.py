@@ -199,10 +199,14 @@ class QueuePolicy:
         # The name identifies a built-in policy, so only the functions of a custom policy are hashed.
         functions = () if self in QUEUES.values() else FUNCTIONS
         hashes = {key: lambda_safe_hash(getattr(self, key)) for key in functions if getattr(self, key) is not None}
-        used = [key for key in ("preemption", "every", "topology") if getattr(self, key) is not None]
-        settings = {key: str(getattr(self, key)) for key in used}
-        follows = {"follows": paper} if hashes and (paper := self._baseline()) else {}
-        return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes, **follows}
+        description: dict[str, str] = {"name": self.name, "when_blocked": self.when_blocked}
+        for key in ("preemption", "every", "topology"):
+            if getattr(self, key) is not None:
+                description[key] = str(getattr(self, key))
+        description.update(hashes)
+        if hashes and (baseline := self._baseline()):
+            description["follows"] = baseline
+        return description
 
     def _baseline(self) -> str:
         """Return the name of the built-in queue from a paper that this queue is a variant of, or ""."""

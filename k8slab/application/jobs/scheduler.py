@@ -269,8 +269,10 @@ class JobScheduler(SchedulingController):
         if self._needs_pass or self._read_version != self._state.version:
             return now_ns
         others_ns = super().next_ns(now_ns)
-        if others_ns is None or self._retry_ns is None:
-            return self._retry_ns if others_ns is None else others_ns
+        if others_ns is None:
+            return self._retry_ns
+        if self._retry_ns is None:
+            return others_ns
         return min(others_ns, self._retry_ns)
 
     def run_once(self, now_ns: int) -> None:

@@ -175,11 +175,9 @@ class SchedulingPass:
             jobs = jobs[max(count, 1) :]
             # After a failure, drop the jobs that would fail too: by the capacity test if that test stopped the job, and
             # otherwise by asking the placer.
-            if not count and not self._may_fit(head):
-                jobs = self._fitting(jobs)
-            elif not count:
-                jobs = self._without_leading_failures(jobs)
-            if count and by_share:
+            if not count:
+                jobs = self._without_leading_failures(jobs) if self._may_fit(head) else self._fitting(jobs)
+            elif by_share:
                 jobs = self._in_order(jobs)
 
     def _without_leading_failures(self, jobs: Ints) -> Ints:
@@ -271,7 +269,9 @@ class SchedulingPass:
         pods = np.concatenate([self._waiting[job].pods for job in jobs.tolist()])
         nodes = parts.placer.place(pods)
         count = _leading_count(nodes >= 0)
-        parts.placer.forget(pods[count:][nodes[count:] >= 0])
+        # The pods after the first failure are not bound, so withdraw those that got a node.
+        later_pods = pods[count:]
+        parts.placer.forget(later_pods[nodes[count:] >= 0])
         if count:
             parts.attempts += count
             self._bind(pods[:count], nodes[:count])
@@ -331,7 +331,9 @@ class SchedulingPass:
         while (remaining := domain_of >= 0).any():
             preferred = placer.place_within(waiting.pods[:1], remaining).item(0)
             placer.forget(waiting.pods[:1])
-            in_domain = domain_of == domain_of[preferred if preferred >= 0 else remaining.argmax()]
+            if preferred < 0:
+                preferred = int(remaining.argmax())
+            in_domain = domain_of == domain_of[preferred]
             placed = self._accept(waiting, placer.place_within(waiting.pods, in_domain))
             if placed is not None:
                 return placed
@@ -343,8 +345,6 @@ class SchedulingPass:
     def _backfill(self, head: int, jobs: Ints) -> None:
         """Start the jobs that end by the head's shadow time, or that leave room for the head then."""
         queue = self._parts.queue
-        now_ns = self._inputs.now_ns
-        progress = self._inputs.progress
         if queue.when_blocked != "backfill":
             return
         jobs = self._fitting(jobs)
@@ -353,23 +353,32 @@ class SchedulingPass:
         if queue.backfill_order is not None:
             jobs = jobs[sort_positions(queue.backfill_order, self._inputs, jobs)]
 
-        # Keep the jobs that may end within the window before the shadow time, or may fit the spare capacity.
         reservation = self._reserve(head)
-        window_ns = np.inf if reservation.shadow_ns == NEVER else reservation.shadow_ns - now_ns
-        time_ns: Ints | Floats = self._parts.table.estimate_ns[jobs]
-        if progress is not None:
-            # A job's speed depends on its nodes, so this is a lower bound, and each start is checked again.
-            pods = np.array([self._waiting[job].pods.item(0) for job in jobs.tolist()])
-            time_ns = progress.time_left_ns(pods, time_ns, now_ns, progress.top_speed)
-        overruns = time_ns > window_ns
+        window_ns = np.inf if reservation.shadow_ns == NEVER else reservation.shadow_ns - self._inputs.now_ns
+        # A job is eligible if it may end within the window before the shadow time, or may fit the spare capacity.
+        overruns = self._shortest_times_ns(jobs) > window_ns
         eligible = ~overruns
         if reservation.has_spare:
             eligible |= _is_within(self._parts.tracker.least.take(jobs, axis=0), self._spare(reservation, head))
-        jobs = jobs[eligible]
-        overruns = overruns[eligible]
-        # Go through the jobs that need a check of their own. The jobs between them surely end in time, so they start
-        # together. `first` is the position of the first job that has not had its turn.
-        needs_check = overruns if progress is None else np.ones(len(jobs), dtype=np.bool_)
+        self._start_behind_head(head, reservation, window_ns, jobs=jobs[eligible], overruns=overruns[eligible])
+
+    def _shortest_times_ns(self, jobs: Ints) -> Ints | Floats:
+        """Return the estimated run time of each waiting job. If speeds depend on the nodes, it is a lower bound."""
+        progress = self._inputs.progress
+        estimate_ns = self._parts.table.estimate_ns[jobs]
+        if progress is None:
+            return estimate_ns
+        first_pods = np.array([self._waiting[job].pods.item(0) for job in jobs.tolist()])
+        return progress.time_left_ns(first_pods, estimate_ns, self._inputs.now_ns, progress.top_speed)
+
+    def _start_behind_head(
+        self, head: int, reservation: _Reservation, window_ns: float, *, jobs: Ints, overruns: Mask
+    ) -> None:
+        """Give each job its turn, in order. `overruns` marks the jobs that cannot end within the window."""
+        # With progress, a job's run time is known only once it has nodes, so every job needs a check of its own.
+        needs_check = overruns if self._inputs.progress is None else np.ones(len(jobs), dtype=np.bool_)
+        # The jobs between two checks surely end in time, so they start together. `first` is the position of the
+        # first job that has not had its turn.
         first = 0
         for position in needs_check.nonzero()[0].tolist():
             if first < position:

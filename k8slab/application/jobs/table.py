@@ -160,17 +160,17 @@ class JobTable:
         """Add the jobs of pods that are sorted by arrival. Without `gangs`, each pod is a job."""
         if not len(pods):
             return
-        # Group the pods by job. Here, jobs and pods are numbered within the batch. `job` is indexed by pod, and `size`,
-        # `first` and `leader` by job. `order` lists the pods job by job, largest first, and job j starts at
-        # `order[first[j]]`. If each pod is its own job, `job` is 0, 1, 2, ..., which is that order already.
-        job = job_numbers(pods) if gangs and GANG in pods.labels else np.arange(len(pods))
-        size = np.bincount(job)
-        order = job if len(size) == len(pods) else np.lexsort((*-_size_keys(pods), job))
+        # Here, jobs and pods are numbered within the batch.
+        job = job_numbers(pods) if gangs and GANG in pods.labels else np.arange(len(pods))  # by pod
+        size = np.bincount(job)  # by job
+        has_only_single_pods = len(size) == len(pods)
+        # `order` lists the pods job by job, largest first. The pods of job j start at `order[first[j]]`.
+        order = np.arange(len(pods)) if has_only_single_pods else np.lexsort((*-_size_keys(pods), job))
         first = np.cumsum(size) - size
         leader = order[first]
 
         def per_job(operation: np.ufunc, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
-            return values if len(size) == len(pods) else operation.reduceat(values[order], first)
+            return values if has_only_single_pods else operation.reduceat(values[order], first)
 
         # Reduce the values of the pods to one for each job. `fmax` ignores NaN, which marks a missing value.
         longest_ns = per_job(np.maximum, duration_ns)
@@ -191,7 +191,8 @@ class JobTable:
         total = per_job(np.add, pods.requests)
         if nominal.any():
             self.has_elastic = True
-            total = np.where(nominal[:, None] > 0, pods.requests[leader] * nominal.astype(np.int64)[:, None], total)
+            nominal_total = pods.requests[leader] * nominal.astype(np.int64)[:, None]
+            total = np.where(nominal[:, None] > 0, nominal_total, total)
 
         # Append the batch, with its numbers shifted past the existing jobs and members.
         self._batches.append((pods, leader))
@@ -245,10 +246,13 @@ def job_numbers(pods: PodColumns) -> Ints:
     # By pod: the earliest pod of its gang, or the pod itself if it has no gang.
     leader = np.arange(len(pods))
     in_gang = np.flatnonzero(keys >= 0)
-    _, first, inverse = np.unique(keys[in_gang], return_index=True, return_inverse=True)
-    leader[in_gang] = in_gang[first][inverse]
+    _, first_of_gang, gang_of_member = np.unique(keys[in_gang], return_index=True, return_inverse=True)
+    earliest_pod_of_gang = in_gang[first_of_gang]
+    leader[in_gang] = earliest_pod_of_gang[gang_of_member]
     # A pod that is its own leader starts a new job. Each pod gets the number of its leader's job.
-    return np.asarray((np.cumsum(leader == np.arange(len(pods))) - 1)[leader])
+    starts_job = leader == np.arange(len(pods))
+    job_of_leader = np.cumsum(starts_job) - 1
+    return np.asarray(job_of_leader[leader])
 
 
 def _size_keys(pods: PodColumns) -> Ints:
@@ -256,9 +260,10 @@ def _size_keys(pods: PodColumns) -> Ints:
 
     Callers negate the keys to put the largest pod first.
     """
-    requests = pods.requests.T
-    # `lexsort` sorts by the last key first, so memory and CPU are swapped.
-    return np.concatenate([requests[1::-1], requests[2:]])
+    by_resource = pods.requests.T
+    # `lexsort` sorts by the last key first. Row 0 is CPU and row 1 is memory, so these two are swapped.
+    memory_then_cpu = by_resource[1::-1]
+    return np.concatenate([memory_then_cpu, by_resource[2:]])
 
 
 def _array(pods: PodColumns, name: str) -> Floats:
@@ -304,7 +309,7 @@ def _renumber(column: Codes[str] | None, rows: Ints, numbers: dict[str, int]) ->
     codes = column.codes[rows]
     # By code: the number of its value. The extra last entry stays -1, and the code -1 selects it.
     translation = np.full(len(column.values) + 1, -1)
-    # Visit only the codes that occur. Adding 1 makes room for the code -1, whose count is then dropped.
-    for code in np.flatnonzero(np.bincount(codes + 1)[1:]).tolist():
+    count_by_code = np.bincount(codes[codes >= 0])
+    for code in np.flatnonzero(count_by_code).tolist():
         translation[code] = numbers.setdefault(column.values[code], len(numbers))
     return translation[codes]

@@ -63,8 +63,8 @@ class Topology:
     def __post_init__(self) -> None:
         if not isinstance(self.levels, list | tuple) or not all(isinstance(name, str) and name for name in self.levels):
             raise InputError(f'Topology: levels is {self.levels!r}; expected node labels, such as ["block", "rack"]')
-        levels = [*map(topology_key, self.levels)]
-        if HOSTNAME not in levels[-1:]:
+        levels = [topology_key(name) for name in self.levels]
+        if not levels or levels[-1] != HOSTNAME:
             levels.append(HOSTNAME)
         if len(set(levels)) < len(levels):
             raise InputError(f"Topology: levels is {self.levels!r}; expected each label once, and the node only last")
@@ -131,11 +131,15 @@ class TopologyPlacer:
         domains = parts.model.domains(job, waiting)
         if len(domains.bounds) > 1:
             usable[domains.nodes[domains.bounds[0] : domains.bounds[-1]]] = True
-        usable &= needs.allowed[needs.node_class[waiting.pods[0]]] & (True if nodes is None else nodes)
-        # By node: the most pods that it may get. The number of the job's pods stands for no limit. Only the policy's
-        # filters know that a GPU is partly used, for example, so each rejection lowers the node's limit to the pods
-        # that were accepted there, and the choice is repeated.
+        pod_class = needs.node_class[waiting.pods[0]]
+        usable &= needs.allowed[pod_class]
+        if nodes is not None:
+            usable &= nodes
+
+        # By node: the most pods that it may get. At first, a usable node may get all of them.
         limits = usable * len(waiting.pods)
+        # The policy's filters can reject a pod that fits by count, for example because a GPU is partly used. The
+        # node's limit then drops to the number of pods that were accepted there, and the choice is repeated.
         while True:
             chosen = self._assign(job, waiting, free.resources, limits)
             if chosen is None:
@@ -160,27 +164,38 @@ class TopologyPlacer:
         """
         tree = self._parts.model.tree
         request = self.requests[job]
+        pod_count = len(waiting.pods)
         worker_request, leader_request = self._parts.state.pod_request[waiting.pods[[0, -1]]]
-        # With the node as the last level, each leaf of the tree is one node, and `tree.nodes` has its row. `place`
-        # takes the number of pods that fit on each leaf. It returns the chosen leaves, or a string that says why it
-        # failed.
+        is_limited = limits < pod_count
         fitting = fitting_pods(free, worker_request)
-        pods_per_leaf = np.where(limits < len(waiting.pods), np.minimum(fitting, limits), fitting)[tree.nodes]
-        count = len(waiting.pods)
+        workers_by_node = np.where(is_limited, np.minimum(fitting, limits), fitting)
+        # Each leaf of the tree is one node, and `tree.nodes` has its row. `place` takes the number of pods that fit on
+        # each leaf. It returns the chosen leaves, or a string that says why it failed.
+        pods_per_leaf = workers_by_node[tree.nodes]
+
+        worker_count = pod_count
         if self._has_leader(waiting.pods):
-            # The number of other pods that fit beside the leader, or -1 where the leader does not fit.
-            beside = np.where(
-                fitting_pods(free, leader_request) > 0, fitting_pods(free - leader_request, worker_request), -1
-            )
-            beside = np.where(limits < count, np.minimum(beside, limits - 1), beside)[tree.nodes]
-            leaves = place(tree, request, count - 1, pods_per_leaf, beside)
+            # Try the whole job first. If it does not fit, the smaller sizes below leave out the leader.
+            worker_count = pod_count - 1
+            beside = _workers_beside_leader(free, leader_request, worker_request)
+            # The leader itself counts toward its node's limit.
+            beside_by_node = np.where(is_limited, np.minimum(beside, limits - 1), beside)
+            leaves = place(tree, request, worker_count, pods_per_leaf, beside_by_node[tree.nodes])
             if not isinstance(leaves, str):
                 return tree.nodes[[*leaves.pods, leaves.leader]]
-            count -= 1  # The whole job does not fit, so the smaller sizes below leave out the leader.
+
         # Try the sizes from the largest down, in whole slices.
         step = request.slices[0].size if request.slices else 1
-        for size in range(min(count, pods_per_leaf.sum()) // step * step, waiting.needed - 1, -step):
+        most_slices = min(worker_count, pods_per_leaf.sum()) // step
+        for size in range(most_slices * step, waiting.needed - 1, -step):
             leaves = place(tree, request, size, pods_per_leaf)
             if not isinstance(leaves, str):
                 return tree.nodes[leaves.pods]
         return None
+
+
+def _workers_beside_leader(free: Ints, leader_request: Ints, worker_request: Ints) -> Ints:
+    """Return how many workers fit on each node together with the leader, or -1 where the leader does not fit."""
+    leader_fits = fitting_pods(free, leader_request) > 0
+    workers = fitting_pods(free - leader_request, worker_request)
+    return np.where(leader_fits, workers, -1)

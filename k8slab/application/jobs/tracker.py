@@ -13,7 +13,7 @@ import numpy as np
 
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.scheduling.controller import is_waiting
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.ports import EVENT_TYPES, Change, ClusterStatePort, Record
 from k8slab.domain.ports.state import is_terminating
@@ -88,7 +88,11 @@ class JobTracker:
             pods = pods[np.array(jobs) >= 0]
             jobs = [job for job in jobs if job >= 0]
         if change.event_type in ("POD_ADDED", "UNBOUND"):
-            self.new_rows.append(pods[[job not in self.held for job in jobs]] if self.held and jobs else pods)
+            queued = pods
+            if self.held and jobs:
+                is_queued = [job not in self.held for job in jobs]
+                queued = pods[is_queued]
+            self.new_rows.append(queued)
             # New pods may have added jobs and tenants to the table.
             if len(self.shape) < table.count:
                 self.least = with_room(self.least, table.count)
@@ -113,30 +117,40 @@ class JobTracker:
 
     def apply_interval(self, events: Record) -> set[int]:
         """Apply the net effect of a fast-forward interval, and return the jobs that started in it."""
-        is_added = events.event_type == EVENT_TYPES.index("POD_ADDED")
-        is_bound = events.event_type == EVENT_TYPES.index("BOUND")
+        # These arrays are indexed by event. An event that is neither an arrival nor a binding ends its pod.
+        is_arrival = events.event_type == EVENT_TYPES.index("POD_ADDED")
+        is_binding = events.event_type == EVENT_TYPES.index("BOUND")
+        is_end = ~is_arrival & ~is_binding
+        is_last = _is_last_of_pod(events.pod, self._state.pod_count)
         jobs = self._table.job_of[events.pod]
-        # Only the last event of each pod decides its state after the interval.
-        positions = np.arange(len(jobs))
-        last_position = np.empty(self._state.pod_count, dtype=np.int64)
-        last_position[events.pod] = positions
-        is_last = last_position[events.pod] == positions
+
         # Release the pods that were running before the interval and have ended in it.
-        for pod in self.running.keys() & events.pod[~is_added & ~is_bound].tolist():
+        for pod in self.running.keys() & events.pod[is_end].tolist():
             del self.running[pod]
-            tenant = self._table.tenant[self._table.job_of[pod]]
-            self.used[tenant] -= self._charged.pop(pod)
-        # Record the pods that were bound in the interval and still run.
-        for pod, job, at_ns in np.column_stack([events.pod, jobs, events.at_ns])[is_bound & is_last].tolist():
+            job = self._table.job_of[pod]
+            self.used[self._table.tenant[job]] -= self._charged.pop(pod)
+
+        # A pod whose last event is a binding still runs.
+        starts = np.column_stack([events.pod, jobs, events.at_ns])[is_binding & is_last]
+        for pod, job, at_ns in starts.tolist():
             self._record_start(pod, job, at_ns)
-        started = set(jobs[is_bound].tolist())
+        started = set(jobs[is_binding].tolist())
         for job in self.waiting.keys() & started:
             del self.waiting[job]
-        # A job is refreshed once for each time at which its pods arrive, which decides its place in `waiting`.
-        arrivals = np.column_stack([events.at_ns, jobs])[is_added & is_last].tolist()
-        for _, job in dict.fromkeys(map(tuple, arrivals)):
-            self._refresh(job)
+
+        # A pod whose last event is its arrival still waits.
+        still_waits = is_arrival & is_last
+        self._enqueue(jobs[still_waits], events.at_ns[still_waits])
         return started
+
+    def _enqueue(self, jobs: Ints, arrival_ns: Ints) -> None:
+        """Put the jobs of newly arrived pods in `waiting`. Both arrays have one entry per pod, in order of arrival.
+
+        Each refresh moves a job to the end of `waiting`. Pods of one job that arrive together cause only one refresh.
+        """
+        distinct_arrivals = dict.fromkeys(zip(arrival_ns.tolist(), jobs.tolist(), strict=True))
+        for _, job in distinct_arrivals:
+            self._refresh(job)
 
     def reload(self, jobs: Ints) -> None:
         """Read the state of some jobs anew."""
@@ -239,6 +253,15 @@ class JobTracker:
             # The bare pods have left their nodes, so none of them is terminating any longer. Code 0 clears the mark.
             state.set_leaving(bound[is_terminating(state, bound)], 0)
         return bool(broken)
+
+
+def _is_last_of_pod(event_pods: Ints, pod_count: int) -> Mask:
+    """Return which events are the last of their pod. The pods [7, 3, 7] give [False, True, True]."""
+    event_numbers = np.arange(len(event_pods))
+    last_event_of_pod = np.empty(pod_count, dtype=np.int64)
+    # If an index is repeated in an assignment, NumPy keeps the last value.
+    last_event_of_pod[event_pods] = event_numbers
+    return np.asarray(last_event_of_pod[event_pods] == event_numbers)
 
 
 def _is_loss(change: Change) -> bool:

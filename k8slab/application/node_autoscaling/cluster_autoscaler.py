@@ -234,17 +234,17 @@ class ClusterAutoscaler:
         if self._last_scan is None or self._unsupported or self._down.next_recheck_ns() <= self._ticks.next_ns:
             return False
         last_ns, version, inputs = self._last_scan
-        cooldown_ns = self._cooldown_until_ns
         if version != self._state.version or inputs != self._scan_inputs():
             return False
-        # Scans repeat until the first timer expires. If the last scan was in a cooldown, a node can be deleted when the
-        # cooldown ends, and otherwise when the node has been unneeded for long enough.
+        was_in_cooldown = last_ns < self._cooldown_until_ns
+        next_deletion_ns = self._cooldown_until_ns if was_in_cooldown else self._down.next_overdue_ns(last_ns)
+        # Scans repeat until the first timer expires.
         before_ns = min(
             before_ns,
             self._deletion.next_ns() or NEVER,
             self._provider.next_failure_ns(self._config.provision_ns),
             self._down.next_recheck_ns(),
-            cooldown_ns if last_ns < cooldown_ns else self._down.next_overdue_ns(last_ns),
+            next_deletion_ns,
         )
         if before_ns <= self._ticks.next_ns:
             return False
@@ -312,8 +312,8 @@ class ClusterAutoscaler:
         """Put the groups with a failed launch in backoff, and end the backoff of the groups whose nodes joined."""
         failures = self._provider.take_failures(now_ns - self._config.provision_ns, now_ns)
         self._reset_backoffs({failure.group for failure in failures})
-        self._is_unneeded_current = self._is_unneeded_current and not failures  # A group may be at its minimum again.
         for failure in failures:
+            self._is_unneeded_current = False  # The group may be at its minimum again.
             self._last_scan = None
             group = self._provider.groups[failure.group].name
             # A timeout ends the group's whole request, and a rejection only removes the rejected nodes from it.

@@ -203,9 +203,8 @@ class FeasibilityCache:
         new_rows = np.zeros((len(sample), self._on_node.shape[1]), dtype=np.bool_)
         if self._node_count:
             # The state may contain nodes that `sync` has not processed yet.
-            new_rows[:, : self._node_count] = self._run_static_filters(self._state.node_columns(), sample)[
-                :, : self._node_count
-            ]
+            on_all_nodes = self._run_static_filters(self._state.node_columns(), sample)
+            new_rows[:, : self._node_count] = on_all_nodes[:, : self._node_count]
         self._on_node = np.concatenate([self._on_node, new_rows])
 
     def _can_relax(self, pods: PodColumns) -> Mask:
@@ -214,15 +213,14 @@ class FeasibilityCache:
         if relaxation is None:
             return np.zeros(len(pods), dtype=np.bool_)
         without_taints = relaxation._replace(taints=False)
-        return np.array(
-            [
-                # The first relaxation step is the unchanged pod.
-                len(relaxations(pods.spec(pod), without_taints)) > 1
-                or (relaxation.taints and any_untolerated(self._soft_taints, pods.tolerations[pod] or ()))
-                for pod in range(len(pods))
-            ],
-            dtype=np.bool_,
-        )
+        can_relax = np.zeros(len(pods), dtype=np.bool_)
+        for pod in range(len(pods)):
+            # The first relaxation step is the unchanged pod.
+            if len(relaxations(pods.spec(pod), without_taints)) > 1:
+                can_relax[pod] = True
+            elif relaxation.taints:
+                can_relax[pod] = any_untolerated(self._soft_taints, pods.tolerations[pod] or ())
+        return can_relax
 
     def _run_static_filters(self, nodes: NodeColumns, sample: Ints) -> Mask:
         """Return which nodes pass the static filters for each of these pods, bool[n, N]."""
@@ -276,7 +274,9 @@ class FeasibilityCache:
 
     def _update_soft_taints(self, nodes: NodeColumns) -> None:
         """Mark more classes as relational if a new PreferNoSchedule taint appeared."""
-        new = soft_taints(nodes.taints.values) - self._soft_taints if self.relaxation is not None else None
+        if self.relaxation is None:
+            return
+        new = soft_taints(nodes.taints.values) - self._soft_taints
         if new:
             self._soft_taints |= new
             self.relational |= self._can_relax(self._state.pod_columns(np.array(self._classes.samples, dtype=np.int64)))

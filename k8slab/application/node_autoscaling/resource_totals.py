@@ -91,4 +91,6 @@ class ResourceTotals:
 
     def _rounded(self, amounts: Ints) -> Ints:
         """Select the limited resources of int64[n, R], and round them up to whole units."""
-        return np.asarray(-(-amounts[:, self._rows] // self._unit) * self._unit)
+        limited = amounts[:, self._rows]
+        whole_units = -(-limited // self._unit)  # division that rounds up
+        return np.asarray(whole_units * self._unit)

@@ -239,7 +239,9 @@ class ScaleDownPlanner:
             )
         rows: Ints = eligible.nonzero()[0]
         if len(rows):
-            rows = rows[(sizes > self._min_size).take(self._provider.group_of()[rows])]
+            group_can_shrink = sizes > self._min_size
+            groups = self._provider.group_of()[rows]
+            rows = rows[group_can_shrink.take(groups)]
             # A node that is not yet unneeded has the time NEVER, so it sorts last.
             rows = rows[self._since_ns[rows].argsort(kind="stable")]
         return rows
@@ -260,7 +262,8 @@ class ScaleDownPlanner:
             return None
         groups = self._provider.group_of()
         threshold = self._threshold.copy()
-        threshold[: len(sizes)][sizes <= self._min_size] = -1.0
+        (groups_at_minimum,) = (sizes <= self._min_size).nonzero()
+        threshold[groups_at_minimum] = -1.0
         node_thresholds = np.where(groups < 0, -1.0, threshold[groups])
         node_thresholds[self._excluded_nodes()] = -1.0
         return node_thresholds, self._resource_rows
@@ -270,9 +273,11 @@ class ScaleDownPlanner:
         candidates, rows, offsets = self._snapshot.list_pods_to_evict(candidates, pending.reserved)
         statuses = self._classifier.base_statuses(rows)
         self._classifier.release_old_system_pods(rows, statuses, now_ns)
-        removable = offsets[1:] == offsets[:-1]
-        # An empty node is always removable, and a node with a pod that cannot move never is.
-        if np.count_nonzero(statuses > STAYS) < len(rows):
+        every_pod_blocks = np.count_nonzero(statuses > STAYS) == len(rows)
+        if every_pod_blocks:
+            # There is nothing to simulate: exactly the nodes without pods are removable.
+            removable = offsets[1:] == offsets[:-1]
+        else:
             removable = self._simulate_drains(candidates, offsets, rows, statuses, pending, now_ns)
         if not removable.all():
             self._recheck_at_ns.update(dict.fromkeys(candidates[~removable].tolist(), now_ns + self._rules.recheck_ns))
@@ -282,25 +287,36 @@ class ScaleDownPlanner:
     def _log_unremovable(
         self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, removable: Mask, now_ns: int
     ) -> None:
-        """Log why drains failed. The pods of each removable node use up their budgets for the later candidates."""
-        # By pod: the index of its candidate.
-        candidate_of = np.arange(len(candidates)).repeat(np.diff(offsets))
-        is_blocked = np.bincount(candidate_of[statuses > STAYS], minlength=len(candidates)) > 0
-        exhausted: dict[int, str] = {}
+        """Log the candidates whose drains failed, with the blocking pods and the budgets that explain it."""
+        candidate_of_pod = np.arange(len(candidates)).repeat(np.diff(offsets))
+        blocking_pod_counts = np.bincount(candidate_of_pod[statuses > STAYS], minlength=len(candidates))
+        is_blocked = blocking_pod_counts > 0
+        budget_of_node: dict[int, str] = {}
         # Budgets need to be examined only if a drain failed without a blocking pod.
-        by_budget = {} if (removable | is_blocked).all() else self._budgets.group_by_budget(rows)
-        for number, places in by_budget.items():
-            # `places` and `moving` are indices into `rows`. `evicted` and `allowed` are by candidate: the budget's pods
-            # that its drain evicts, and the evictions that the budget has left after the drains up to this candidate.
-            moving = np.array(places)[statuses[places] == MOVES]
-            evicted = np.bincount(candidate_of[moving], minlength=len(candidates)) * removable
-            allowed = self._budgets.status(number, now_ns).disruptions_allowed - np.cumsum(evicted)
-            # A pod that is not marked safe to evict keeps its node if the budget has no eviction left.
-            protected = candidate_of[moving[~self._classifier.is_safe_to_evict(rows[moving])]]
-            nodes = candidates[protected[allowed[protected] < 1]]
-            exhausted |= dict.fromkeys(nodes.tolist(), self._budgets.budgets[number].name)
-        failed = FailedDrains(now_ns, candidates[~removable], is_blocked[~removable], exhausted)
+        if not (removable | is_blocked).all():
+            for budget, covered in self._budgets.group_by_budget(rows).items():
+                # `covered` and `moving` are indices into `rows`.
+                moving = np.array(covered)[statuses[covered] == MOVES]
+                kept = self._kept_by_budget(budget, rows[moving], candidate_of_pod[moving], removable, now_ns)
+                for node in candidates[kept].tolist():
+                    budget_of_node[node] = self._budgets.budgets[budget].name
+        failed = FailedDrains(now_ns, candidates[~removable], is_blocked[~removable], budget_of_node)
         self._decisions.failed_drains.append(failed)
+
+    def _kept_by_budget(self, budget: int, pods: Ints, candidate_of_pod: Ints, removable: Mask, now_ns: int) -> Ints:
+        """Return the indices of the candidates that have a pod for which a budget has no eviction left.
+
+        pods             : int64[n]  the rows of the budget's pods that would have to move
+        candidate_of_pod : int64[n]  the index of each pod's candidate
+        removable        : bool[K]   the candidates whose drains succeed, and so use up the budget for later candidates
+        """
+        evictions_by_candidate = np.bincount(candidate_of_pod, minlength=len(removable)) * removable
+        allowed = self._budgets.status(budget, now_ns).disruptions_allowed
+        left_after_candidate = allowed - np.cumsum(evictions_by_candidate)
+        has_none_left = left_after_candidate[candidate_of_pod] < 1
+        # A pod that is marked safe to evict does not keep its node.
+        keeps_node = has_none_left & ~self._classifier.is_safe_to_evict(pods)
+        return np.asarray(candidate_of_pod[keeps_node])
 
     def _simulate_drains(
         self,
@@ -355,9 +371,9 @@ class ScaleDownPlanner:
             for node in self._deleting_nodes():
                 trial.remove_node(node)
             outcomes = trial.drain_in_order(drains)
-        removable = ~is_blocked
+        removable = np.zeros(len(candidates), dtype=np.bool_)
         # `outcomes` has an entry for each candidate that is not blocked.
-        removable[removable] = outcomes == DRAINED
+        removable[~is_blocked] = outcomes == DRAINED
         return removable
 
     # -- nodes that are due for deletion ----------------------------------------------------
@@ -378,10 +394,10 @@ class ScaleDownPlanner:
         """Return when each unneeded node's timer expires, given the readiness that the next scan will see."""
         nodes = self._unneeded
         ready = _IS_READY.take(self._state.node_state[nodes])
-        # `take` indexes the flattened int64[G, 2] table, so the index is 2 * group + ready.
-        return np.asarray(
-            self._since_ns[nodes] + self._unneeded_times_ns.take(2 * self._provider.group_of()[nodes] + ready)
-        )
+        groups = self._provider.group_of()[nodes]
+        # `take` indexes the flattened int64[G, 2] table, so this reads the entry [group, ready] of each node.
+        delay_ns = self._unneeded_times_ns.take(2 * groups + ready)
+        return np.asarray(self._since_ns[nodes] + delay_ns)
 
     def select_deletions(self, overdue: Ints, sizes: Ints, ongoing: Ints, in_progress: tuple[int, int]) -> Deletions:
         """Select the nodes to delete now, within the minimum sizes and resources, and the deletion budget.
@@ -443,18 +459,29 @@ def _pods_to_move(listed: Drains, statuses: DrainStatuses) -> tuple[Drains, Mask
 
 
 def _with_reserved_daemons(drains: Drains, reserved: Reservations, statuses: DrainStatuses) -> Drains:
-    """Add the pending pods that are tied to a drained node. A pod that has yet to run needs a node like any other."""
-    for index in np.flatnonzero(statuses == STAYS).tolist():
-        for number in np.flatnonzero(drains.nodes == reserved.nodes[index]).tolist():
-            # Insert the pod after the node's other pods, without a budget, and shift the offsets of the later nodes.
-            end = drains.offsets[number + 1]
-            drains = drains._replace(
-                offsets=drains.offsets + (np.arange(len(drains.offsets)) > number),
-                pods=np.insert(drains.pods, end, reserved.pods[index]),
-                protected=np.insert(drains.protected, end, False, axis=1),
-                exempt=np.insert(drains.exempt, end, False),
-            )
+    """Return the drains with the pending node-bound pods, such as DaemonSet pods, that are expected on their nodes.
+
+    `statuses` has the status of each reserved pod. A running pod with the status STAYS ends with its node, but a
+    pending one needs a node like any other pod.
+    """
+    stays = statuses == STAYS
+    for pod, node in zip(reserved.pods[stays].tolist(), reserved.nodes[stays].tolist(), strict=True):
+        for drain in np.flatnonzero(drains.nodes == node).tolist():
+            drains = _with_pod(drains, drain, pod)
     return drains
+
+
+def _with_pod(drains: Drains, drain: int, pod: int) -> Drains:
+    """Return the drains with one more pod, which has no budget, at the end of the drain with this index."""
+    end = drains.offsets[drain + 1]
+    offsets = drains.offsets.copy()
+    offsets[drain + 1 :] += 1
+    return drains._replace(
+        offsets=offsets,
+        pods=np.insert(drains.pods, end, pod),
+        protected=np.insert(drains.protected, end, False, axis=1),
+        exempt=np.insert(drains.exempt, end, False),
+    )
 
 
 def _threshold(group: ManagedGroup, rules: ScaleDownRules) -> float:
@@ -465,6 +492,7 @@ def _threshold(group: ManagedGroup, rules: ScaleDownRules) -> float:
 
 def _unneeded_times(group: ManagedGroup, rules: ScaleDownRules) -> list[int]:
     """Return how long an unready node and a ready node of a group must be unneeded."""
-    pairs = (group.unready_ns, rules.unready_ns), (group.unneeded_ns, rules.unneeded_ns)
+    unready_ns = rules.unready_ns if group.unready_ns is None else group.unready_ns
+    ready_ns = rules.unneeded_ns if group.unneeded_ns is None else group.unneeded_ns
     # A node is overdue only after its time has passed, so 0 becomes -1, which makes the node overdue at once.
-    return [(default if override is None else override) or -1 for override, default in pairs]
+    return [unready_ns or -1, ready_ns or -1]

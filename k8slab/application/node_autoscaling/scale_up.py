@@ -201,11 +201,11 @@ class ScaleUpPlanner:
     def _split_nominated(self, pods: Ints) -> tuple[Ints, Reservations]:
         """Return the pods without a live nominated node, and reservations for the other pods."""
         nodes = self._state.pod_nominated[pods].astype(np.int64)
-        nominated = nodes >= 0
-        if not np.count_nonzero(nominated):
+        has_nomination = nodes >= 0
+        if not np.count_nonzero(has_nomination):
             return pods, NO_RESERVATIONS
         # A nomination counts only if its node still exists.
-        nominated[nominated] = self._state.node_alive[nodes[nominated]]
+        nominated = has_nomination & self._state.node_alive[nodes]
         return pods[~nominated], Reservations(pods[nominated], nodes[nominated])
 
     def _place_without_scale_up(self, pods: Ints, nominated: Reservations) -> tuple[PendingPlacement, Ints]:
@@ -326,10 +326,10 @@ class ScaleUpPlanner:
         count, helped = self._estimate(number, classes, demand, max_nodes) if classes else (0, _NO_PODS)
         reason = ""
         if len(helped) < len(demand.pods):
-            # The reason is that of the first pod that is not helped. This is the class of that pod.
-            first_left = int(np.delete(demand.classes, helped)[0])
+            # The first pod that is not helped supplies the reason.
+            unhelped_classes = np.delete(demand.classes, helped)
             is_at_max = count >= max_nodes or (count > 0 and group.all_or_nothing)
-            reason = _AT_MAX if is_at_max else self._rejection_reason(group, number, first_left)
+            reason = _AT_MAX if is_at_max else self._rejection_reason(group, number, int(unhelped_classes[0]))
         if not count:
             return None, reason
         option = self._option(group, number, group.max_size if group.all_or_nothing else count, demand.classes[helped])
@@ -351,10 +351,12 @@ class ScaleUpPlanner:
 
     def _estimate(self, number: int, classes: list[int], demand: _Demand, max_nodes: int) -> tuple[int, Ints]:
         """Return the number of nodes that these pod classes need, and the indices of the pods that get a node."""
-        order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
+        shapes = [self._shape(pod_class) for pod_class in classes]
+        order = [classes[k] for k in decreasing_order(shapes, self._node_shapes[number])]
         members = [demand.members[pod_class] for pod_class in order]
         if demand.trial is None:
-            count, placed = self._pack(number, np.array(order, dtype=np.int32), [*map(len, members)], max_nodes)
+            pod_counts = [len(indices) for indices in members]
+            count, placed = self._pack(number, np.array(order, dtype=np.int32), pod_counts, max_nodes)
         else:
             pods = self._state.pod_columns(demand.pods)
             groups = [EquivalentPods(demand.pods[indices], pods.spec(indices[0])) for indices in members]

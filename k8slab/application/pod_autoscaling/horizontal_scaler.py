@@ -158,16 +158,16 @@ class HorizontalScaler:
         # By condition (ABLE, ACTIVE, LIMITED) and autoscaler: the reason code at the last `_emit`, or -1 before it.
         self._emitted_reasons = np.full((3, len(hpas)), -1, dtype=np.int8)
         # The fast path for resource metrics, or None if it does not apply.
-        self._sampled = (
-            SampledSyncs(
-                state, scale, metrics, self._engine, self._metric_columns, self._owners, self._reader.resources
-            )
-            if isinstance(metrics, SampledMetrics)
+        self._sampled: SampledSyncs | None = None
+        if (
+            isinstance(metrics, SampledMetrics)
             and metrics.has_sources
             and isinstance(self._engine, CompiledHpaEngine)
             and self._reader.resources_only
-            else None
-        )
+        ):
+            self._sampled = SampledSyncs(
+                state, scale, metrics, self._engine, self._metric_columns, self._owners, self._reader.resources
+            )
         # While syncs are skipped: the state version for which the inputs are constant, and until when.
         self._idle: tuple[int, int] | None = None
         # The last time at which next_ns was called while syncs were skipped.
@@ -213,25 +213,36 @@ class HorizontalScaler:
     # -- controller interface ------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
+        """Return the time of the next sync that must run, or None. This also ends the idle state after a change."""
         if self._idle is None:
             return self._ticks.next_ns
-        # The controller is idle. It wakes up if a target's pods or the metrics may have changed.
         version, until_ns = self._idle
         # A node that fails stops its metrics without a journal entry.
-        has_outage = self._outages() != self._idle_outages
-        if self._state.version != version or has_outage:
-            if has_outage or self._targets_changed(version):
-                # The skipped syncs, including one in this time step before the change, had the same inputs.
-                self._skip_to(self._tick_from(max(now_ns, self._polled_ns + 1)))
-                return self._ticks.next_ns
+        if self._outages() != self._idle_outages:
+            return self._wake_up(now_ns)
+        if self._state.version != version:
+            if self._targets_changed(version):
+                return self._wake_up(now_ns)
+            # Only unrelated pods or nodes have changed. Their journal entries need not be read again.
             self._idle = self._state.version, until_ns
         self._polled_ns = now_ns
         return None if until_ns == NEVER else self._tick_from(until_ns)
 
+    def _wake_up(self, now_ns: int) -> int:
+        """End the idle state because the inputs have changed, and return the time of the next sync.
+
+        Suppose that a sync is due at 30 s and a pod changes at 30 s. If `next_ns` was already called at 30 s before the
+        change, that sync counts as skipped, and the next one is at 45 s. Otherwise, the sync at 30 s runs.
+        """
+        after_last_poll_ns = self._polled_ns + 1
+        self._skip_to(self._tick_from(max(now_ns, after_last_poll_ns)))
+        return self._ticks.next_ns
+
     def run_once(self, now_ns: int) -> None:
         if self._idle is not None:
-            # Skip to the latest sync time that is not after now.
-            self._skip_to(self._tick_from(now_ns - self._ticks.period_ns + 1))
+            # The sync that is due is the only one in the interval (now - period, now].
+            one_period_ago_ns = now_ns - self._ticks.period_ns
+            self._skip_to(self._tick_from(one_period_ago_ns + 1))
         self._refresh_targets()
         rescaled, changed = self._decide(now_ns)
         if np.count_nonzero(rescaled):
@@ -249,8 +260,9 @@ class HorizontalScaler:
         at_ns = self.next_ns(now_ns)
         while at_ns is not None and at_ns < before_ns:
             if self._idle is not None:
-                return at_ns
-            if not self._checkpoints:
+                return at_ns  # This sync ends the idle state, because the metrics may have changed by then.
+            is_first_sync = not self._checkpoints
+            if is_first_sync:
                 self._refresh_targets()
             checkpoint = _Checkpoint(at_ns, self._last_ns, self._engine.checkpoint())
             _, changed = self._decide(at_ns)
@@ -284,10 +296,12 @@ class HorizontalScaler:
         self._idle = None
 
     def _skip_to(self, next_ns: int) -> None:
-        """Skip to the sync at `next_ns`, treating the skipped syncs as repeats of the last sync that ran."""
+        """End the idle state, so that the next sync is at `next_ns`. The skipped syncs repeat the last that ran."""
         self._ticks.next_ns = next_ns
-        if next_ns - self._ticks.period_ns > self._last_ns:
-            self._engine.repeat(next_ns - self._ticks.period_ns)
+        previous_sync_ns = next_ns - self._ticks.period_ns
+        was_skipped = previous_sync_ns > self._last_ns
+        if was_skipped:
+            self._engine.repeat(previous_sync_ns)
         self._idle = None
 
     def _decide(self, now_ns: int) -> tuple[np.ndarray, np.ndarray]:
@@ -382,13 +396,14 @@ class HorizontalScaler:
         # The metrics of all autoscalers are in one list. Autoscaler h has those from `first[h]` up to `first[h + 1]`.
         first = self._metric_columns.first
         for h in changed.nonzero()[0].tolist():
-            span = slice(first[h], first[h + 1])
-            # The metric that proposes the most replicas, or -1 if the autoscaler has no metrics.
-            winner = int(first[h] + np.argmax(verdict.proposal[span])) if first[h] < first[h + 1] else -1
+            metric_name = ""
+            utilization = -1
             # The code 0 is the empty reason: the sync did not get as far as computing replicas from a metric.
-            valid = reasons[LIMITED, h] != 0
-            utilization = int(verdict.utilization[winner]) if valid else -1
-            metric = self.autoscalers[h].hpa.metrics[winner - int(first[h])] if valid else None
+            if reasons[LIMITED, h] != 0:
+                # Report the metric that proposes the most replicas.
+                winner = int(np.argmax(verdict.proposal[first[h] : first[h + 1]]))
+                utilization = int(verdict.utilization[first[h] + winner])
+                metric_name = metric_label(self.autoscalers[h].hpa.metrics[winner])
             self._sink.emit(
                 "scaling",
                 time_ns=now_ns,
@@ -397,7 +412,7 @@ class HorizontalScaler:
                 replicas=int(self._rules.spec[h]),
                 desired=int(verdict.desired[h]),
                 proposed=int(verdict.proposed[h]),
-                metric=metric_label(metric) if metric is not None else "",
+                metric=metric_name,
                 utilization_percent=float(utilization) if utilization >= 0 else float("nan"),
                 able=REASONS[ABLE][reasons[ABLE, h]],
                 active=REASONS[ACTIVE][reasons[ACTIVE, h]],

@@ -42,7 +42,9 @@ class RecommendationLog:
         """Add the amounts, int64[W, C, 4, 2], of the containers that have a recommendation, bool[W, C]. C may grow."""
         if added := amounts.shape[1] - self._kept.shape[1]:
             self._kept = np.pad(self._kept, ((0, 0), (0, added), (0, 0), (0, 0)), constant_values=-1)
-        changed = exists & (np.abs(amounts - self._kept) > _TOLERANCE * self._kept).any(axis=(2, 3))
+        # A target has the tolerance 0, so any change of it counts. So does the first amount, which is compared with -1.
+        exceeds_tolerance = np.abs(amounts - self._kept) > _TOLERANCE * self._kept
+        changed = exists & exceeds_tolerance.any(axis=(2, 3))
         if changed.any():
             self._kept[changed] = amounts[changed]
             self._parts.append(_selected(at_ns, changed, amounts))

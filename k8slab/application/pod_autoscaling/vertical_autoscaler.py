@@ -329,14 +329,32 @@ class VerticalAutoscaler:
         if not outdated.any():
             return
 
-        # Evict or resize the outdated pods in order, up to the tolerance. `done` has their indices in `candidates`.
         candidates = rows[outdated][update_order(requested[outdated], target)]
         replicas = self._workloads.replicas(workload.owner)
+        must_stay = replicas - int(replicas * EVICTION_TOLERANCE)
         # Replicas that are already missing count against the tolerance.
-        max_updates = len(rows) - (replicas - int(replicas * EVICTION_TOLERANCE))
+        max_updates = len(rows) - must_stay
+        self._update_pods(workload, containers, candidates, target, pod_target, max_updates=max_updates, now_ns=now_ns)
+
+    def _update_pods(
+        self,
+        workload: SizedWorkload,
+        containers: SizedContainers,
+        candidates: Ints,
+        target: Ints,
+        pod_target: Ints,
+        *,
+        max_updates: int,
+        now_ns: int,
+    ) -> None:
+        """Evict or resize the candidate pods in order, until `max_updates` of them have been updated.
+
+        target     : int64[C, 2]  the new request of each container
+        pod_target : int64[2]     the new request of the whole pod
+        """
         change, action = (self._resize, "resize") if workload.mode == "in-place" else (self._evict, "evict")
-        before = state.pod_request[candidates]
-        done: list[int] = []
+        before = self._state.pod_request[candidates]
+        done: list[int] = []  # indices into `candidates`
         for position, row in enumerate(candidates.tolist()):
             # A failed update does not count toward the limit.
             if len(done) >= max_updates:

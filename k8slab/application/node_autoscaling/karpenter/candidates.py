@@ -198,7 +198,8 @@ class CandidateFinder:
 
         `consolidate_after` does not delay drift.
         """
-        excluded = self._block_by_label(self._marked() | ~self._offerings.drifted[self._provider.group_of()])
+        has_drifted = self._offerings.drifted[self._provider.group_of()]
+        excluded = self._block_by_label(self._marked() | ~has_drifted)
         (nodes,) = (self._managed() & ~excluded).nonzero()
         nominated_until_ns = self._nominated_until_ns[nodes]
         self._expect_change(nominated_until_ns, now_ns)
@@ -206,7 +207,8 @@ class CandidateFinder:
         # A termination grace period ends every drain, so pods and their budgets do not block drift in such a pool.
         waits_for_pods = np.array([pool.grace_ns == NEVER for pool in self._pools], dtype=np.bool_)
         costs = self._pods.node_costs()
-        blocked = self._block_by_evictions(nodes[waits_for_pods[self._pool[nodes]]], costs, now_ns)
+        can_be_blocked = waits_for_pods[self._pool[nodes]]
+        blocked = self._block_by_evictions(nodes[can_be_blocked], costs, now_ns)
         return self._as_candidates(self._without(nodes, blocked), costs)
 
     def settling(self, now_ns: int) -> Ints:
@@ -264,28 +266,31 @@ class CandidateFinder:
         """Yield each subset of `nodes` on which disruption budgets prevent an eviction, with the reason."""
         rows, node_index = self._pods.pods_on(nodes)
         evicted = (self._pods.statuses(rows) == MOVES) & ~self._pods.is_exempt_from_drains(rows)
-        # From here on, `rows` has the pods that a drain would evict, and `nodes` the node of each of these pods.
-        rows = rows[evicted]
-        nodes = nodes[node_index[evicted]]
+        # The pods that a drain would evict, and the node of each. All indices below are into these two arrays.
+        pods = rows[evicted]
+        node_of_pod = nodes[node_index[evicted]]
         state = self._state
-        pods_by_budget = self._budgets.group_by_budget(rows)
-        for number, indices in pods_by_budget.items():
+        indices_by_budget = self._budgets.group_by_budget(pods)
+        for number, indices in indices_by_budget.items():
             if self._budgets.status(number, now_ns).disruptions_allowed > 0:
                 continue
             budget = self._budgets.budgets[number]
             covered = np.array(indices)
             # With this policy, the eviction API admits unready pods even if the budget is used up.
             if budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow":
-                covered = covered[state.pod_ready_ns[rows[covered]] <= now_ns]
+                is_ready = state.pod_ready_ns[pods[covered]] <= now_ns
+                covered = covered[is_ready]
             if len(covered):
                 # A pod that becomes ready can raise the budget without an event.
                 self._expect_change(state.pod_ready_ns[self._budgets.members(number)], now_ns)
-                yield np.unique(nodes[covered]), f"pdb {budget.name} prevents pod evictions"
-        # By index in `rows`: the number of budgets that cover the pod.
-        budget_counts = np.bincount(np.fromiter(chain.from_iterable(pods_by_budget.values()), dtype=np.int64))
+                yield np.unique(node_of_pod[covered]), f"pdb {budget.name} prevents pod evictions"
+
         # The eviction API rejects a pod with several budgets, whatever they allow.
-        for index in np.flatnonzero(budget_counts > 1).tolist():
-            yield nodes[index : index + 1], f"several pdbs prevent pod evictions: {state.pod_name(int(rows[index]))}"
+        all_indices = np.fromiter(chain.from_iterable(indices_by_budget.values()), dtype=np.int64)
+        budget_count_of_pod = np.bincount(all_indices)
+        for index in np.flatnonzero(budget_count_of_pod > 1).tolist():
+            name = state.pod_name(int(pods[index]))
+            yield node_of_pod[index : index + 1], f"several pdbs prevent pod evictions: {name}"
 
     def _as_candidates(self, nodes: Ints, costs: NodeDisruptionCosts | None = None) -> Candidates:
         costs = costs or self._pods.node_costs()
@@ -328,7 +333,9 @@ class CandidateFinder:
         Lowers `next_change_ns` to the next change in a budget's schedule.
         """
         if reason not in self._allowed:
-            nodes, disrupted = self._cached_counts = self._cached_counts or self._count()
+            if self._cached_counts is None:
+                self._cached_counts = self._count()
+            nodes, disrupted = self._cached_counts
             allowed = self._allowed[reason] = {}
             for number, budgets in enumerate(self._active_budgets(now_ns)):
                 allowed[number] = max(0, allowed_disruptions(reason, budgets, nodes[number]) - disrupted[number])

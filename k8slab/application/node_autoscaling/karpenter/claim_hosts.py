@@ -55,8 +55,10 @@ class ClaimHosts:
             # An affinity is unmatched if no pod matches it yet. Its first pod then chooses the domain.
             if count.key != HOSTNAME and (count.is_spread or not count.counter.counts.any()):
                 slot_of_option = count.layout.slot[hosts]
-                emptiest = slot_of_option[options][count.counter.counts[slot_of_option[options]].argmin()]
-                options = options & (slot_of_option == emptiest)
+                allowed_slots = slot_of_option[options]
+                matching_pods = count.counter.counts[allowed_slots]
+                emptiest_slot = allowed_slots[matching_pods.argmin()]
+                options = options & (slot_of_option == emptiest_slot)
         return options
 
     def assume(self, pod: int, hosts: Ints) -> None:
@@ -80,20 +82,29 @@ class ClaimHosts:
         pod_class = int(self._snapshot.incoming.selector_class[pod])
         result = {}
         for count in self._counts_of_class[pod_class]:
-            counts = result[count.counter] = count.counter.counts.copy()
+            counter = count.counter
+            counts = counter.counts.copy()
             # The pod counts only if its domain is certain. It then counts once in each slot of its hosts.
-            if count.key == HOSTNAME or len(np.unique(count.layout.slot[hosts])) == 1:
-                slots = count.counter.layout.slot[hosts]
-                counts[np.unique(slots[slots > 0])] += count.counter.gain.get(pod_class, 0)
+            is_certain = count.key == HOSTNAME or len(np.unique(count.layout.slot[hosts])) == 1
+            if is_certain:
+                slots = counter.layout.slot[hosts]
+                counted_slots = np.unique(slots[slots > 0])
+                # `gain` is what one pod of a selector class adds to the count.
+                counts[counted_slots] += counter.gain.get(pod_class, 0)
+            result[counter] = counts
         return result
 
     @cached_property
     def _counts_of_class(self) -> defaultdict[int, list[_Count]]:
         """By selector class, the counts that its pods change and that a pod to schedule reads."""
-        read = (count for reader in self._snapshot.incoming_classes for count in self._counts_read_by(reader))
+        # Several classes can read the same counter, which must be listed only once.
+        by_counter: dict[DomainCounter, _Count] = {}
+        for reader in self._snapshot.incoming_classes:
+            for count in self._counts_read_by(reader):
+                by_counter[count.counter] = count
         by_class = defaultdict(list)
-        # Visit each counter once. `trial_gain` has the selector classes whose pods the counter counts.
-        for count in {count.counter: count for count in read}.values():
+        for count in by_counter.values():
+            # `trial_gain` has the selector classes whose pods the counter counts.
             for pod_class in count.counter.trial_gain:
                 by_class[pod_class].append(count)
         return by_class

@@ -414,15 +414,21 @@ class Karpenter:
             if validated is None:
                 # Only a command that is executed gets a number.
                 self._recorder.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
-            # As upstream: restart from the first method after executing a command, else try the next method.
-            loop.method = 0 if validated is not None and self._execute(validated, now_ns) else loop.method + 1
+                loop.method += 1
+            else:
+                self._execute_and_choose_method(validated, now_ns)
         loop.command = self._next_command(now_ns)
         # Upstream validates only consolidation, and scans again at once after a command.
         while loop.command is not None and loop.command.method == Method.DRIFT:
-            loop.method = 0 if self._execute(loop.command, now_ns) else loop.method + 1
+            self._execute_and_choose_method(loop.command, now_ns)
             loop.command = self._next_command(now_ns)
         wait_ns = self._config.poll_ns if loop.command is None else self._config.validation_ns
         loop.next_ns = now_ns + wait_ns
+
+    def _execute_and_choose_method(self, command: DisruptionCommand, now_ns: int) -> None:
+        """Execute a command. As upstream, the search then restarts, or after a failure goes on with the next method."""
+        has_succeeded = self._execute(command, now_ns)
+        self._loop.method = 0 if has_succeeded else self._loop.method + 1
 
     def _next_command(self, now_ns: int) -> DisruptionCommand | None:
         """Return the first command that a disruption method proposes, starting at the current method."""
@@ -505,7 +511,9 @@ class Karpenter:
             groups = self._provider.group_of()
             # `total` includes the upcoming nodes, and `running` leaves out the nodes that are marked for deletion.
             total = int(self._node_index.sizes()[in_pool].sum())
-            running = total - int(in_pool[groups[self._termination.marked() & self._state.node_alive]].sum())
+            is_marked = self._termination.marked() & self._state.node_alive
+            groups_of_marked = groups[is_marked]
+            running = total - int(in_pool[groups_of_marked].sum())
             if running > pool.replicas:
                 surplus = self._finder.least_costly(number, running - pool.replicas)
                 self._force_removal(surplus, "static deprovisioning", "Deprovisioned", now_ns)

@@ -177,7 +177,12 @@ class DisruptionPlanner:
             return command
         if DRIFT in methods and (command := self._drift(usable, now_ns)):
             return command
+        return self._consolidate(methods, candidates, usable, now_ns)
 
+    def _consolidate(
+        self, methods: Sequence[Method], candidates: Candidates, usable: Mask, now_ns: int
+    ) -> DisruptionCommand | None:
+        """Return the command of multi-node consolidation, or else of single-node consolidation, or None."""
         # `methods` is a tail of METHODS, so without SINGLE it has no consolidation at all.
         nodes = self._finder.consolidatable(candidates)
         if SINGLE not in methods or not len(nodes.rows):
@@ -187,14 +192,19 @@ class DisruptionPlanner:
         singles = nodes.take(interleave_pools(nodes.pool)) if len(self._pools) > 1 else nodes
         without_budget = singles.rows[:0]
         if not all(allowed.values()):
-            has_budget = np.array([*allowed.values()], dtype=np.bool_)[singles.pool]
-            singles, without_budget = singles.where(has_budget), singles.rows[~has_budget]
+            pool_has_budget = np.array(list(allowed.values()), dtype=np.bool_)
+            has_budget = pool_has_budget[singles.pool]
+            without_budget = singles.rows[~has_budget]
+            singles = singles.where(has_budget)
 
-        # `_within_budgets` returns the same object if the budgets exclude no candidate.
-        if MULTI in methods and len((chosen := self._within_budgets(nodes, allowed)).rows):
-            command = self._multi_node(chosen, singles, usable)
-            if self._is_accepted(MULTI, command, has_tried_all=chosen is nodes):
-                return command
+        if MULTI in methods:
+            chosen = self._within_budgets(nodes, allowed)
+            if len(chosen.rows):
+                command = self._multi_node(chosen, singles, usable)
+                # `_within_budgets` returns the same object if the budgets exclude no candidate.
+                if self._is_accepted(MULTI, command, has_tried_all=chosen is nodes):
+                    return command
+
         self._reasons.record(without_budget, _BUDGET_EXHAUSTED)
         if not len(singles.rows):
             return None
@@ -313,7 +323,9 @@ class DisruptionPlanner:
 
         Also returns each pod's candidate index, which is ascending and is -1 for the unplaced pods.
         """
-        pending, draining = self._cached_unplaced = self._cached_unplaced or self._unplaced(self._scan_ns)
+        if self._cached_unplaced is None:
+            self._cached_unplaced = self._unplaced(self._scan_ns)
+        pending, draining = self._cached_unplaced
         moving, node_index = self._pods.reschedulable_pods(candidates.rows)
         rows, role = pods_with_roles(pending, draining, moving)
         unplaced = _NO_CANDIDATE.repeat(len(rows) - len(moving))
@@ -348,27 +360,36 @@ class DisruptionPlanner:
         if count < 2:
             return None
 
-        # `position` has, for each pod of the input, the index of its node in `candidates`, or -1 for an unplaced pod.
-        if len(singles.rows) > _MAX_SHARED_CANDIDATES:
-            inputs, position = self._consolidation_input(candidates.take(slice(count)), usable)
-        elif len(self._pools) == 1:  # The candidates are the first of `singles`.
-            inputs, position = self._scan_input(singles, usable)
-        else:
-            inputs, node_index = self._scan_input(singles, usable)
-            # Each pod gets the position of its node among the first `count` candidates, or `count` for any other node.
-            of_node = np.full(singles.rows.max() + 1, count)
-            of_node[candidates.rows[:count]] = np.arange(count)
-            position = np.where(node_index < 0, -1, of_node[singles.rows[node_index]])
+        inputs, candidate_of_pod = self._multi_node_input(candidates, count, singles, usable)
 
-        # Sort the pods once. Each attempt then selects the unplaced pods and the pods of its prefix.
-        queue = inputs.queue((position < count).nonzero()[0])
-        position = position[queue]
+        # Sort the pods once. Each attempt then selects the unplaced pods (-1) and the pods of its prefix.
+        (relevant_pods,) = (candidate_of_pod < count).nonzero()
+        queue = inputs.queue(relevant_pods)
+        candidate_of_queued = candidate_of_pod[queue]
 
         def attempt(length: int) -> DisruptionCommand | None:
-            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], queue[position < length])
+            pods = queue[candidate_of_queued < length]
+            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], pods)
             return None if result is None else self._command(Method.MULTI_NODE, candidates.take(slice(length)), result)
 
         return largest_prefix(count, attempt)
+
+    def _multi_node_input(
+        self, candidates: Candidates, count: int, singles: Candidates, usable: Mask
+    ) -> tuple[SimulationInput, Ints]:
+        """Return an input that has the pods of the first `count` candidates, and the candidate index of each pod.
+
+        An unplaced pod has the index -1. A pod of any other node has an index of `count` or more.
+        """
+        if len(singles.rows) > _MAX_SHARED_CANDIDATES:
+            return self._consolidation_input(candidates.take(slice(count)), usable)
+        inputs, single_of_pod = self._scan_input(singles, usable)
+        if len(self._pools) == 1:
+            return inputs, single_of_pod  # The candidates are the first of `singles`, so the indices agree.
+        candidate_of_node = np.full(singles.rows.max() + 1, count)
+        candidate_of_node[candidates.rows[:count]] = np.arange(count)
+        node_of_pod = singles.rows[single_of_pod]
+        return inputs, np.where(single_of_pod < 0, -1, candidate_of_node[node_of_pod])
 
     def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
         """Return the command for the first candidate that can be deleted or replaced on its own, or None."""

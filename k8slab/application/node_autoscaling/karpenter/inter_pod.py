@@ -136,11 +136,12 @@ class CompiledSimulator:
         volumes = encoding.volumes if len(with_claims) else None
         if len(with_claims) and (volumes is None or max_claims > 1 or self._needs_ledger(inputs.rows[with_claims])):
             return None
-        # `by_volumes` is each pod's row in a table of allowed hosts, and that table. Row 0 allows every host.
+        # `host_masks` is a table of allowed hosts, and `mask_of_pod` each pod's row in it. Row 0 allows every host.
         if volumes is None:
-            by_volumes = np.zeros(len(inputs.rows), dtype=np.int64), np.ones_like(encoding.tables.present)[None]
+            mask_of_pod: Ints = np.zeros(len(inputs.rows), dtype=np.int64)
+            host_masks: Mask = np.ones_like(encoding.tables.present)[None]
         else:
-            by_volumes = volumes.masks(with_claims)
+            mask_of_pod, host_masks = volumes.masks(with_claims)
         target = np.full(len(inputs.rows), -1, dtype=np.int64)
         claim_options = np.zeros((max_claims, len(inputs.options.pool)), dtype=np.bool_)
         hosts = encoding.hosts
@@ -155,18 +156,13 @@ class CompiledSimulator:
             hosts,
             encoding.tables,
             encoding.possible,
-            *by_volumes,
+            mask_of_pod,
+            host_masks,
             target,
             claim_options,
         )
-        if volumes is not None:
-            # The kernel does not count the volumes that it adds, so check the attach limits now: once for each host
-            # that the NodeClaim may get, or just once (-1) if there is no NodeClaim.
-            for claim_host in {*hosts.new[0, hosts.domain[claim_options[0]]].tolist()} or {-1}:
-                # By target: the hosts of the nodes, then the NodeClaim's host, and last -1 for an unplaced pod.
-                host_of = np.append(hosts.of_node, [claim_host, -1])
-                if not volumes.stay_within_limits(with_claims, host_of[target[with_claims]]):
-                    return None
+        if volumes is not None and not _can_attach(volumes, hosts, with_claims, target, claim_options[0]):
+            return None
         return result, target, claim_options[: max(result, 0)]
 
     def search(self, inputs: SimulationInput, search: SingleNodeSearch, marked: Mask, begin: int, skip: Mask) -> int:
@@ -184,11 +180,7 @@ class CompiledSimulator:
         stops = skip | encoding.with_claims
         if stops[search.base].any():
             return begin
-        # `end` is the candidate that owns the first such pod from `begin` on. Candidate n owns the entries from
-        # `head[n]` up to `head[n + 1]` in `search.pods`.
-        first = search.head[begin]
-        (later,) = stops[search.pods[first:]].nonzero()
-        end = search.head.searchsorted(first + later[0], side="right") - 1 if len(later) else len(search.nodes)
+        end = _first_candidate_with(stops, search, begin)
         found: int = find_consolidatable_with_constraints(
             begin,
             search.nodes[:end],
@@ -274,3 +266,31 @@ class CompiledSimulator:
         if (keys, index) not in self._domains:
             self._domains[keys, index] = claim_domains(self._templates, self._offerings.pool, keys, index)
         return self._domains[keys, index]
+
+
+def _can_attach(volumes: BoundVolumes, hosts: TopologyHosts, pods: Ints, target: Ints, claim_options: Mask) -> bool:
+    """Return whether the volumes of these pods stay within the attach limits, which the kernel does not update.
+
+    target        : int64[P]  each pod's index in the input's nodes; one past them for the NodeClaim, or -1 for none
+    claim_options : bool[G]   the launch options of the only NodeClaim. All are False if there is no NodeClaim
+    """
+    allowed_domains = hosts.domain[claim_options]
+    claim_hosts = set(hosts.new[0, allowed_domains].tolist())
+    # The NodeClaim may get any of its hosts, so each is checked. Without a NodeClaim, one check is enough.
+    for claim_host in claim_hosts or {-1}:
+        # The last entry is for the target -1 of an unplaced pod.
+        host_of_target = np.append(hosts.of_node, [claim_host, -1])
+        if not volumes.stay_within_limits(pods, host_of_target[target[pods]]):
+            return False
+    return True
+
+
+def _first_candidate_with(is_marked_pod: Mask, search: SingleNodeSearch, begin: int) -> int:
+    """Return the first candidate from `begin` on that has a marked pod, or else the number of candidates."""
+    # Candidate n has the entries of `search.pods` from `head[n]` up to `head[n + 1]`.
+    start = search.head[begin]
+    (marked_offsets,) = is_marked_pod[search.pods[start:]].nonzero()
+    if not len(marked_offsets):
+        return len(search.nodes)
+    first_marked_entry = start + marked_offsets[0]
+    return int(search.head.searchsorted(first_marked_entry, side="right")) - 1

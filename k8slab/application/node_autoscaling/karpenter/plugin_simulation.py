@@ -230,14 +230,10 @@ class _SimulationState:
         failures = 0
         while failures < len(queue):
             pod = queue.popleft()
-            failed = UNSCHEDULABLE
-            for step in self._pods.steps(pod):
-                failed = self._place(pod, step, strict=strict, max_claims=max_claims)
-                if failed != UNSCHEDULABLE:
-                    break
-            if failed in (CLAIM_LIMIT, UPCOMING):
-                return failed
-            if not failed:
+            failure = self._place_with_relaxation(pod, strict=strict, max_claims=max_claims)
+            if failure in (CLAIM_LIMIT, UPCOMING):
+                return failure
+            if not failure:
                 failures = 0
             elif self._pods.is_retryable(pod):
                 queue.append(pod)
@@ -245,6 +241,14 @@ class _SimulationState:
             elif required[pod]:
                 return UNSCHEDULABLE
         return UNSCHEDULABLE if required[list(queue)].any() else len(self.claim_options)
+
+    def _place_with_relaxation(self, pod: int, *, strict: bool, max_claims: int) -> int:
+        """Try a pod with fewer and fewer preferences until it has a target. Return 0 or a failure code."""
+        for step in self._pods.steps(pod):
+            failure = self._place(pod, step, strict=strict, max_claims=max_claims)
+            if failure != UNSCHEDULABLE:
+                return failure
+        return UNSCHEDULABLE
 
     def _place(self, pod: int, step: PodStep, *, strict: bool, max_claims: int) -> int:
         """Place a pod under the requirements of one relaxation step. Return 0 or a failure code."""
@@ -327,8 +331,10 @@ class _SimulationState:
         for row in feasible.step.rows:
             options = self._hosts.fix_topology_keys(row, options, host_of_option)
         claims = self._pods.columns.spec(pod).claims
-        if claims is not None and claims.devices and options.any():  # A resource claim is allocated on one host.
-            options = options & (self._domain == self._domain[self._offerings.ranked(options)[0]])
+        if claims is not None and claims.devices and options.any():
+            # A resource claim is allocated on one host, so keep only the domain of the cheapest option.
+            cheapest = self._offerings.ranked(options)[0]
+            options = options & (self._domain == self._domain[cheapest])
         return options
 
     def _open_claim(self, pod: int, options: Mask) -> None:
@@ -352,7 +358,9 @@ class _SimulationState:
         self._used[claim] += self._request[self._class[pod]]
         self._count[claim] += 1
         self._devices.add_to_claim(pod, claim, options)
-        self._assume(pod, len(self._open) + claim, self._claim_hosts[claim][np.unique(self._domain[options])])
+        domains = np.unique(self._domain[options])
+        hosts = self._claim_hosts[claim][domains]
+        self._assume(pod, target=len(self._open) + claim, hosts=hosts)
 
     def _assume(self, pod: int, target: int, hosts: Ints) -> None:
         self.target[pod] = target

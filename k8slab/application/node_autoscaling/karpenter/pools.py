@@ -101,17 +101,19 @@ class Offerings:
         labels = [Codes.of(group.template.labels.get(key) for group in groups).codes for key in keys]
         min_values = [[pool.min_values.get(key, 0) for key in keys] for pool in pools]
         return cls(
-            np.array(pool_of, dtype=np.int64),
-            np.array([kinds.index(group.kind) for group in groups], dtype=np.int64),
-            np.array([group.template.labels.get(CAPACITY_TYPE) == SPOT for group in groups], dtype=np.bool_),
-            np.ascontiguousarray(np.stack([group.template.available for group in groups])),
-            np.stack([group.template.allocatable for group in groups]) if capacity is None else capacity,
-            np.array([group.price_per_hour for group in groups], dtype=np.float64),
-            kinds,
-            np.array([DRIFTED_LABEL in group.template.labels for group in groups], dtype=np.bool_),
-            Codes.of(group.template.labels.get(INSTANCE_TYPE, group.kind) for group in groups).codes.astype(np.int64),
-            np.array(labels, dtype=np.int64).reshape(len(keys), len(groups)),
-            np.array(min_values, dtype=np.int64).reshape(len(pools), len(keys)),
+            pool=np.array(pool_of, dtype=np.int64),
+            kind=np.array([kinds.index(group.kind) for group in groups], dtype=np.int64),
+            spot=np.array([group.template.labels.get(CAPACITY_TYPE) == SPOT for group in groups], dtype=np.bool_),
+            available=np.ascontiguousarray(np.stack([group.template.available for group in groups])),
+            capacity=np.stack([group.template.allocatable for group in groups]) if capacity is None else capacity,
+            price=np.array([group.price_per_hour for group in groups], dtype=np.float64),
+            kinds=kinds,
+            drifted=np.array([DRIFTED_LABEL in group.template.labels for group in groups], dtype=np.bool_),
+            machine=Codes.of(group.template.labels.get(INSTANCE_TYPE, group.kind) for group in groups).codes.astype(
+                np.int64
+            ),
+            label=np.array(labels, dtype=np.int64).reshape(len(keys), len(groups)),
+            min_values=np.array(min_values, dtype=np.int64).reshape(len(pools), len(keys)),
         )
 
     def are_enough(self, options: Mask) -> bool:

@@ -268,7 +268,11 @@ class SchedulingSimulator:
 
     def is_over_limits(self, options: Mask) -> bool:
         """Return whether the pool of these options already exceeds its limits."""
-        return self._is_limited and bool((self._remaining()[self._offerings.pool[np.argmax(options)]] < 0).any())
+        if not self._is_limited:
+            return False
+        first_option = np.argmax(options)
+        pool = self._offerings.pool[first_option]
+        return bool((self._remaining()[pool] < 0).any())
 
     def has_room_for_node(self, pool: int) -> bool:
         """Return whether a static pool is below its limit on nodes. Nodes that are being deleted count."""
@@ -298,7 +302,8 @@ class SchedulingSimulator:
         is_open[inputs.position[nodes]] = False
         (unplaced,) = (inputs.pods.role != MOVING).nonzero()
         if len(unplaced):
-            is_open[inputs.position[self.place(inputs.take(unplaced)).destinations]] = True
+            needed_nodes = self.place(inputs.take(unplaced)).destinations
+            is_open[inputs.position[needed_nodes]] = True
         return inputs._replace(nodes=inputs.nodes._replace(is_open=is_open))
 
     def _run(
@@ -334,17 +339,20 @@ class SchedulingSimulator:
         """Return the result of `RelationalSimulator.run`, with the closed nodes' part of the pools' limits freed."""
         # The candidate that a single-node search finds is simulated again for its command.
         key = (queue.tobytes(), closed.tobytes(), strict, max_claims, inputs.nodes.is_open.tobytes())
-        if self._last_run is None or self._last_run[0] is not inputs.pods or self._last_run[1] != key:
-            options = inputs.options
-            remaining = kernels.node_claims.released_limits(
-                options.remaining, closed, inputs.nodes.row, inputs.option_of, options.pool, self._taken
-            )
-            released = inputs._replace(options=options._replace(remaining=remaining))
-            result = self._relational.run(
-                released, queue, self._marked(), closed.tolist(), strict=strict, max_claims=max_claims
-            )
-            self._last_run = inputs.pods, key, result
-        return self._last_run[2]
+        if self._last_run is not None:
+            last_pods, last_key, last_result = self._last_run
+            if last_pods is inputs.pods and last_key == key:
+                return last_result
+        options = inputs.options
+        remaining = kernels.node_claims.released_limits(
+            options.remaining, closed, inputs.nodes.row, inputs.option_of, options.pool, self._taken
+        )
+        released = inputs._replace(options=options._replace(remaining=remaining))
+        result = self._relational.run(
+            released, queue, self._marked(), closed.tolist(), strict=strict, max_claims=max_claims
+        )
+        self._last_run = inputs.pods, key, result
+        return result
 
     def find_consolidatable(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
         """Return the first consolidatable candidate from `begin` on, or the number of candidates.
@@ -441,13 +449,13 @@ class SingleNodeSearch(NamedTuple):
         head = node_index.searchsorted(np.arange(len(node_rows) + 1))
         base_count = head.item(0)
         return cls(
-            inputs.position[node_rows],
-            price,
-            inputs.option_of[node_rows].astype(np.int64),
-            head - base_count,
-            np.arange(base_count, len(node_index)),
-            inputs.pods.sort_key[:base_count].argsort(),
-            np.zeros(len(node_rows), dtype=np.int8),
-            np.empty(len(node_index), dtype=np.int64),
-            np.zeros((2, len(inputs.options.pool)), dtype=np.bool_),
+            nodes=inputs.position[node_rows],
+            price=price,
+            option=inputs.option_of[node_rows].astype(np.int64),
+            head=head - base_count,
+            pods=np.arange(base_count, len(node_index)),
+            base=inputs.pods.sort_key[:base_count].argsort(),
+            outcome=np.zeros(len(node_rows), dtype=np.int8),
+            target=np.empty(len(node_index), dtype=np.int64),
+            claim_options=np.zeros((2, len(inputs.options.pool)), dtype=np.bool_),
         )

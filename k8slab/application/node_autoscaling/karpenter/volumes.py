@@ -25,10 +25,12 @@ from k8slab.policies.trials.inputs import without_nodes
 
 def has_only_bound_volumes(ledger: ClaimLedger, pod: ClaimingPod) -> bool:
     """Return whether all of a pod's claims are bound volumes that neither its eviction nor another pod can affect."""
-    return not (pod.claims.devices or pod.claims.disks or ledger.missing(pod)) and all(
-        claim is not None and claim.bound and not ephemeral and "ReadWriteOncePod" not in claim.request.access_modes
-        for _, claim, ephemeral in ledger.pod_volumes(pod)
-    )
+    if pod.claims.devices or pod.claims.disks or ledger.missing(pod):
+        return False
+    for _, claim, ephemeral in ledger.pod_volumes(pod):
+        if claim is None or not claim.bound or ephemeral or "ReadWriteOncePod" in claim.request.access_modes:
+            return False
+    return True
 
 
 class BoundVolumes:
@@ -74,6 +76,10 @@ class BoundVolumes:
         view = self._snapshot.claims
         placed = hosts >= 0
         assert view is not None, "the pods have volumes"
-        counts = np.array([len(claims.volumes) for pod in pods.tolist() if (claims := self._pods.spec(pod).claims)])
-        used, inverse = np.unique(hosts[placed], return_inverse=True)
-        return bool((np.bincount(inverse, counts[placed]) + counts.max() <= view.free_attachments(used)).all())
+        volumes_of_pod = np.array(
+            [len(claims.volumes) for pod in pods.tolist() if (claims := self._pods.spec(pod).claims)]
+        )
+        used_hosts, host_index_of_pod = np.unique(hosts[placed], return_inverse=True)
+        volumes_of_host = np.bincount(host_index_of_pod, weights=volumes_of_pod[placed])
+        with_one_more_pod = volumes_of_host + volumes_of_pod.max()
+        return bool((with_one_more_pod <= view.free_attachments(used_hosts)).all())
