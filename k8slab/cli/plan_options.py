@@ -176,11 +176,14 @@ def _read_requests(texts: list[str]) -> Any:
         from k8slab.infrastructure.prometheus.source import PrometheusSource
 
         return PrometheusSource(texts[0]).usage(_HISTORY)
-    # One value is passed on as it is, unless it has the form RESOURCE=VALUE or is "random" and names no file.
-    is_named = texts[0].partition("=")[0] in (*_RESOURCES, "gpu") or texts[0] == "random"
-    if len(texts) == 1 and (Path(texts[0]).exists() or not is_named):
-        return texts[0]
+    if len(texts) == 1 and (Path(texts[0]).exists() or not _has_usage_syntax(texts[0])):
+        return texts[0]  # a path, or a word such as "vpa" that the plan itself understands
     return read_usage_option(texts, option="--requests")
+
+
+def _has_usage_syntax(text: str) -> bool:
+    """Return whether a value is for `read_usage_option` to parse: the word "random", or RESOURCE=VALUE."""
+    return text == "random" or text.partition("=")[0] in (*_RESOURCES, "gpu")
 
 
 def _by_resource(flag: str, text: str, number: Callable[[str], float] | None, example: str) -> Any:

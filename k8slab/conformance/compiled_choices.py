@@ -15,8 +15,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-import numpy as np
-
 from k8slab.conformance.runner import COMPILED_CHOICES, Difference
 from k8slab.errors import InputError
 
@@ -25,6 +23,7 @@ if TYPE_CHECKING:
     from k8slab.domain.arrays import Ints
     from k8slab.domain.columns import NodeColumns, PodColumns
     from k8slab.policies import Policy
+    from k8slab.policies.incremental.service import PlacementService
     from k8slab.policies.results import Decisions, Path
     from k8slab.state import ClusterState
 
@@ -106,6 +105,10 @@ def _batch_decisions(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> It
         yield path, decisions
 
 
+def _tree_attempts(service: PlacementService) -> int:
+    return sum(use.attempts for use in service.paths if use.path == "tree")
+
+
 def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterator[dict[str, int]]:
     """Yield each pod's node by compiled path, on the state as it is when the next item is requested."""
     from k8slab.policies.engine.compiled import tie_break_args
@@ -122,19 +125,21 @@ def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterato
     # A str in place of the scan is the reason why this path does not apply.
     scan = unsupported or ResidentScan.build(policy, state, nodes, pods, label_keys, 0, "lowest")
     cache = TableCache(policy, state)
-    for row in rows[:, np.newaxis]:
+    for index in range(len(rows)):
+        row = rows[index : index + 1]
         # The service selects its own path. Its choice counts only if its number of tree attempts has grown.
-        tree_attempts = sum(use.attempts for use in service.paths if use.path == "tree")
+        attempts_before = _tree_attempts(service)
         node_row = service.place(row).item()
         service.forget(row)
-        used_index = sum(use.attempts for use in service.paths if use.path == "tree") > tree_attempts
-        chosen = {"incremental tree": node_row} if used_index else {}
-        if not isinstance(scan, str) and scan.sync(nodes := state.node_columns()):
+        chosen: dict[str, int] = {}
+        if _tree_attempts(service) > attempts_before:
+            chosen["incremental tree"] = node_row
+        if not isinstance(scan, str) and scan.sync(current_nodes := state.node_columns()):
             pod = state.pod_columns(row)
             # Use the cached tables if they exist and support the pod, and otherwise the scan.
-            with cache.current(nodes) as tables:
+            with cache.current(current_nodes) as tables:
                 decisions = tables and tables.decide(pod, tie_break_args(pod, 0, "lowest"))
-            decisions = decisions or scan.decide(nodes, pod, 0)
+            decisions = decisions or scan.decide(current_nodes, pod, 0)
             assert decisions is not None, "every pod is a sample"  # The scan was built for exactly these pods.
             chosen["incremental scan"] = decisions.node_rows.item()
         yield chosen

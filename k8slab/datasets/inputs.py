@@ -38,6 +38,7 @@ from k8slab.datasets.kubernetes.sources import (
 )
 from k8slab.datasets.opendc import is_topology
 from k8slab.datasets.workload import Workload
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError
@@ -269,20 +270,29 @@ class _Inputs:
         # A table's resources keep their order, which is part of its content hash.
         schema = columns["schema"] if self.dump.of("Node") else self._nodes.schema.union(columns["schema"])
         cluster = self._nodes.with_schema(schema)
-        changes: dict[str, Any] = {"objects": join_objects(cluster.objects, columns["objects"])}
-        # For both kinds of pods, join the saved pods that remain with the new pods. `rows` has each saved pod's node.
-        for key in ("bound", "nominated"):
-            saved = getattr(cluster, key)
-            rows = getattr(cluster, f"{key}_node")
+        objects = join_objects(cluster.objects, columns["objects"])
+
+        def joined(saved: Workload | None, saved_nodes: Ints, kind: str) -> tuple[Workload | None, Ints]:
+            """Join the saved pods that are not replaced with the new pods of a kind, "bound" or "nominated"."""
             if saved:
                 kept = np.array([name not in listed for name in saved.names])
                 saved = saved.take(kept)
-                rows = rows[kept]
-            added = columns[key] and Workload.of(**columns[key]).with_schema(schema)
-            changes[key], changes[f"{key}_node"] = join_assigned([(saved, rows), (added, columns[f"{key}_node"])])
-        if len(self.dump.of("Node")) == len(cluster):  # No node comes from a table.
-            changes["source"] = columns["source"]
-        return replace(cluster, **changes)
+                saved_nodes = saved_nodes[kept]
+            added = Workload.of(**columns[kind]).with_schema(schema) if columns[kind] else None
+            return join_assigned([(saved, saved_nodes), (added, columns[f"{kind}_node"])])
+
+        bound, bound_node = joined(cluster.bound, cluster.bound_node, "bound")
+        nominated, nominated_node = joined(cluster.nominated, cluster.nominated_node, "nominated")
+        has_only_node_objects = len(self.dump.of("Node")) == len(cluster)
+        return replace(
+            cluster,
+            objects=objects,
+            bound=bound,
+            bound_node=bound_node,
+            nominated=nominated,
+            nominated_node=nominated_node,
+            source=columns["source"] if has_only_node_objects else cluster.source,
+        )
 
 
 def _distinct(source: Source) -> dict[object, Source]:

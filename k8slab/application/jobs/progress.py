@@ -245,11 +245,13 @@ class JobProgress:
         is_running = is_bound & self._pod_runs[pod_rows]
         speeds = np.where(is_running, self.speed[jobs], speed)
         for job in set(jobs[is_bound & ~is_running].tolist()):  # bound since the last `sync`
-            speeds[is_bound & (jobs == job)] = self.speed_with(job, jobs[:0], jobs[:0], now_ns)
+            no_rows = jobs[:0]
+            speeds[is_bound & (jobs == job)] = self.speed_with(job, pod_rows=no_rows, node_rows=no_rows, now_ns=now_ns)
         # A replacement pod will continue from the saved work of a lost one.
         for owner, saved in self._orphaned.items():
             if saved:
-                done_ns[~is_running & (done_ns == 0) & (state.pod_owner[pod_rows] == owner)] = saved[0]
+                is_replacement = ~is_running & (done_ns == 0) & (state.pod_owner[pod_rows] == owner)
+                done_ns[is_replacement] = saved[0]
 
         # Find the time from which the remaining work counts, relative to now. For a pod that advances, this time can be
         # in the past, because `done_ns` is the work as of `since_ns`.
@@ -444,7 +446,8 @@ class JobProgress:
         for job in jobs[has_started].tolist():
             pods = self._table.pods_of(job)
             # First treat the job as stopped. It is entered as running again below if it holds nodes.
-            self._pod_runs[self.running.pop(job, pods)] = False
+            earlier_pods = self.running.pop(job, pods)
+            self._pod_runs[earlier_pods] = False
             self.gpus[job] = 0.0
             self._pod_done[pods] = self.done_ns[job]
             self._pod_saved[pods] = saved_ns[job]
@@ -465,21 +468,25 @@ class JobProgress:
         event_type = change.event_type
         owners = self._state.pod_owner[change.pod_rows].tolist()
         fails = event_type == "POD_REMOVED" or (event_type == "FINISHED" and change.value != SUCCEEDED)
+        # A LEAVING entry with the value 0 means that the pod is no longer terminating.
+        begins_to_terminate = event_type == "LEAVING" and change.value != 0
+        stops_now = fails or event_type in ("UNBOUND", "RESTARTED")
         jobs = self._table.jobs_of(change.pod_rows).tolist()
         for pod, job, owner in zip(change.pod_rows.tolist(), jobs, owners, strict=True):
             if job < 0:
                 continue
             self._changed[job] = None
-            # A workload replaces its pod as soon as the pod fails or begins to terminate. A LEAVING entry with the
-            # value 0 means that the pod is no longer terminating.
-            is_replaced = owner >= 0 and (fails or (event_type == "LEAVING" and change.value != 0))
-            if (fails or is_replaced or event_type in ("UNBOUND", "RESTARTED")) and pod in self.running.get(job, ()):
-                self._interrupt(job, now_ns, saves=False)
-                if event_type == "UNBOUND" and self._requeued_ns.get(job) != now_ns:
-                    self.requeues[job] += 1
-                    self._requeued_ns[job] = now_ns
-                if is_replaced:
-                    self._orphaned.setdefault(owner, []).append(self._pod_saved.item(pod))
+            # A workload replaces its pod as soon as the pod fails or begins to terminate.
+            is_replaced = owner >= 0 and (fails or begins_to_terminate)
+            loses_running_pod = (stops_now or is_replaced) and pod in self.running.get(job, ())
+            if not loses_running_pod:
+                continue
+            self._interrupt(job, now_ns, saves=False)
+            if event_type == "UNBOUND" and self._requeued_ns.get(job) != now_ns:
+                self.requeues[job] += 1
+                self._requeued_ns[job] = now_ns
+            if is_replaced:
+                self._orphaned.setdefault(owner, []).append(self._pod_saved.item(pod))
 
     def _interrupt(self, job: int, now_ns: int, *, saves: bool) -> None:
         """Stop a job's progress, and either save it or return to the last checkpoint."""
@@ -542,17 +549,26 @@ class JobProgress:
                 self._forget(job)
         if not len(pods):
             return
-        # New pods of a workload continue from the saved work of its lost pods.
         orphaned = self._orphaned.get(state.pod_owner.item(pods[0]))
         if orphaned:
-            for pod in pods[self._pod_done[pods] == 0].tolist():
-                if orphaned and (before is None or pod not in before):
-                    self._pod_done[pod] = self._pod_saved[pod] = min(orphaned.pop(0), self._table.duration_ns[job])
+            self._inherit_work(job, pods, before, orphaned)
         self.running[job] = pods
         self._pod_runs[pods] = True
         self.since_ns[job] = now_ns
         self.done_ns[job] = max(self._pod_done[pods].tolist())
         self.gpus[job] = sum(state.pod_request.take(pods, axis=0).dot(self._table.milli_gpus).tolist()) / MILLI_PER_GPU
+
+    def _inherit_work(self, job: int, pods: Ints, before: Ints | None, orphaned: list[int]) -> None:
+        """Let a job's new pods continue from the saved work of their workload's lost pods, one lost pod each.
+
+        before   : the pods that the job ran until now, or None
+        orphaned : the saved work of each lost pod. The entries that are used are removed
+        """
+        without_work = pods[self._pod_done[pods] == 0]
+        for pod in without_work.tolist():
+            if orphaned and (before is None or pod not in before):
+                saved_ns = min(orphaned.pop(0), self._table.duration_ns[job])
+                self._pod_done[pod] = self._pod_saved[pod] = saved_ns
 
     def _resume(self, job: int, all_running_ns: int) -> None:
         """Let a stopped job advance again, once all its containers run and it has paid its cost."""

@@ -123,8 +123,10 @@ class KueueController:
         """When Kueue acts next, unless a pod arrives or ends before."""
         eviction_ns = self.kueue.next_ns
         pods_ready_ns = self._timers.next_ns if self._timers else None
-        if eviction_ns is None or pods_ready_ns is None:
-            return pods_ready_ns if eviction_ns is None else eviction_ns
+        if eviction_ns is None:
+            return pods_ready_ns
+        if pods_ready_ns is None:
+            return eviction_ns
         return min(eviction_ns, pods_ready_ns)
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -169,11 +171,12 @@ class KueueController:
 
         It is None if the pod sets have different flavors.
         """
-        # `flavors` maps each pod set to its flavor for each resource. Collect the distinct lists of flavor names.
-        names = {tuple(dict.fromkeys(chosen.values())) for chosen in flavors.values()}
-        if len(names) != 1:
+        # `flavors` maps each pod set to its flavor for each resource.
+        names_of_pod_sets = {tuple(dict.fromkeys(by_resource.values())) for by_resource in flavors.values()}
+        if len(names_of_pod_sets) != 1:
             return None
-        return self._shape_of[job], *names, self._table.priority.item(job), self._table.topology.item(job)
+        (flavor_names,) = names_of_pod_sets
+        return self._shape_of[job], flavor_names, self._table.priority.item(job), self._table.topology.item(job)
 
     def apply_flavors(self, job: int, flavors: Flavors, live_pods: set[int] | None = None) -> None:
         """Add the node labels and tolerations of flavors to the pods of a job, by default to all."""
@@ -328,7 +331,8 @@ class KueueController:
         for name in dict.fromkeys(flavors):
             tolerations, spec = self.kueue.config.flavors[name].applied_to(tolerations, spec)
         if leaf:
-            spec = replace(spec, node_selector=tuple(sorted(dict((*spec.node_selector, *leaf)).items())))
+            selector = dict(spec.node_selector) | dict(leaf)
+            spec = replace(spec, node_selector=tuple(sorted(selector.items())))
         return tolerations, spec
 
     def _stop(self, job: int, now_ns: int) -> None:

@@ -304,7 +304,13 @@ class ClusterSnapshot:
         empty = _NO_PODS[0]
         empty_mask = np.zeros((0, 0), dtype=np.bool_)
         return kernels.cluster_snapshot.SnapshotArrays(
-            self._free, self._is_open, empty_mask, self._free, empty, empty, self._is_open
+            free=self._free,
+            is_open=self._is_open,
+            allowed=empty_mask,
+            request=self._free,  # empty at this point, with one column for each resource
+            first=empty,
+            position=empty,
+            charged=self._is_open,
         )
 
     def _grow(self) -> None:
@@ -325,13 +331,13 @@ class ClusterSnapshot:
         # The feasibility matrix is reallocated whenever classes are added.
         if nodes > len(snapshot.is_open) or allowed is not snapshot.allowed:
             self._arrays = kernels.cluster_snapshot.SnapshotArrays(
-                self._free[:nodes],
-                self._is_open[:nodes],
-                allowed,
-                request,
-                first,
-                with_room(snapshot.position, nodes, -1),
-                with_room(snapshot.charged, nodes),
+                free=self._free[:nodes],
+                is_open=self._is_open[:nodes],
+                allowed=allowed,
+                request=request,
+                first=first,
+                position=with_room(snapshot.position, nodes, -1),
+                charged=with_room(snapshot.charged, nodes),
             )
 
 

@@ -48,17 +48,22 @@ class PodsByNode:
         nodes = self._state.node_count
         request = self._state.pod_request
         if nodes > len(self.lists.first) or len(request) > len(self.lists.node):
-            # The first two arrays of the index are by node, and the other three by pod. -1 stands for no entry.
-            rows = nodes, nodes, len(request), len(request), len(request)
-            self.lists = kernels.cluster_snapshot.PodsByNodeIndex(*map(with_room, self.lists, rows, [-1] * 5))
-            self._no_free = np.empty((len(self.lists.first), 0), dtype=np.int64)
+            self._grow(nodes, pod_count=len(request))
         free = self._no_free if free is None else free
         apply = kernels.cluster_snapshot.apply_pod_events
         if self._initial_events:
             apply(*self._initial_events.pop(), BOUND_EVENT, _FREES, request, self.lists, free)
-        # Each event type is one byte. The first three columns of a record are the event types, pods and nodes.
+        # Each event type is one byte.
         if not _MOVING_EVENTS.isdisjoint(record.event_type.tobytes()):
-            apply(*record[:3], BOUND_EVENT, _FREES, request, self.lists, free)
+            apply(record.event_type, record.pod, record.node, BOUND_EVENT, _FREES, request, self.lists, free)
+
+    def _grow(self, node_count: int, pod_count: int) -> None:
+        """Resize the lists for new nodes and pods. -1 stands for no entry."""
+        # The first two arrays of the index are by node, and the other three by pod.
+        lengths = (node_count, node_count, pod_count, pod_count, pod_count)
+        grown = [with_room(column, length, -1) for column, length in zip(self.lists, lengths, strict=True)]
+        self.lists = kernels.cluster_snapshot.PodsByNodeIndex(*grown)
+        self._no_free = np.empty((len(self.lists.first), 0), dtype=np.int64)
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the pods on these nodes, grouped by node, and each pod's index into `nodes`. Both are int64[n]."""

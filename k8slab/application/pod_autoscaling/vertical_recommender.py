@@ -145,9 +145,10 @@ class VerticalRecommender:
 
     def add_oom(self, pod: Ints, workload: Ints, request_bytes: Ints, at_ns: Ints) -> Mask:
         """Add OOM kills, and return bool[n]: which kills count. Kills before a pod's current day are too old."""
-        end = self._window_end_ns[pod]
-        # A kill counts if the pod has no day yet, or if the kill is not before the start of the pod's day.
-        fresh = (end == NEVER) | (at_ns >= np.where(end == NEVER, 0, end) - MEMORY_INTERVAL_NS)
+        day_end_ns = self._window_end_ns[pod]
+        has_no_day = day_end_ns == NEVER
+        day_start_ns = day_end_ns - MEMORY_INTERVAL_NS
+        fresh = has_no_day | (at_ns >= day_start_ns)
         # The kill becomes a memory sample that is somewhat above what the container had.
         used = np.maximum(request_bytes.astype(np.float64), self._peak[pod])
         needed = np.floor(np.maximum(used + OOM_MIN_BUMP_BYTES, used * OOM_BUMP_RATIO))
@@ -178,8 +179,9 @@ class VerticalRecommender:
     def confidence(self) -> Floats:
         """Return float64[W]: days of history, the lesser of the time span and the CPU samples at one per minute."""
         known = self._samples > 0
-        span = np.where(known, self._last_ns - np.where(known, self._first_ns, 0), 0)
-        return np.minimum(span / CONFIDENCE_INTERVAL_NS, self._samples / (CONFIDENCE_INTERVAL_NS / (60 * 10**9)))
+        span_ns = np.where(known, self._last_ns - self._first_ns, 0)
+        samples_per_day = CONFIDENCE_INTERVAL_NS / (60 * 10**9)
+        return np.minimum(span_ns / CONFIDENCE_INTERVAL_NS, self._samples / samples_per_day)
 
     def recommend(self, shares: Ints | int = 1) -> Recommendations:
         """Return the recommendation for one container of each workload.
@@ -189,14 +191,23 @@ class VerticalRecommender:
         confidence_days = self.confidence()
         cpu = self._cpu.percentiles() * 1000.0  # from cores to milli-CPU
         memory = self._memory.percentiles()
-        # The fields of Recommendations in order: the target, the lower bound and the upper bound of each resource.
-        # Each has its own confidence factor, (1 + multiplier / days) ** exponent, which is 1 for the target.
-        parts = [
-            _estimate(_to_amounts(values[:, column]), confidence_days, multiplier, exponent, minimum // shares)
-            for values, minimum in ((cpu, POD_MIN_CPU_MILLI), (memory, POD_MIN_MEMORY_BYTES))
-            for column, multiplier, exponent in ((0, 0.0, 1.0), (1, 0.001, -2.0), (2, 1.0, 1.0))
-        ]
-        return Recommendations(*parts)
+        cpu_estimates = _target_and_bounds(cpu, confidence_days, POD_MIN_CPU_MILLI // shares)
+        memory_estimates = _target_and_bounds(memory, confidence_days, POD_MIN_MEMORY_BYTES // shares)
+        return Recommendations(*cpu_estimates, *memory_estimates)
+
+
+def _target_and_bounds(percentiles: Floats, confidence_days: Floats, minimum: Ints | int) -> tuple[Ints, Ints, Ints]:
+    """Return the target, the lower bound and the upper bound of one resource, from its percentiles, float64[W, 3].
+
+    Each is multiplied by a confidence factor, (1 + multiplier / days) ** exponent. After one day, that factor is 1 for
+    the target, 0.998 for the lower bound and 2 for the upper bound.
+    """
+    target, lower, upper = (_to_amounts(column) for column in percentiles.T)
+    return (
+        _estimate(target, confidence_days, multiplier=0.0, exponent=1.0, minimum=minimum),
+        _estimate(lower, confidence_days, multiplier=0.001, exponent=-2.0, minimum=minimum),
+        _estimate(upper, confidence_days, multiplier=1.0, exponent=1.0, minimum=minimum),
+    )
 
 
 def _estimate(amount: Ints, confidence_days: Floats, multiplier: float, exponent: float, minimum: Ints | int) -> Ints:

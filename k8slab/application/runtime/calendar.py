@@ -308,23 +308,42 @@ class Calendar:
             return False
         if before_ns <= at_ns or _any_watches("watches_pods", others, default=True):
             return False
+        return self._fast_forward(forwarder, scanner, others, at_ns=at_ns, before_ns=before_ns, scanner_ns=scanner_ns)
 
+    def _fast_forward(
+        self,
+        forwarder: FastForwardPort,
+        scanner: ScanningController | None,
+        others: list[ControllerPort],
+        *,
+        at_ns: int,
+        before_ns: int,
+        scanner_ns: int,
+    ) -> bool:
+        """Run one interval, unless the scanner must run first. Return whether any progress was made.
+
+        others     : the controllers that the fast-forwarder does not cover, including the scanner
+        at_ns      : the time of the next step
+        before_ns  : the latest end of the interval that the controllers other than the scanner allow
+        scanner_ns : when the scanner is due, or NEVER
+        """
         # A node may join within the interval only if no other controller watches it.
         may_join = (lambda _: False) if _any_watches("watches_nodes", others, default=True) else self._is_unwatched
         # The scan schedule is needed only if the scanner is due before the others or watches pending pods.
         needs_scans = scanner_ns < before_ns or _watch(scanner, "watches_pending", False)
         scans = scanner.scan_schedule(self._clock.now()) if scanner is not None and needs_scans else None
+        # Without a schedule, the interval ends at the next scan. With one, it ends when the scanner has other work.
+        scanner_work_ns = scanner_ns
         if scanner is not None and scans is not None:
             if scans.period_ns == 0 and scans.next_ns <= at_ns:
                 return False  # none of its scans can be skipped, and it is due first
-            # The scan schedule already accounts for pending pods.
-            scanner_ns = scans.before_ns
-            others.remove(scanner)
-        if scanner_ns <= at_ns:
+            scanner_work_ns = scans.before_ns
+            others.remove(scanner)  # Its schedule already accounts for pending pods.
+        if scanner_work_ns <= at_ns:
             return False
         with self._lock:
             advanced = forwarder.fast_forward(
-                min(before_ns, scanner_ns),
+                min(before_ns, scanner_work_ns),
                 self._lookahead,
                 may_join=may_join,
                 scans=scans,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from copy import copy
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
 
@@ -92,12 +92,20 @@ class UnschedulablePods:
         self, rows: Ints, sequence: Ints, failures: Ints, since_ns: int | Ints, capacity_only: Mask, needs_peers: Mask
     ) -> None:
         """Append pods that failed at `since_ns`."""
-        # Join each of the six columns with its new values. An empty queue just takes the new values.
-        added: Iterable[Any] = rows, sequence, failures, np.full(len(rows), since_ns), capacity_only, needs_peers
+        times_ns: Ints = np.full(len(rows), since_ns)
         if len(self.rows):
-            columns = self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers
-            added = map(np.concatenate, zip(columns, added, strict=True))
-        self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers = added
+            rows = np.concatenate((self.rows, rows))
+            sequence = np.concatenate((self.sequence, sequence))
+            failures = np.concatenate((self.failures, failures))
+            times_ns = np.concatenate((self.since_ns, times_ns))
+            capacity_only = np.concatenate((self.capacity_only, capacity_only))
+            needs_peers = np.concatenate((self.needs_peers, needs_peers))
+        self.rows = rows
+        self.sequence = sequence
+        self.failures = failures
+        self.since_ns = times_ns
+        self.capacity_only = capacity_only
+        self.needs_peers = needs_peers
 
 
 class SchedulingController:
@@ -324,24 +332,25 @@ class SchedulingController:
         released = any(change.event_type == "NOMINATED" and -1 in change.node_rows.tolist() for change in changes)
         has_timeouts = now_ns >= self._leftover_ns()
 
-        # If capacity may have been freed, all pods are retried. Otherwise only the pods that have timed out are, and
-        # the pods that wait for other pods. `queue` ends up with the retried pods, and the rest stay unschedulable.
         if len(changed) or released:
+            # Capacity may have been freed, so all pods are retried.
+            retried = queue
             self._unschedulable = UnschedulablePods()
         elif has_timeouts or (np.count_nonzero(queue.needs_peers) and _changes_topology(changes)):
-            retry = _timed_out(queue, now_ns) | (_changes_topology(changes) & queue.needs_peers)
-            queue = copy(queue)
-            self._unschedulable.keep(~retry)
-            queue.keep(retry)
+            # Only the pods that have timed out are retried, and after a change of topology those that need other pods.
+            is_retried = _timed_out(queue, now_ns) | (_changes_topology(changes) & queue.needs_peers)
+            retried = copy(queue)
+            retried.keep(is_retried)
+            self._unschedulable.keep(~is_retried)
         else:
             return None, None
 
         # These two changes can help a pod on a node that is not in `changed`.
         if released or self._anti_affinity_left(changes):
-            return queue, None
-        may_fit = self._may_fit(queue, changed)
-        eligible = (may_fit | _timed_out(queue, now_ns)) if has_timeouts else may_fit
-        return queue, eligible
+            return retried, None
+        may_fit = self._may_fit(retried, changed)
+        eligible = (may_fit | _timed_out(retried, now_ns)) if has_timeouts else may_fit
+        return retried, eligible
 
     def _try_with_retries(self, new_rows: Ints, queue: UnschedulablePods, eligible: Mask | None, now_ns: int) -> None:
         """Try pods by the end of their backoff, then by priority, then in queue order with the new pods last."""
@@ -351,8 +360,11 @@ class SchedulingController:
         if len(new_rows):
             # A new pod has 0 failures, has the window -1 because it is not in backoff, and is always eligible.
             zeros = np.zeros(len(new_rows), dtype=np.int64)
-            rows, failures, window = map(np.concatenate, ((rows, new_rows), (failures, zeros), (window, zeros - 1)))
-            eligible = None if eligible is None else np.concatenate([eligible, zeros == 0])
+            rows = np.concatenate((rows, new_rows))
+            failures = np.concatenate((failures, zeros))
+            window = np.concatenate((window, zeros - 1))
+            if eligible is not None:
+                eligible = np.concatenate((eligible, np.ones(len(new_rows), dtype=np.bool_)))
         order = np.lexsort((-self._priority(rows), window))
         self._schedule(rows[order], failures[order], now_ns, None if eligible is None else eligible[order])
 
@@ -457,11 +469,19 @@ class SchedulingController:
         that follows a possible preemptor. For [placed, failed, failed, placed], the result is [3, 4].
         """
         placed_indices = [] if self.preempt is None else placed.nonzero()[0].tolist()
-        if not placed_indices or placed_indices[-1] < len(placed_indices):  # no placed pod follows a failed one
+        placed_pods_come_first = not placed_indices or placed_indices[-1] == len(placed_indices) - 1
+        if placed_pods_come_first:
             return [len(rows)]
-        # Entry k + 1 is the number of possible preemptors that failed before the k-th placed pod.
-        preemptors = [0, *(self.may_preempt(rows) & ~placed).cumsum()[placed_indices].tolist()]
-        return [*(index for k, index in enumerate(placed_indices) if preemptors[k + 1] > preemptors[k]), len(rows)]
+        is_preemptor = self.may_preempt(rows) & ~placed
+        # For each placed pod: the number of possible preemptors before it. A segment ends wherever this number grows.
+        preemptor_counts = is_preemptor.cumsum()[placed_indices].tolist()
+        points = []
+        previous_count = 0
+        for index, count in zip(placed_indices, preemptor_counts, strict=True):
+            if count > previous_count:
+                points.append(index)
+            previous_count = count
+        return [*points, len(rows)]
 
     def _commit(self, rows: Ints, nodes: Ints, failures: Ints, now_ns: int) -> bool:
         """Bind the placed pods and requeue the others. Return whether preemption changed the state."""
@@ -493,7 +513,8 @@ class SchedulingController:
         if np.count_nonzero(capacity_only) < len(rows):
             specs = self._state.pod_columns(rows[~capacity_only]).specs.compact()
             # A pod without a spec has the code -1, which selects the final None.
-            needs_peers[~capacity_only] |= np.array([_needs_peers(spec) for spec in (*specs.values, None)])[specs.codes]
+            needs_peers_by_code = np.array([_needs_peers(spec) for spec in (*specs.values, None)])
+            needs_peers[~capacity_only] |= needs_peers_by_code[specs.codes]
         self._unschedulable.add(rows, sequence, failures, now_ns, capacity_only & self._capacity_only, needs_peers)
 
     def _emit_failed(self, rows: Ints, at_ns: int | Ints) -> None:
@@ -524,7 +545,8 @@ def _may_end_a_wait(change: Change) -> bool:
 
 def _timed_out(queue: UnschedulablePods, now_ns: int) -> Mask:
     """Return which pods, bool[n], had been unschedulable for too long at the latest periodic flush."""
-    return np.asarray(now_ns - now_ns % UNSCHEDULABLE_FLUSH_NS - queue.since_ns > MAX_UNSCHEDULABLE_NS)
+    last_flush_ns = now_ns - now_ns % UNSCHEDULABLE_FLUSH_NS
+    return np.asarray(last_flush_ns - queue.since_ns > MAX_UNSCHEDULABLE_NS)
 
 
 def _changes_topology(changes: Iterable[Change]) -> bool:

@@ -111,25 +111,32 @@ class Preemptor:
         pod_rows = pod_rows[has_lower | (state.pod_nominated[pod_rows] >= 0)]
         # A pod that waits for its victims has nothing to try, unless an earlier pod clears its nomination. So only
         # the waiting pods at the front can be dropped.
-        pod_rows = pod_rows[sum(1 for _ in takewhile(self._waits_for_victims, pod_rows.tolist())) :]
+        waiting_at_front = list(takewhile(self._waits_for_victims, pod_rows.tolist()))
+        pod_rows = pod_rows[len(waiting_at_front) :]
         if not len(pod_rows):
             return
 
-        # `candidates` marks the pods that pass the first test, and `doubtful` the candidates that get the second too.
         chances = self._chances(pod_rows)
-        if chances is None:
-            candidates = doubtful = state.pod_priority[pod_rows] > self._lowest_bound_priority()
-        else:
-            # `_may_help` adds the static filters but is slow, so it is kept for the pods whose search has failed.
-            candidates = chances > kernels.preemptors.NO_NODE
-            doubtful = np.zeros(len(pod_rows), dtype=np.bool_)
-            if self._failed:
-                doubtful = candidates & np.fromiter(map(self._failed.__contains__, pod_rows.tolist()), np.bool_)
-        if np.count_nonzero(doubtful):
-            candidates[doubtful] = self._may_help(pod_rows[doubtful])
-        tried = candidates | (state.pod_nominated[pod_rows] >= 0)
+        tried = self._worth_a_search(pod_rows, chances) | (state.pod_nominated[pod_rows] >= 0)
         if np.count_nonzero(tried):
             self._preempt_each(pod_rows[tried], None if chances is None else chances[tried], now_ns)
+
+    def _worth_a_search(self, pod_rows: Ints, chances: Ints | None) -> Mask:
+        """Return which pods, bool[n], the cheap tests do not rule out. `chances` is the result of `_chances`."""
+        passes: Mask
+        if chances is None:
+            passes = self._state.pod_priority[pod_rows] > self._lowest_bound_priority()
+            needs_filters = passes.copy()
+        else:
+            passes = chances > kernels.preemptors.NO_NODE
+            if not self._failed:
+                return passes
+            # The test of the static filters is slow, so only the pods whose search has failed before get it.
+            has_failed = np.fromiter(map(self._failed.__contains__, pod_rows.tolist()), np.bool_)
+            needs_filters = passes & has_failed
+        if np.count_nonzero(needs_filters):
+            passes[needs_filters] = self._may_help(pod_rows[needs_filters])
+        return passes
 
     def _preempt_each(self, pod_rows: Ints, chances: Ints | None, now_ns: int) -> None:
         """Search victims for each pod in turn, and act on the result. `chances` is the result of `_chances`."""
@@ -140,27 +147,38 @@ class Preemptor:
         failed_at: dict[int, int] = {}
         for index, pod in enumerate(pod_rows.tolist()):
             node = state.pod_nominated.item(pod)
-            # A pod without a nomination (node -1) needs a chance in the current state, which earlier pods may change.
-            if node < 0 and chances is not None and version != state.version:
+            if node >= 0:
+                self._preempt_again(pod, node, now_ns)
+                continue
+            if chances is not None and version != state.version:  # An earlier pod has changed the state.
                 version = state.version
                 chances = self._chances(pod_rows)
-            if node < 0 and chances is not None and chances.item(index) != kernels.preemptors.POSSIBLE:
-                continue
-            if self._waits_for_victims(pod):
+            if chances is not None and chances.item(index) != kernels.preemptors.POSSIBLE:
                 continue
 
             # The search is not repeated if it has failed for an equal pod in the same state.
-            has_failed = node < 0 and bool(classes) and failed_at.get(classes[index]) == state.version
-            selection = None if has_failed else self._search(state.pod_columns(np.array([pod])), now_ns, node)
-            if selection is not None and selection.node_row >= 0:
-                self.act(pod, selection, now_ns)
-            elif node < 0:
-                classes = classes or self._filter_classes(pod_rows).tolist()
-                failed_at[classes[index]] = state.version
-                if chances is not None:
-                    self._failed.add(pod)
-            elif selection is not None:  # A nominated pod found no victims, so it loses its nomination.
-                state.nominate(pod, -1)
+            is_known_to_fail = bool(classes) and failed_at.get(classes[index]) == state.version
+            if not is_known_to_fail:
+                selection = self._search(state.pod_columns(np.array([pod])), now_ns, node)
+                if selection is not None and selection.node_row >= 0:
+                    self.act(pod, selection, now_ns)
+                    continue
+            classes = classes or self._filter_classes(pod_rows).tolist()
+            failed_at[classes[index]] = state.version
+            if chances is not None:
+                self._failed.add(pod)
+
+    def _preempt_again(self, pod: int, nominated: int, now_ns: int) -> None:
+        """Search new victims for a pod that has a nominated node, unless it still waits for its earlier victims."""
+        if self._waits_for_victims(pod):
+            return
+        selection = self._search(self._state.pod_columns(np.array([pod])), now_ns, nominated)
+        if selection is None:
+            return
+        if selection.node_row >= 0:
+            self.act(pod, selection, now_ns)
+        else:
+            self._state.nominate(pod, -1)  # It found no victims, so it loses its nomination.
 
     def _chances(self, pod_rows: Ints) -> Ints | None:
         """Return a code for each pod that tells whether its requests allow a preemption, int64[n].
@@ -257,7 +275,8 @@ class Preemptor:
         priority = self._state.pod_priority[pod_rows]
         # A pod above the lowest of these priorities could preempt one of the others once that is bound.
         possible: Mask = priority > priority.min(initial=MAX_INT32)
-        possible[~possible] = self._may_help(pod_rows[~possible], emptied=True)
+        has_lowest_priority = ~possible
+        possible[has_lowest_priority] = self._may_help(pod_rows[has_lowest_priority], emptied=True)
         return possible
 
     def _may_help(self, pod_rows: Ints, *, emptied: bool = False) -> Mask:
@@ -273,7 +292,7 @@ class Preemptor:
         resource_count, node_count = state.requested.shape
         # No pod is ruled out if the policy may overfill a node, or if a bound pod holds less than it requests.
         if self._policy.may_overfill or any(item.held < 0 for spec in columns.bound_specs for item in spec.adjustments):
-            return ~possible
+            return np.ones(len(pod_rows), dtype=np.bool_)
 
         # Group the pods that are equal in all but their requests. `first` has one pod of each group.
         bound_rows = np.flatnonzero(state.pod_node >= 0)
@@ -293,8 +312,9 @@ class Preemptor:
                 for resource in range(resource_count):
                     np.add.at(free[resource], nodes, state.pod_request[evictable, resource])
             request = pods.requests[members][:, :, None]
-            # bool[members, N]: the request fits on the node, and the node has a pod to evict.
-            fits = ((request <= free) | (request == 0)).all(axis=1) & (np.bincount(nodes, minlength=node_count) > 0)
+            has_room = ((request <= free) | (request == 0)).all(axis=1)  # bool[members, N]
+            has_victim = np.bincount(nodes, minlength=node_count) > 0  # bool[N]
+            fits = has_room & has_victim
             if fits.any():
                 snapshot = SchedulingSnapshot(without_pods(columns), state.pod_columns(pod_rows[[pod]]))
                 possible[members] = (fits & allowed_nodes(self._policy, snapshot, 0)).any(axis=1)

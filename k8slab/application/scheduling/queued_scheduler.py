@@ -259,17 +259,20 @@ class QueuedScheduler:
         if self._policy.for_pod(self._state.pod_columns(np.array([pod.row])), 0).post_filter is None:
             return self._requeue(pod, evaluation)
         try:
-            preemption = self._select_victims(pod) if self._may_preempt(pod) else None
+            selected = self._select_victims(pod) if self._may_preempt(pod) else None
         except K8slabError as error:
             return self._on_error(pod, str(error))
         except BaseException:
             self._queue.requeue_error(pod)
             raise
-        # `preemption` is the pair of the selected victims and the snapshot that their rows refer to.
-        if preemption is not None and preemption[0].node_row >= 0:
-            return self._preempt(pod, evaluation, *preemption)
+        is_eligible = True
+        if selected is not None:
+            preemption, snapshot = selected
+            if preemption.node_row >= 0:
+                return self._preempt(pod, evaluation, preemption, snapshot)
+            is_eligible = preemption.eligible
         # A pod keeps its nomination if it may not preempt, or if its victims are still terminating.
-        if pod.spec.may_preempt and (preemption is None or preemption[0].eligible):
+        if pod.spec.may_preempt and is_eligible:
             self._clear_nomination(pod)
         return self._requeue(pod, evaluation)
 
@@ -362,7 +365,8 @@ class QueuedScheduler:
         # One sort key: descending priority in the high 32 bits, and the row, as the order of arrival, in the low bits.
         order = pending - (self._state.pod_priority[pending].astype(np.int64) << 32)
         # Keep this pod and the pods after it in that order, and of these the first `count`.
-        later = order >= pod.row - (pod.priority << 32)
+        own_order = pod.row - (pod.priority << 32)
+        later = order >= own_order
         pending = pending[later]
         order = order[later]
         if len(pending) > count:

@@ -190,8 +190,7 @@ class WorkloadController(WorkloadPods):
         if restart or not self._is_same_template(current, spec):
             current = self._discard_draft(owner, current)
 
-        # Find the template to make current: the latest equal one, or else a new revision. If the template does not
-        # change, `new` is the very object `current`.
+        # Find the template to make current: the latest equal one, or else a new revision.
         previous = self._rollouts.get(owner)
         templates = rollouts.templates_so_far(previous, current)
         matches = [template for template in templates if self._is_same_template(template, spec)]
@@ -199,18 +198,30 @@ class WorkloadController(WorkloadPods):
         new = rollouts.as_revision(spec, str(rollouts.next_number(previous))) if is_new else matches[-1]
         self._specs[owner] = replace(new, strategy=spec.strategy)
         self._dirty.add(owner)
-        if new is not current:
+        # The templates include `current`, so an unchanged template is that very object.
+        has_changed = new is not current
+        if has_changed:
             self._start_rollout(owner, current, now_ns)
-        elif spec.strategy != current.strategy and (rollout := self.unfinished_rollout(owner)) is not None:
-            self.set_rollout(owner, replace(rollout, counts=()))  # The progress deadline starts again.
+        elif spec.strategy != current.strategy:
+            self._restart_progress_deadline(owner)
+        self._renumber_draft(owner, new, is_new=is_new, is_paused=spec.strategy.paused)
+        return has_changed
 
-        if (rollout := self.unfinished_rollout(owner)) is not None:
-            # A new template of a paused workload is a draft. It uses up a revision number only when it is resumed.
-            if is_new and spec.strategy.paused:
-                self.set_rollout(owner, replace(rollout, number=rollout.number - 1))
-            elif not spec.strategy.paused and rollouts.is_draft(rollout, new):
-                self.set_rollout(owner, replace(rollout, number=rollout.number + 1))
-        return new is not current
+    def _restart_progress_deadline(self, owner: int) -> None:
+        """Forget the pod counts of an unfinished rollout, so that its next check counts as progress."""
+        rollout = self.unfinished_rollout(owner)
+        if rollout is not None:
+            self.set_rollout(owner, replace(rollout, counts=()))
+
+    def _renumber_draft(self, owner: int, template: WorkloadSpec, *, is_new: bool, is_paused: bool) -> None:
+        """Make a draft use up its revision number only when the workload is resumed."""
+        rollout = self.unfinished_rollout(owner)
+        if rollout is None:
+            return
+        if is_paused and is_new:  # The template becomes a draft, and gives back the number that it has just taken.
+            self.set_rollout(owner, replace(rollout, number=rollout.number - 1))
+        elif not is_paused and rollouts.is_draft(rollout, template):  # The draft is resumed, and takes its number.
+            self.set_rollout(owner, replace(rollout, number=rollout.number + 1))
 
     def _is_same_template(self, first: WorkloadSpec, second: WorkloadSpec) -> bool:
         # Another startup time stands for another image.
@@ -459,8 +470,8 @@ class WorkloadController(WorkloadPods):
         rows = np.fromiter(chain.from_iterable(self._pods), dtype=np.int64)
         is_active = self._is_live(rows) & ~is_terminating(state, rows)
         is_complete = counts == self.all_replicas()
-        # `repeat` gives the owner of each pod in `rows`. An inactive pod makes its owner incomplete.
-        is_complete[np.repeat(np.arange(len(counts)), counts)[~is_active]] = False
+        owner_of_pod = np.repeat(np.arange(len(counts)), counts)
+        is_complete[owner_of_pod[~is_active]] = False
         complete = {owner for owner in np.flatnonzero(is_complete).tolist() if self._specs[owner].kind == "Deployment"}
         return complete.difference(self._rollouts, self._requeue_ns, self._backoffs or ())
 

@@ -96,8 +96,10 @@ class Jobs(Reconciler):
         missing = desired - len(workloads.pods(owner) if rules.waits_for_failure else active)
 
         # After a failure, no pod is created before the backoff has ended.
-        first_ns, max_ns = JOB_BACKOFF_NS
-        resumes_ns = progress.failed_ns + min(first_ns * 2 ** (progress.streak - 1), max_ns) if progress.streak else 0
+        resumes_ns = 0
+        if progress.streak:
+            first_ns, max_ns = JOB_BACKOFF_NS
+            resumes_ns = progress.failed_ns + min(first_ns * 2 ** (progress.streak - 1), max_ns)
         if missing > 0 and resumes_ns > now_ns:
             return int(min(resumes_ns, deadline_ns))
         if missing > 0:
@@ -121,7 +123,8 @@ class Jobs(Reconciler):
         rows = workloads.pods(owner)
         if progress.streak or progress.waiting or workloads.gate is not None:
             return None
-        if not 0 < len(rows) == self.desired(owner) or np.count_nonzero(is_terminating(self._state, rows)):
+        has_desired_pods = len(rows) > 0 and len(rows) == self.desired(owner)
+        if not has_desired_pods or np.count_nonzero(is_terminating(self._state, rows)):
             return None
         return workloads.spec(owner).completions - progress.succeeded - progress.failed_indexes - len(rows)
 
@@ -153,9 +156,10 @@ class Jobs(Reconciler):
         progress = self._progress[owner]
         rules = spec.job_rules
         action = rules.on_disruption if is_disruption else "Count"
-        progress.failed += action != "Ignore"
+        counted_failures = 0 if action == "Ignore" else 1
+        progress.failed += counted_failures
         if rules.limit_per_index is not None:
-            failures = progress.retries.pop(row, 0) + (action != "Ignore")
+            failures = progress.retries.pop(row, 0) + counted_failures
             if action == "FailIndex" or failures > rules.limit_per_index:
                 progress.failed_indexes += 1
             else:

@@ -374,14 +374,7 @@ class WorkloadPods:
             namespaces=Codes.of(spec.namespace for spec in specs).take(index),
             tolerations=Codes.of(spec.tolerations for spec in specs).take(index),
             priority=np.array([spec.priority for spec in specs])[index],
-            labels={
-                key: Codes.of(
-                    workload_labels[key][0] if key in workload_labels else None for workload_labels in labels
-                ).take(index)
-                for key in {
-                    key: None for workload_labels in labels for key in workload_labels
-                }  # all keys, in order of appearance
-            },
+            labels=_label_columns(labels, index),
             specs=Codes.of(None if spec.spec == PLAIN else spec.spec for spec in specs).take(index),
             owner=owners,
             startup_ns=np.array([spec.startup_ns for spec in specs])[index],
@@ -431,6 +424,16 @@ class WorkloadPods:
             node_row=-1,
             detail=f"{self._specs[owner].name}: {detail}",
         )
+
+
+def _label_columns(labels: Sequence[Mapping[str, Codes[str]]], workload_of_pod: Ints) -> dict[str, Codes[str]]:
+    """Return the label columns of new pods. `labels` has, for each workload, the columns of one sample pod."""
+    keys = dict.fromkeys(key for sample in labels for key in sample)
+    columns: dict[str, Codes[str]] = {}
+    for key in keys:
+        by_workload: Codes[str] = Codes.of(sample[key][0] if key in sample else None for sample in labels)
+        columns[key] = by_workload.take(workload_of_pod)
+    return columns
 
 
 class Reconciler:

@@ -100,7 +100,9 @@ class RestorableWorkloads(WorkloadController):
         """Return whether `update` would change nothing."""
         current = self._with_defaults(self._specs[owner])
         # As in `update`, the WORKLOAD label of the current template is kept.
-        labels = {**spec.labels, **{key: value for key, value in current.labels.items() if key == WORKLOAD}}
+        labels = dict(spec.labels)
+        if WORKLOAD in current.labels:
+            labels[WORKLOAD] = current.labels[WORKLOAD]
         same = same_template(current, self._with_defaults(replace(spec, labels=labels)))
         return same and (current.namespace, current.strategy) == (spec.namespace, spec.strategy)
 
@@ -126,8 +128,8 @@ class RestorableWorkloads(WorkloadController):
         state = self._state
         for key in (HOSTNAME, OS_LABEL):
             column = state.node_label(key)
-            # The live nodes that lack the label. Without a column, all nodes lack it.
-            for row in np.flatnonzero(state.node_alive & (column is None or column.codes < 0)).tolist():
+            lacks_label = state.node_alive if column is None else state.node_alive & (column.codes < 0)
+            for row in np.flatnonzero(lacks_label).tolist():
                 value = state.node_name(row) if key == HOSTNAME else "linux"
                 state.update_node(row, labels={**state.node_labels(row), key: value})
 

@@ -104,17 +104,14 @@ def _observation(probe: Probe, record: Json, **fields: Any) -> ProbeObservation:
 def _probe(case: Json) -> Json:
     probe = _probe_of(case)
     worker = ProbeWorker()
-    # Whether the next step is the first sight of the container.
-    first = True
+    # With an initial state, the worker already knows the container. Otherwise it is new at the first step.
+    starts_known = "initial_state" in case
     result: Json = {"states": [], "on_hold": [], "run_length": []}
-    for record in case["steps"]:
-        if first and "initial_state" in case:
+    for position, record in enumerate(case["steps"]):
+        if position == 0 and starts_known:
             worker = replace(worker, state=ProbeResult(case["initial_state"]))
-            first = False  # The case starts with a container that the worker already knows.
-        worker = step(
-            probe, worker, _observation(probe, record, new_container=first or record.get("new_container", False))
-        )
-        first = False
+        is_new = (position == 0 and not starts_known) or record.get("new_container", False)
+        worker = step(probe, worker, _observation(probe, record, new_container=is_new))
         result["states"].append(worker.state.value if worker.state is not None else None)
         result["on_hold"].append(worker.on_hold)
         result["run_length"].append(worker.run_length)

@@ -92,8 +92,10 @@ def _node_status(case: Json) -> Json:
     if case["then_advance_s"]:
         now_ns = ns(case["then_advance_s"])
         _, later = _observe(monitor, case, case["heartbeat_after"], case["lease_renewed_after"], health, now_ns)
-        # A status that was posted in the meantime overrides the change that the missing status caused.
-        change = later if later or case["heartbeat_after"] is not None else change
+        # A status that was posted in the meantime overrides the first change, even if it causes no change itself.
+        has_new_status = case["heartbeat_after"] is not None
+        if later or has_new_status:
+            change = later
     if change is None:
         return {"changed": False}
     return {

@@ -209,10 +209,15 @@ class ScriptRunner:
     def deliver(self, member: int, *, drop: bool = False, kind: str | None = None) -> bool:
         """Deliver or drop the queued messages for a member. Return whether there were any."""
         target = name(member)
-        selected = [
-            item for item in self.queue if item.target == target and kind in (None, getattr(item, "kind", None))
-        ]
-        self.queue = [item for item in self.queue if not any(item is other for other in selected)]
+        selected: list[Message | ReadyAck] = []
+        remaining: list[Message | ReadyAck] = []
+        for item in self.queue:
+            has_wanted_kind = kind is None or getattr(item, "kind", None) == kind  # A `ReadyAck` has no kind.
+            if item.target == target and has_wanted_kind:
+                selected.append(item)
+            else:
+                remaining.append(item)
+        self.queue = remaining
         if not drop:
             for item in selected:
                 self._dispatch(self.nodes[member], item)
@@ -603,13 +608,8 @@ def check_schedule(case: Case) -> CaseResult:
     for position, step in enumerate(case["steps"]):
         observed = schedule.run_step(step)
         current = schedule.observe()
-        # A restarted node reports its full state.
-        known = {member: state for member, state in before.items() if state["up"]}
-        changed_nodes = {
-            node_id: state
-            for node_id, state in current.items()
-            if before.get(node_id) != state or (state["up"] and node_id not in known)
-        }
+        # A node that has changed in any way reports its full state.
+        changed_nodes = {node_id: state for node_id, state in current.items() if before.get(node_id) != state}
         observed = {**observed, "expect": changed_nodes, "leader": schedule.leader}
         before = current
         actual.append(observed)

@@ -176,9 +176,11 @@ def _run_node_step(recorder: Recorder, step: Json) -> Json:
         extra["returns"] = _OPERATIONS[step["op"]](recorder.raft, step.get("arg"))
     recorder.raft.election_timeout = step.get("inject_timeout", timeout)
     observed = recorder.take_changes()
-    observed.get("expect", {}).pop("randomized_timeout", None)
-    if not observed.get("expect", True):  # Only the timeout has changed.
-        del observed["expect"]
+    if "expect" in observed:
+        # The timeout is random, so it is never compared.
+        observed["expect"].pop("randomized_timeout", None)
+        if not observed["expect"]:
+            del observed["expect"]
     return {**observed, **{key: value for key, value in extra.items() if value not in (None, [])}}
 
 
@@ -318,5 +320,9 @@ def _run_network_step(network: FifoNetwork, step: Json) -> Json:
 
 def _is_core(difference: str) -> bool:
     """Return whether a difference, formatted as `steps[1] send.2.commit: ...`, is in one of `CORE_FIELDS`."""
-    parts = difference.split(":")[0].split(".")
-    return len(parts) < 3 or parts[2].split("[")[0] in CORE_FIELDS
+    path = difference.split(":")[0]
+    parts = path.split(".")  # the step, the member, and the field
+    if len(parts) < 3:
+        return True  # The difference concerns a whole step or a whole member.
+    field = parts[2].split("[")[0]  # "log[3]" belongs to the field "log"
+    return field in CORE_FIELDS

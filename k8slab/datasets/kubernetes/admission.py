@@ -167,8 +167,8 @@ class Admission:
         scheduling = runtime.root.inside("scheduling")
         existing = pod.spec.pairs("nodeSelector") or {}
         added = scheduling.pairs("nodeSelector") or {}
-        # The order of the union matters only if the two selectors give different values to one key.
-        if existing | added != added | existing and not pod.is_live:
+        has_conflict = any(key in existing and existing[key] != value for key, value in added.items())
+        if has_conflict and not pod.is_live:
             raise _Rejected(f"its nodeSelector conflicts with RuntimeClass {name}")
         tolerations = [entry.content for entry in pod.spec.items("tolerations")]
         tolerations += [entry.content for entry in scheduling.items("tolerations") if entry.content not in tolerations]

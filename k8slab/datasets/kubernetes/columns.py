@@ -170,10 +170,13 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
     if node.spec.flag("unschedulable"):
         return _STATE[NodeState.CORDONED]
     conditions = node.status.items("conditions")
-    # The status of the first Ready condition, if there is one, is paired with each taint to find it in _UNREADY.
-    ready = [condition.text("status") for condition in conditions if condition.text("type") == "Ready"][:1]
-    pairs = {(status, taint.key) for status in ready for taint in taints}
-    return _STATE[next((_UNREADY[pair] for pair in pairs if pair in _UNREADY), NodeState.READY)]
+    ready_statuses = [condition.text("status") for condition in conditions if condition.text("type") == "Ready"]
+    if ready_statuses:
+        for taint in taints:
+            state = _UNREADY.get((ready_statuses[0], taint.key))
+            if state is not None:
+                return _STATE[state]
+    return _STATE[NodeState.READY]
 
 
 def _images(nodes: list[ApiObject]) -> Codes[Images]:
@@ -227,7 +230,8 @@ def ordered_request(pod: ParsedPod) -> Amounts:
 
 
 def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
-    """Return one column for each label key. By key, `values` numbers the distinct values, and `codes` has the rows."""
+    """Return one column for each label key."""
+    # By label key: the code of each object's value, and the code of each distinct value.
     codes: dict[str, Ints] = {}
     values: dict[str, dict[str, int]] = {}
     for row, obj in enumerate(objects):

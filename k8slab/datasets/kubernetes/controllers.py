@@ -142,20 +142,29 @@ class _Expansion:
             replicas = len(kept)  # A live Job with fewer pods than its parallelism is in backoff.
         else:
             replicas = self._desired_pods(controller, template, pods, len(kept))
-        if not applied:
+        if applied:
+            kept = self._apply_manifest(controller, template, kept, replicas)
+        else:
             # The controller is part of a dump, so its pods stay as they are.
             self._report_other_template(controller, template, kept)
-        elif not self._simulated:
-            # No simulated controller will act on the manifest, so go to the state after its scale-down and rollout.
-            kept = self._roll_out(controller, template, self._scale_down(controller, kept, replicas))
-        elif controller.kind == "Job" and not replicas:
-            # A simulation scales down and rolls out by itself. Only a Job that wants no pods loses them here.
-            kept = self._delete(kept, kept, "scaled-down", controller)
         # Say why a manifest or a DaemonSet results in no pod at all.
         if not replicas and not pods and (applied or controller.kind == "DaemonSet"):
             reason = "no matching node in the input" if controller.kind == "DaemonSet" else "0 replicas"
             self._report.add("inactive", f"{controller.title} ({reason})")
         return _ControllerPlan(controller, template, kept, replicas)
+
+    def _apply_manifest(
+        self, controller: ApiObject, template: ApiObject, pods: list[ApiObject], replicas: int
+    ) -> list[ApiObject]:
+        """Delete the existing pods that an applied controller does not want, and return the remaining pods."""
+        if not self._simulated:
+            # No simulated controller will act on the manifest, so go to the state after its scale-down and rollout.
+            remaining = self._scale_down(controller, pods, replicas)
+            return self._roll_out(controller, template, remaining)
+        # A simulation scales down and rolls out by itself. Only a Job that wants no pods loses them here.
+        if controller.kind == "Job" and not replicas:
+            return self._delete(pods, deleted=pods, code="scaled-down", owner=controller)
+        return pods
 
     def _handle_inactive(self, controller: ApiObject, pods: list[ApiObject], reason: str) -> None:
         """Report a controller that creates no pods, and delete its pods if a manifest suspends it."""

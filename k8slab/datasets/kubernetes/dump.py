@@ -251,10 +251,7 @@ class Dump:
             first = number if first is None else first
             obj = ApiObject(item.kind, item.content, number, file_name, in_workload, first)
             if item.kind == SNAPSHOT_FORMAT:
-                self._snapshot_ns = obj.metadata.inside("annotations").timestamp_ns(SNAPSHOT_TIME)
-                self.server_version = obj.metadata.inside("annotations").text(SERVER_VERSION)
-                for name in filter(None, obj.metadata.inside("annotations").text(FORBIDDEN_CONFIG_MAPS).split(",")):
-                    self.report.add("forbidden-config-map", name)
+                self._read_snapshot_header(obj)
             elif item.kind == WORKLOAD_KIND and item.api_version in ("", "k8slab.io/v1"):
                 self._define_kind(obj)
             elif not _is_read(item):
@@ -268,6 +265,14 @@ class Dump:
         self._other_objects = {**self._other_objects, **by_name}
         for obj, api_version in others:  # These may depend on any other object of the file.
             self._add_other(obj, api_version)
+
+    def _read_snapshot_header(self, header: ApiObject) -> None:
+        """Note when a snapshot was taken, from which server version, and which ConfigMaps it could not read."""
+        annotations = header.metadata.inside("annotations")
+        self._snapshot_ns = annotations.timestamp_ns(SNAPSHOT_TIME)
+        self.server_version = annotations.text(SERVER_VERSION)
+        for name in filter(None, annotations.text(FORBIDDEN_CONFIG_MAPS).split(",")):
+            self.report.add("forbidden-config-map", name)
 
     @property
     def other_names(self) -> Set[OtherName]:
@@ -467,9 +472,10 @@ class Dump:
     def _add_kueue_object(self, obj: ApiObject) -> None:
         old = self._kueue.get((obj.kind, obj.full_name))
         self._kueue[obj.kind, obj.full_name] = replace(obj, previous=old and (old.previous or old))
-        # The last arguments are counts: False reports nothing.
-        self.report.add("kueue-object", obj.kind, old is None)
-        self.report.add("replaced", obj.title, old is not None and old.content != obj.content)
+        if old is None:
+            self.report.add("kueue-object", obj.kind)
+        elif old.content != obj.content:
+            self.report.add("replaced", obj.title)
 
     def _expand(self, obj: ApiObject, entry: Entry) -> bool:
         """Add the controllers that stand for a custom object. Return False if it cannot be expanded."""
@@ -509,17 +515,26 @@ class Dump:
             return
 
         # A manifest is applied over a live object that comes later too, unless only that object is in the workload.
-        if new.is_live and not old.is_live and old.in_workload >= new.in_workload:
-            old, new = new, old
-        content = new.content
-        previous = old.previous or (old if old.is_live else None)
-        if not (previous and "template" in new.spec.content):  # Expansion reports what happens to a live controller.
-            self.report.add("replaced", new.title)
-        if previous and not new.is_live:
-            content = merge_manifest(old, new, self.report)
-        if new.kind in ("Node", "PodDisruptionBudget") and not new.status.content:
-            content = {**content, "status": old.status.content}
-        objects[new.full_name] = replace(new, content=content, in_workload=in_workload, previous=previous)
+        live_follows_manifest = new.is_live and not old.is_live
+        only_new_in_workload = new.in_workload and not old.in_workload
+        if live_follows_manifest and not only_new_in_workload:
+            combined = self._combined(base=new, update=old, in_workload=in_workload)
+        else:
+            combined = self._combined(base=old, update=new, in_workload=in_workload)
+        objects[new.full_name] = combined
+
+    def _combined(self, base: ApiObject, update: ApiObject, *, in_workload: bool) -> ApiObject:
+        """Return the object that results if `update` is applied over `base`, or replaces it."""
+        live = base.previous or (base if base.is_live else None)
+        updates_live_controller = live is not None and "template" in update.spec.content
+        if not updates_live_controller:  # The expansion of controllers reports such an update.
+            self.report.add("replaced", update.title)
+        content = update.content
+        if live is not None and not update.is_live:
+            content = merge_manifest(base, update, self.report)
+        if update.kind in ("Node", "PodDisruptionBudget") and not update.status.content:
+            content = {**content, "status": base.status.content}
+        return replace(update, content=content, in_workload=in_workload, previous=live)
 
 
 def _latest_heartbeat_ns(nodes: list[ApiObject]) -> int | None:

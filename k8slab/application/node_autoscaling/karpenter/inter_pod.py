@@ -285,12 +285,12 @@ def _can_attach(volumes: BoundVolumes, hosts: TopologyHosts, pods: Ints, target:
     return True
 
 
-def _first_candidate_with(is_marked_pod: Mask, search: SingleNodeSearch, begin: int) -> int:
-    """Return the first candidate from `begin` on that has a marked pod, or else the number of candidates."""
+def _first_candidate_with(is_unsupported: Mask, search: SingleNodeSearch, begin: int) -> int:
+    """Return the first candidate from `begin` on that has an unsupported pod, or else the number of candidates."""
     # Candidate n has the entries of `search.pods` from `head[n]` up to `head[n + 1]`.
     start = search.head[begin]
-    (marked_offsets,) = is_marked_pod[search.pods[start:]].nonzero()
-    if not len(marked_offsets):
+    (offsets,) = is_unsupported[search.pods[start:]].nonzero()
+    if not len(offsets):
         return len(search.nodes)
-    first_marked_entry = start + marked_offsets[0]
-    return int(search.head.searchsorted(first_marked_entry, side="right")) - 1
+    first_unsupported_entry = start + offsets[0]
+    return int(search.head.searchsorted(first_unsupported_entry, side="right")) - 1

@@ -230,10 +230,11 @@ class _SimulationState:
         failures = 0
         while failures < len(queue):
             pod = queue.popleft()
-            failure = self._place_with_relaxation(pod, strict=strict, max_claims=max_claims)
-            if failure in (CLAIM_LIMIT, UPCOMING):
-                return failure
-            if not failure:
+            code = self._place_with_relaxation(pod, strict=strict, max_claims=max_claims)
+            if code in (CLAIM_LIMIT, UPCOMING):
+                return code
+            is_placed = code == 0
+            if is_placed:
                 failures = 0
             elif self._pods.is_retryable(pod):
                 queue.append(pod)

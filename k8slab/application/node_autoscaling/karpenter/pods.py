@@ -92,7 +92,9 @@ class DisruptionClassifier(DrainClassifier):
         if not self._timed.size:
             return
         # Only bound pods have started.
-        rows, duration_ns, later_status = self._timed[:, self._state.pod_node[self._timed[0]] >= 0]
+        timed_pods = self._timed[0]
+        is_bound = self._state.pod_node[timed_pods] >= 0
+        rows, duration_ns, later_status = self._timed[:, is_bound]
         started_ns = self._state.pod_started[rows]
         # The minimum caps the sum at NEVER.
         end_ns = np.minimum(started_ns, NEVER - duration_ns) + duration_ns
@@ -100,8 +102,9 @@ class DisruptionClassifier(DrainClassifier):
         stays = later_status == STAYS
         self.next_protection_end_ns = int(end_ns[is_protected].min(initial=NEVER))
         was_protected = (statuses[rows] == UNSAFE) | self._node_bound_blockers[rows]
-        # `statuses` is the classifier's own array, so this changes the stored statuses.
         if (is_protected != was_protected).any():
+            # `statuses` is the classifier's own array, so this changes the stored statuses. A protected pod that stays
+            # with its node keeps the status STAYS, and blocks the node through `_node_bound_blockers` instead.
             statuses[rows] = np.where(is_protected & ~stays, UNSAFE, later_status)
             self._node_bound_blockers[rows] = is_protected & stays
             self._costs_version = None
@@ -204,9 +207,9 @@ class DisruptionClassifier(DrainClassifier):
         # A pod without the label has the code -1, so adding 1 selects the cost 0.
         keys = np.column_stack([codes + 1, pods.priority])
         # Compute the cost once for each distinct pair of deletion cost and priority.
-        inverse, first = group_equal_rows(keys.astype(np.int64))
-        unique_costs = [eviction_cost(costs[code], priority) for code, priority in keys[first].tolist()]
-        return np.array(unique_costs, dtype=np.float64)[inverse]
+        pair_of_pod, first_pod_of_pair = group_equal_rows(keys.astype(np.int64))
+        cost_of_pair = [eviction_cost(costs[code], priority) for code, priority in keys[first_pod_of_pair].tolist()]
+        return np.array(cost_of_pair, dtype=np.float64)[pair_of_pod]
 
 
 def _tolerates_taint(pods: PodColumns) -> Mask:

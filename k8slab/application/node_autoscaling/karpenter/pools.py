@@ -100,6 +100,7 @@ class Offerings:
         keys = list(dict.fromkeys(key for pool in pools for key in pool.min_values))
         labels = [Codes.of(group.template.labels.get(key) for group in groups).codes for key in keys]
         min_values = [[pool.min_values.get(key, 0) for key in keys] for pool in pools]
+        machines = Codes.of(group.template.labels.get(INSTANCE_TYPE, group.kind) for group in groups)
         return cls(
             pool=np.array(pool_of, dtype=np.int64),
             kind=np.array([kinds.index(group.kind) for group in groups], dtype=np.int64),
@@ -109,9 +110,7 @@ class Offerings:
             price=np.array([group.price_per_hour for group in groups], dtype=np.float64),
             kinds=kinds,
             drifted=np.array([DRIFTED_LABEL in group.template.labels for group in groups], dtype=np.bool_),
-            machine=Codes.of(group.template.labels.get(INSTANCE_TYPE, group.kind) for group in groups).codes.astype(
-                np.int64
-            ),
+            machine=machines.codes.astype(np.int64),
             label=np.array(labels, dtype=np.int64).reshape(len(keys), len(groups)),
             min_values=np.array(min_values, dtype=np.int64).reshape(len(pools), len(keys)),
         )

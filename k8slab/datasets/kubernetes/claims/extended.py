@@ -33,10 +33,8 @@ class ExtendedResources:
 
     def __init__(self, dump: Dump) -> None:
         self._dump = dump
-        # Of the classes that name a resource, the newest wins, and then the first by name. The winner is sorted last,
-        # so that it replaces the others in `named`. A class without a timestamp counts as the newest.
-        classes = sorted(dump.of("DeviceClass"), key=lambda item: item.name, reverse=True)
-        classes.sort(key=lambda item: item.metadata.timestamp_ns("creationTimestamp") or 2**63)
+        # Of the classes that name one resource, the last in this order wins.
+        classes = _by_rising_precedence(dump.of("DeviceClass"))
         named: dict[str, ApiObject] = {}
         for device_class in classes:
             if resource := device_class.spec.text("extendedResourceName"):
@@ -76,7 +74,7 @@ class ExtendedResources:
     def _amounts(self, resource: str, device_class: ApiObject) -> dict[str, int]:
         """Count the devices of the class's driver that each node without a device plugin can use."""
         matches = map(_REQUIRES_DRIVER.fullmatch, cel_selectors(device_class.spec))
-        drivers = {match[1] for match in matches if match}
+        required_drivers = {match[1] for match in matches if match}
         nodes = [
             NodeFacts(node.name, node.labels.get)
             for node in self._dump.of("Node")
@@ -86,7 +84,8 @@ class ExtendedResources:
             return {}
         counts: Counter[str] = Counter()
         for obj in self._dump.of("ResourceSlice"):
-            if drivers - {obj.spec.text("driver")}:  # The class requires another driver.
+            driver = obj.spec.text("driver")
+            if any(required != driver for required in required_drivers):
                 continue
             resource_slice = device_slice(obj.name, obj.spec)
             # A slice or a device either names one node, or selects the nodes that can use it.
@@ -96,6 +95,15 @@ class ExtendedResources:
                 names = [name] if name else [node.name for node in selected if node.matches(device.nodes)]
                 counts.update(dict.fromkeys(names, _shares(device)))
         return {node.name: counts[node.name] for node in nodes if counts[node.name]}
+
+
+def _by_rising_precedence(classes: list[ApiObject]) -> list[ApiObject]:
+    """Sort classes so that the newest is last, and of equally new ones the first by name.
+
+    A class without a timestamp counts as the newest.
+    """
+    by_name = sorted(classes, key=lambda item: item.name, reverse=True)
+    return sorted(by_name, key=lambda item: item.metadata.timestamp_ns("creationTimestamp") or 2**63)
 
 
 def _allocatable_key(node: ApiObject) -> str:

@@ -81,14 +81,17 @@ def descheduler_config_map(body: Body) -> str | None:
     if path is None:
         return None
     mounts = _objects(container.get("volumeMounts"))
-    # The volumes that are mounted at the policy file, or at a folder above it.
-    names = [
-        mount.get("name") for mount in mounts if f"{path[1]}/".startswith(f"{mount.get('mountPath')}".rstrip("/") + "/")
-    ]
+    names = [mount.get("name") for mount in mounts if _is_within(path[1], str(mount.get("mountPath")))]
     for volume in _objects(_pod_spec(body).get("volumes")):
         if volume.get("name") in names and (name := _inside(volume, "configMap").get("name")):
             return f"{_inside(body, 'metadata').get('namespace') or 'default'}/{name}"
     return None
+
+
+def _is_within(path: str, mount_path: str) -> bool:
+    """Return whether a path is the mount path itself, or lies below it."""
+    folder = mount_path.rstrip("/")
+    return path == folder or path.startswith(f"{folder}/")
 
 
 def _arguments(container: Body, program: str) -> list[str]:
