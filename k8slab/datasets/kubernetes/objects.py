@@ -64,7 +64,9 @@ def _budgets(dump: Dump) -> Iterator[DisruptionBudget]:
     for obj in budgets:
         budget = _budget_with_scalable_pods(obj)
         pods = unscalable.get(obj.namespace)
-        yield replace(budget, failure=_sync_failure(obj, pods)) if pods and _needs_scale(obj) else budget
+        if pods and _needs_scale(obj):
+            budget = replace(budget, failure=_sync_failure(obj, pods))
+        yield budget
 
 
 @once_per_object
@@ -115,18 +117,22 @@ def _sync_failure(budget: ApiObject, pods: list[_OwnedPod]) -> str:
     selector = _selector(budget)
     owners = {(kind, name) for kind, name, labels in pods if selector is not None and selects(selector, labels)}
     reasons = [condition.text("reason") for condition in budget.status.items("conditions")]
-    failed = "SyncFailed" in reasons
-    live = budget.previous or budget
+    has_failed = "SyncFailed" in reasons
     # The status describes the live budget. It says nothing about a manifest that selects other pods.
+    live = budget.previous or budget
     status_applies = _needs_scale(live) and _selector(live) == selector
-    synced = status_applies and not failed and any(map(budget.status.get, ("expectedPods", "disruptionsAllowed")))
-    # A custom kind counts as scalable only if the status shows that the controller has computed this budget.
+    if status_applies and not has_failed:
+        # Counts in the status show that the controller has found the scale of every owner.
+        is_computed = bool(budget.status.get("expectedPods") or budget.status.get("disruptionsAllowed"))
+    else:
+        is_computed = False
+
     for kind, name in sorted(owners):
-        if kind in _WITHOUT_SCALE or failed:
+        if kind in _WITHOUT_SCALE or has_failed:
             return f"{kind} {name} has no scale subresource"
-        if not synced:
+        if not is_computed:
             return f"{kind} {name} is not known to have a scale subresource"
-    return "its status is SyncFailed" if failed and status_applies else ""
+    return "its status is SyncFailed" if has_failed and status_applies else ""
 
 
 def _budget_spec(obj: ApiObject) -> BudgetSpec:

@@ -86,11 +86,13 @@ def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns
         (dump.others.total(), "object", f" of other kinds ({', '.join(sorted(dump.others))})"),
     )
     found = f"{counted(len(names), 'node')}, {counted(count_pods(bound), 'bound pod')}"
-    found += f", {counted(len(nominated), 'nominated pod')}" if nominated else ""
+    if nominated:
+        found += f", {counted(len(nominated), 'nominated pod')}"
     assigned = dump.reused(AssignedPods, nodes.schema, bound, nominated)
     columns = assigned.columns_on(nodes)
     for key in ("bound", "nominated"):
-        columns[key] = columns[key] and {**columns[key], "source": dump.origin}
+        if columns[key]:  # These hold workload columns, or None if there are no such pods.
+            columns[key] = {**columns[key], "source": dump.origin}
     objects = api_objects(dump)
     report_missing_objects(dump.reused(_with_claims, bound), objects.claims, dump.report)
     report_device_evictions(dump, objects.claims)
@@ -130,14 +132,17 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     all_pods = resolve_pods(dump, nodes)
 
     # Choose the pods. `names` has the schedulers whose pods are wanted; if it is empty, all are.
-    candidates = [pod for pod in all_pods if (is_pending(pod) if which == "pending" else not is_finished(pod))]
+    # `candidates` has the pods that would be chosen if the scheduler did not matter.
     names = {scheduler} if scheduler and isinstance(scheduler, str) else set(scheduler or ())
     if which == "pending":
+        candidates = [pod for pod in all_pods if is_pending(pod)]
         names = names or {DEFAULT_SCHEDULER}
         pods = pending_pods(all_pods, names, dump.report)
     else:
+        candidates = [pod for pod in all_pods if not is_finished(pod)]
         pods = [pod for pod in candidates if not names or is_scheduled_by(pod, names, dump.report)]
-        pods = pods if which == "given" else in_arrival_order(pods)
+        if which == "all":
+            pods = in_arrival_order(pods)
 
     # Say which schedulers' pods were left out, in the error or in the description.
     used = names.union(map(scheduler_of, pods))

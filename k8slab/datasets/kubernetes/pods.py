@@ -146,17 +146,18 @@ class PodReader:
 
     def read(self, pod: ApiObject) -> ParsedPod:
         """Parse a pod. Raises InputError, naming object and field, for values that an API server would reject."""
-        # Only existing bound pods are cached as a whole. The key omits the node and the name, and claims can depend on
-        # the name of their pod.
-        if not self._bound or self._keep_node or pod.controller is not None or pod_claims(pod):
-            return self._parse(pod)
-        return _cached(self._running, _running_pod_key(pod), lambda: self._parse(pod))
+        # The running replicas of a controller share one result. Its key omits the name and the node of the pod, so it
+        # cannot serve a reader that keeps the node, or a pod with claims, which can be named after the pod.
+        is_in_dump = pod.controller is None  # `controller` is set only in pods that were expanded from a template.
+        if self._bound and is_in_dump and not self._keep_node and not pod_claims(pod):
+            return _cached(self._running, _running_pod_key(pod), lambda: self._parse(pod))
+        return self._parse(pod)
 
     def _parse(self, pod: ApiObject) -> ParsedPod:
         containers = pod.spec.items("containers"), pod.spec.items("initContainers")
         request, adjustments = _cached(self._requests, _request_key(pod, *containers), lambda: self._request(pod))
         node = node_of(pod) if self._keep_node else ""
-        is_new = not pod.is_live
+        is_new = not pod.is_live  # No API server has stored the pod, so its label keys are not merged yet. See `_spec`.
         inputs = _spec_key(pod, is_new, *containers), list(map(vars, adjustments)), node, UNVALIDATED.get()
         spec = _SPECS.get(inputs, lambda: _spec(pod, adjustments, node, is_new=is_new))
         if (claims := pod_claims(pod)) is not None:
@@ -209,9 +210,12 @@ def _request_key(pod: ApiObject, *containers: list[Fields]) -> bytes:
     """Return a cache key of all fields that determine a pod's request. It omits per-pod fields such as volume names."""
     statuses = pod.status.items("containerStatuses"), pod.status.items("initContainerStatuses")
     parts = (
+        # The spec and the status of each container.
         [[(c.get("name"), c.get("restartPolicy"), c.get("resources")) for c in group] for group in containers],
         [[(s.get("name"), s.get("resources"), s.get("allocatedResources")) for s in group] for group in statuses],
+        # The fields of the whole pod. The quantities of a pod without a UID are yet to be rounded by the API server.
         (pod.spec.get("resources"), pod.spec.get("overhead"), resize_is_infeasible(pod), pod.has_uid),
+        # The pod-level status matters only to a pod that has pod-level resources.
         pod.spec.get("resources") and (pod.status.get("resources"), pod.status.get("allocatedResources")),
     )
     return fingerprint(parts)
@@ -372,6 +376,13 @@ def owner_of(pod: ApiObject) -> Owner | None:
     return None
 
 
+def _toleration_seconds(rule: Fields) -> int | None:
+    """Return how long a toleration lasts, or None for no limit. A negative value means 0."""
+    if rule.get("tolerationSeconds") is None:
+        return None
+    return max(0, rule.integer("tolerationSeconds", -(2**63), 2**63 - 1))
+
+
 def tolerations_of(pod: ApiObject) -> Tolerations:
     """Return the tolerations of a pod."""
     return tuple(
@@ -380,10 +391,7 @@ def tolerations_of(pod: ApiObject) -> Tolerations:
             rule.choice("operator", ("Equal", "Exists"), "Equal"),
             rule.text("value"),
             rule.choice("effect", EFFECTS, ""),
-            # A negative value means 0.
-            None
-            if rule.get("tolerationSeconds") is None
-            else max(0, rule.integer("tolerationSeconds", -(2**63), 2**63 - 1)),
+            _toleration_seconds(rule),
         )
         for rule in pod.spec.items("tolerations")
         if rule.get("operator") not in ("Lt", "Gt")  # these alpha operators are not modeled and tolerate nothing

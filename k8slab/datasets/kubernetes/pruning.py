@@ -170,6 +170,7 @@ def _pod_spec(also_dropped: str = "", **inner: Rule) -> Rule:
     )
 
 
+# The rule for the spec in a pod template.
 _POD_SPEC: Final = _pod_spec("securityContext")
 # A pod keeps its security contexts, which show whether Pod Security admission accepts its replacement.
 _SPEC_OF_POD: Final = _pod_spec(securityContext=_without(windowsOptions=_only("hostProcess")))
@@ -195,12 +196,16 @@ def template_identity(template: Mapping[str, Any]) -> tuple[Any, dict[str, str],
     spec = template.get("spec") or {}
     given = metadata.get("annotations") if isinstance(metadata, Mapping) else None
     annotations = canonical(given, "annotations") if isinstance(given, Mapping) else {}
-    stored_spec_digest, _, stored_annotations_digest = annotations.pop(TEMPLATE_DIGESTS, "").partition("-")
+    stored_digests = annotations.pop(TEMPLATE_DIGESTS, "")
+    stored_spec_digest, _, stored_annotations_digest = stored_digests.partition("-")
     kept = {name: text for name, text in annotations.items() if name.startswith(_SCHEDULING_ANNOTATIONS)}
-    pruned, new_spec_digest = _SPEC_FORMS.get(spec, lambda: _spec_forms(spec))
+    dropped = {name: text for name, text in annotations.items() if name not in kept}
+    pruned_spec, new_spec_digest = _SPEC_FORMS.get(spec, lambda: _spec_forms(spec))
+
+    # A part that has nothing to drop may have been pruned before, so its stored digest applies.
     spec_digest = new_spec_digest or stored_spec_digest
-    hidden = {name: text for name, text in annotations.items() if name not in kept}
-    return pruned, kept, f"{spec_digest}-{digest(hidden) if hidden else stored_annotations_digest}"
+    annotations_digest = digest(dropped) if dropped else stored_annotations_digest
+    return pruned_spec, kept, f"{spec_digest}-{annotations_digest}"
 
 
 def _spec_forms(spec: Any) -> tuple[Any, str]:
@@ -214,7 +219,7 @@ def _template(template: dict[str, Any]) -> dict[str, Any]:
     """Prune a pod template, and record digests by which a change to the dropped parts can be detected."""
     pruned: dict[str, Any] = _without(metadata=_METADATA, spec=_POD_SPEC)(template)
     metadata = pruned.get("metadata") or {}
-    digests = template_identity(template)[2]
+    _, _, digests = template_identity(template)
     # With "-", both digests are empty, so there is nothing to record. Malformed metadata is left for the reader.
     if digests == "-" or type(metadata) is not dict or type(metadata.get("annotations") or {}) is not dict:
         return pruned

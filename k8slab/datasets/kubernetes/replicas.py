@@ -24,7 +24,9 @@ def inactive_reason(controller: ApiObject, pods: list[ApiObject]) -> str:
     """Return why a controller with these existing pods creates no more pods, or "" if it may create pods."""
     reason = _reason_without_pods(controller)
     # A pause makes a Deployment inactive only if the Deployment has no pods yet.
-    return _refusal_or_end(controller) if pods and reason == _PAUSED else reason
+    if reason == _PAUSED and pods:
+        return _refusal_or_end(controller)
+    return reason
 
 
 @once_per_object
@@ -106,7 +108,9 @@ def youngest_first(pods: list[ApiObject], now_ns: int | None) -> list[ApiObject]
     end_ns = max(now_ns or 0, *since_ns.values(), 0) + _DELAY_NS
 
     def key(pod: ApiObject) -> tuple[int, str, int]:
-        return (end_ns - since_ns[pod]).bit_length(), str(pod.metadata.get("uid") or ""), -since_ns[pod]
+        age_ns = end_ns - since_ns[pod]
+        uid = str(pod.metadata.get("uid") or "")
+        return age_ns.bit_length(), uid, age_ns
 
     last_first = pods[::-1]  # Without timestamps, the last pod counts as the youngest.
     return sorted(last_first, key=key)
@@ -118,7 +122,8 @@ def strategy_fields(controller: ApiObject) -> dict[str, Any]:
     kind = controller.kind
     given = spec.inside("strategy" if kind == "Deployment" else "updateStrategy")
     rolling = given.inside("rollingUpdate")
-    # The API server adds rollingUpdate to a StatefulSet only together with the type.
+    # If a StatefulSet omits the type, the API server fills in rollingUpdate with the partition 0. If it states the
+    # type, it has a partition only if the manifest or the live object has the field rollingUpdate.
     has_partition = not given.text("type") or any(
         obj.spec.inside("updateStrategy").get("rollingUpdate") is not None
         for obj in (controller, controller.previous or controller)

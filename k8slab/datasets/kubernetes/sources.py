@@ -197,8 +197,10 @@ def _read_files(files: Iterable[_File], report: Report, kinds: Collection[str]) 
 
 
 def _holds_objects(file: _File) -> bool:
-    if has_manifest_suffix(file.path) or not _insights_kind(file.path):
-        return has_manifest_suffix(file.path)
+    if has_manifest_suffix(file.path):
+        return True
+    if not _insights_kind(file.path):
+        return False
     # Early Insights archives name each file after its object, without a suffix.
     with closing(read_chunks(file.open())) as chunks:
         return next(chunks, b"").startswith(b"{")
@@ -222,12 +224,11 @@ def _read_file(file: _File, report: Report, kinds: Collection[str], *, is_insigh
     must_be_whole = kind in ("Node", "Pod")
     try:
         documents = _flatten(_parse(file))
-        if must_be_whole and (file.is_empty or [*map(_kind_of, documents)] == ["Status"]):
+        if must_be_whole and (file.is_empty or _is_api_error(documents)):
             raise InputError(f"{origin} is empty or holds an API error; expected {kind}s. Collect the file again.")
-        # Insights archives and older support bundles hold objects without their kind.
-        documents = [
-            {**document, "kind": kind} if kind and _lacks_kind(document) else document for document in documents
-        ]
+        if kind:
+            # Insights archives and older support bundles hold objects without their kind.
+            documents = [{**document, "kind": kind} if _lacks_kind(document) else document for document in documents]
         if is_insights and kind == "PodDisruptionBudget":
             documents = list(map(_as_current_budget, documents))
         if is_insights and not kind:
@@ -239,6 +240,11 @@ def _read_file(file: _File, report: Report, kinds: Collection[str], *, is_insigh
             raise
         report.add("damaged-file", origin)
         return []
+
+
+def _is_api_error(documents: list[Any]) -> bool:
+    """Return whether a file holds only a Status object, with which an API server answers a failed request."""
+    return len(documents) == 1 and _kind_of(documents[0]) == "Status"
 
 
 def _as_current_budget(document: Any) -> Any:
@@ -274,13 +280,14 @@ def _may_hold(file: _File, kinds: Collection[str]) -> bool:
         chunks.extend(read_chunks(file.open()))  # keeps the chunks before a failure
     # Without NUL bytes and byte order marks, ASCII words can be found in every Unicode encoding.
     text = b"".join(chunks).translate(None, b"\0\xef\xbb\xbf\xfe\xff").decode("latin-1")
-    found = outer_kinds(text)
+    stated_kinds = outer_kinds(text)
     has_pods = "containers" in text
     # In these three kinds, the word "containers" does not indicate a pod template.
-    if found - {"CustomResourceDefinition", "ConfigMap", "Event"} and has_pods:
+    kinds_with_templates = stated_kinds - {"CustomResourceDefinition", "ConfigMap", "Event"}
+    if has_pods and kinds_with_templates:
         return True
-    if found:
-        return not found.isdisjoint(kinds)
+    if stated_kinds:
+        return not stated_kinds.isdisjoint(kinds)
     # The text shows no kind, so the file's name or typical fields decide. An unreadable file may hold anything.
     is_named = _kind_named_by(path, kinds) or _NODES_OR_PODS.search(f"{path.parent.name}/{path.name}")
     return bool(is_named or has_pods or "allocatable" in text or not chunks)
@@ -376,7 +383,10 @@ def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str 
         reject_field(f"{origin}: {where}: apiVersion", version, "a version such as apps/v1")
     # Some kinds end in "List" but are single objects without `items`: custom kinds such as AllowList, whose API group
     # has a dot, and discovery data such as APIResourceList.
-    if not kind.endswith("List") or ("items" not in content and ("." in version or kind.startswith("API"))):
+    is_list = kind.endswith("List")
+    if is_list and ("." in version or kind.startswith("API")):
+        is_list = "items" in content
+    if not is_list:
         yield Item(kind, version, content)
         return
     items = content.get("items")

@@ -43,12 +43,21 @@ def template_pod(controller: ApiObject) -> ApiObject:
     metadata["ownerReferences"] = owner_references(controller.kind, controller.name)
     spec = dict(template.inside("spec").content)
     if controller.kind == "DaemonSet":
-        taints = _DAEMON_TAINTS | ({"network-unavailable": "NoSchedule"} if spec.get("hostNetwork") else {})
-        spec["tolerations"] = [toleration.content for toleration in template.inside("spec").items("tolerations")] + [
-            {"key": f"node.kubernetes.io/{key}", "operator": "Exists", "effect": taints[key]} for key in taints
-        ]
+        spec["tolerations"] = _daemon_tolerations(controller)
     content = {"metadata": metadata, "spec": spec}
     return replace(controller, kind="Pod", content=content, previous=None, controller=controller)
+
+
+def _daemon_tolerations(daemon_set: ApiObject) -> list[Mapping[str, Any]]:
+    """Return the tolerations of a DaemonSet's template, followed by the tolerations that the controller adds."""
+    spec = daemon_set.spec.inside("template").inside("spec")
+    effects = dict(_DAEMON_TAINTS)
+    if spec.content.get("hostNetwork"):
+        effects["network-unavailable"] = "NoSchedule"
+    tolerations: list[Mapping[str, Any]] = [toleration.content for toleration in spec.items("tolerations")]
+    for key, effect in effects.items():
+        tolerations.append({"key": f"node.kubernetes.io/{key}", "operator": "Exists", "effect": effect})
+    return tolerations
 
 
 def owner_references(kind: str, name: str) -> list[dict[str, Any]]:

@@ -86,9 +86,11 @@ class Family(NamedTuple):
             nodes = _take(nodes, draws.permutation(len(nodes["cpu_milli"])))
         # Draw batches until some pods exceed the load, and keep the `count` pods that are within the load.
         pods = self._batch(draws)
-        while (count := _count_within(pods, nodes, self.load)) == len(pods["kind"]):
+        count = _count_within(pods, nodes, self.load)
+        while count == len(pods["kind"]):
             batch = self._batch(draws)
             pods = {name: np.concatenate([pods[name], batch[name]]) for name in pods}
+            count = _count_within(pods, nodes, self.load)
         pods = _take(pods, np.arange(count))
         pods = _take(pods, np.argsort(self._arrival_times(pods, nodes, draws), kind="stable"))
         kinds = pods.pop("kind")
@@ -128,7 +130,9 @@ class Family(NamedTuple):
                 times = np.zeros(count)
                 for value in np.unique(size):
                     rows = np.flatnonzero(size == value)
-                    times[rows] = draws.uniform(len(rows))[np.arange(len(rows)) // _BURST]
+                    burst_of_pod = np.arange(len(rows)) // _BURST
+                    time_of_burst = draws.uniform(len(rows))  # Only the first of these draws are used.
+                    times[rows] = time_of_burst[burst_of_pod]
                 return times
 
 

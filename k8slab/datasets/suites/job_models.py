@@ -54,7 +54,7 @@ _MAX_LOG_RUN: Final = 12
 # The natural logarithm of the seconds between arrivals, at the mean rate of a day.
 _GAP: Final = _Gamma(10.2303 * 1.0225, 0.4871)
 _MAX_LOG_GAP: Final = 13
-# The half hour of an arrival. The first of a day has the number 1, and those below 11 are counted from 49 on.
+# The half hour of an arrival. The model's day starts at 05:00, which has the number 11, and ends with the number 58.
 _HALF_HOUR: Final = _Gamma(8.1737, 3.9631)
 _FIRST_HALF_HOUR: Final = 11
 _HALF_HOURS: Final = 48
@@ -117,19 +117,29 @@ def submit_times(draws: Draws, count: int, span_s: float) -> Ints:
 
 def estimates(draws: Draws, run_s: Ints, limit_s: int) -> Ints:
     """Return an estimate for each job, between its run time and a limit of at least 18 hours."""
-    # Draw as many estimates as there are jobs, without assigning them yet. `percent` is indexed like `values_s`.
-    values_s = np.array([*_head_times(limit_s), *_tail_times(limit_s)])
-    popularity = np.array(_POPULARITY[draws.below(len(_POPULARITY), 1).item()])
-    percent = [*_head_percent()[popularity - 1], *_tail_percent()[draws.permutation(_TAIL)]]
-    unused = sorted(values_s[draws.weighted(percent, len(run_s))].tolist())
+    unused = _sorted_estimates(draws, len(run_s), limit_s)
     estimate_s = np.full(len(run_s), limit_s)
     # From the longest job on, each takes one of the unused estimates that cover it. If none does, it keeps the limit.
     longest_first = np.argsort(-run_s, kind="stable")
     for job, draw in zip(longest_first.tolist(), draws.uniform(len(run_s)).tolist(), strict=True):
-        first = bisect_left(unused, run_s.item(job))
-        if first < len(unused):
-            estimate_s[job] = unused.pop(first + int(draw * (len(unused) - first)))
+        first_covering = bisect_left(unused, run_s.item(job))
+        covering_count = len(unused) - first_covering
+        if covering_count > 0:
+            estimate_s[job] = unused.pop(first_covering + int(draw * covering_count))
     return estimate_s
+
+
+def _sorted_estimates(draws: Draws, count: int, limit_s: int) -> list[int]:
+    """Draw estimates in seconds that belong to no job yet, and return them from the shortest on."""
+    # The popular estimates take their ranks from one of the three logs, and the rare estimates get random ranks.
+    log = draws.below(len(_POPULARITY), 1).item()
+    head_ranks = np.array(_POPULARITY[log]) - 1
+    tail_ranks = draws.permutation(_TAIL)
+    # Each possible estimate, and the percentage of jobs that use it.
+    values_s = np.array([*_head_times(limit_s), *_tail_times(limit_s)])
+    percent = [*_head_percent()[head_ranks], *_tail_percent()[tail_ranks]]
+    drawn_s = values_s[draws.weighted(percent, count)]
+    return sorted(drawn_s.tolist())
 
 
 def _head_times(limit_s: int) -> list[int]:
@@ -137,8 +147,9 @@ def _head_times(limit_s: int) -> list[int]:
     times = [limit_s, *(60 * minutes for minutes in _COMMON_MINUTES)]
     for hours in _ROUND_HOURS:
         times += reversed(range(hours * HOUR_S, limit_s, hours * HOUR_S))
-    # Drop the repeated times, and keep the first `_HEAD` of the rest. Position 0 is the limit.
-    return [limit_s, *sorted(list(dict.fromkeys(times))[1:_HEAD])]
+    distinct = list(dict.fromkeys(times))
+    others = distinct[1:_HEAD]  # Position 0 is the limit.
+    return [limit_s, *sorted(others)]
 
 
 def _tail_times(limit_s: int) -> list[int]:
@@ -166,8 +177,9 @@ def _tail_percent() -> Floats:
 def _daily_shares() -> Floats:
     """Return the share of a day's arrivals before each half hour, and a final 1."""
     numbers = range(_FIRST_HALF_HOUR, _FIRST_HALF_HOUR + _HALF_HOURS)
-    weights = np.roll([_HALF_HOUR.density(number) for number in numbers], _FIRST_HALF_HOUR - 1)
-    totals = np.cumsum([0, *weights])
+    weights_from_five = [_HALF_HOUR.density(number) for number in numbers]
+    weights_from_midnight = np.roll(weights_from_five, _FIRST_HALF_HOUR - 1)
+    totals = np.cumsum([0, *weights_from_midnight])
     return np.asarray(totals / totals[-1])
 
 

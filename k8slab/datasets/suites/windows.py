@@ -196,20 +196,29 @@ class Windowing:
         except InputError as error:
             raise InputError(f"log {log.name!r}: {error}") from error
 
-        # Warn of the jobs and windows that were left out. An incomplete last window is reported only if it has more
-        # jobs than the average window.
         warned = [Notice("machine-size", message) for message in messages]
         if left_out:
             warned.append(_left_out_notice(left_out))
-        late_jobs = self._late_jobs(log)
-        if late_jobs > (len(log.trace) - late_jobs) / len(windows):
-            message = f"left out {late_jobs:,} of {counted(len(log.trace), 'job')}, in a last, incomplete window"
-            warned.append(Notice("incomplete-window", f"{message}. A shorter window keeps more", late_jobs))
+        warned += self._incomplete_window_notices(log, len(windows))
         emit_warnings(input_notice(log.name, notice) for notice in warned)
         # Of notices with the same message, the last is kept. The notices of the trace's card come last, because their
         # codes say more than "reading-warning".
-        notices = {notice.message: notice for notice in (*warned, *log.notices, *log.trace.card.notices)}
+        by_message = {notice.message: notice for notice in (*warned, *log.notices, *log.trace.card.notices)}
+        return self._inputs(log, windows, capacity, list(by_message.values()))
 
+    def _incomplete_window_notices(self, log: SourceLog, window_count: int) -> list[Notice]:
+        """Return a notice if the incomplete last window, which is left out, has more jobs than the average window."""
+        late_jobs = self._late_jobs(log)
+        mean_jobs = (len(log.trace) - late_jobs) / window_count
+        if late_jobs <= mean_jobs:
+            return []
+        message = f"left out {late_jobs:,} of {counted(len(log.trace), 'job')}, in a last, incomplete window"
+        return [Notice("incomplete-window", f"{message}. A shorter window keeps more", late_jobs)]
+
+    def _inputs(
+        self, log: SourceLog, windows: Mapping[int, Trace], capacity: Mapping[str, float], notices: Sequence[Notice]
+    ) -> dict[str, SuiteInput]:
+        """Return the windows as named inputs of a suite, each with its part and its options for `replay`."""
         options = {key: value for key, value in log.options.items() if key != "warmup"}
         if log.cluster is None:
             # A window runs on the pool of the whole log, even if it lacks the largest job.
@@ -222,7 +231,7 @@ class Windowing:
         for position, (number, trace) in enumerate(windows.items()):
             part = log.part or (TUNE if position < tuning_count else REPORT)
             source = log.cluster, replace(trace, card=card)
-            inputs[f"{log.name}{SEPARATOR}{number}"] = SuiteInput(part, source, options, [*notices.values()], log.name)
+            inputs[f"{log.name}{SEPARATOR}{number}"] = SuiteInput(part, source, options, list(notices), log.name)
         return inputs
 
     def _windows(self, log: SourceLog, capacity: Mapping[str, float]) -> tuple[dict[int, Trace], list[int]]:

@@ -24,25 +24,31 @@ MAX_PLAUSIBLE_POD_CORES: Final = 199
 def read_quantities(table: Table, column: str, resource: str, suffix: str | None) -> Codes[Quantity]:
     """Return the valid quantity of each row; code -1 marks a cell without a value.
 
-    `suffix` is the unit that the heading states, or None. Raises QuantityError with the row of an unreadable cell,
-    unless the column is in `Table.added`.
+    `suffix` is the Kubernetes suffix of the unit that the heading states: "Gi" for "Memory (GiB)", and "" for
+    "Memory (bytes)". It is None if the heading states no unit.
+
+    Raises QuantityError with the row of an unreadable cell, unless the column is in `Table.added`.
     """
     expected = 'a quantity of 0 or more, such as 2, "500m" or "1.5Gi"'
     skip_unreadable(table, column, lambda cell: _check_cell(table, cell, resource, suffix), expected)
+    # Each distinct cell is read once. `codes` has the position in `cells` for each row, or -1 for an empty cell.
     codes, cells = table.frame[column].factorize()
     heading = table.headings[column]
+    # Every row needs CPU and memory, so a text such as "n/a" is an error there. Elsewhere it counts as an empty cell.
+    is_optional = resource not in (CPU, MEMORY) or column in table.added
+    states_base_unit = suffix == ""
+
     quantities: list[Quantity] = []
-    # The index in `quantities` of each distinct cell. The extra last entry serves the code -1 of empty cells.
-    numbering = np.full(len(cells) + 1, -1, dtype=np.int32)
-    # For each distinct cell with an implausible unit, by its code, the text of the warning.
-    unit_warnings = {}
+    # The position in `quantities` of each distinct cell, or -1. The extra last entry serves the empty cells.
+    quantity_of_cell = np.full(len(cells) + 1, -1, dtype=np.int32)
+    warning_of_cell: dict[int, str] = {}
     # An Index would widen float32, and its 0.1 would no longer be a tenth.
     for code, cell in enumerate(np.asarray(cells) if cells.dtype == np.float32 else cells):
-        if isinstance(cell, str) and cell.strip().lower() in NO_VALUE:
-            # "<none>" is a limit or a measurement that is absent, but a request of 0.
-            if resource not in (CPU, MEMORY) or column in table.added:
+        if isinstance(cell, str):
+            if is_optional and cell.strip().lower() in NO_VALUE:
                 continue
-            cell = "0" if cell == "<none>" else cell  # kubectl prints this for a pod without a request
+            if cell == "<none>":  # kubectl prints this for a pod without a request.
+                cell = "0"
         try:
             quantity = _quantity(table, cell, resource, suffix)
             value = float(parse_quantity(quantity))
@@ -50,18 +56,23 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
             where = table.locate(int(np.argmax(codes == code)))
             raise QuantityError(f"{table.origin}, {where}, column {heading}: {error}") from None
         written = str(quantity) if isinstance(cell, str) else f"{cell_text(cell)}{suffix or ''}"
-        # The suffix "" means that the heading states the base unit, so the unit is not in doubt.
-        if suffix != "" and (warning := _unit_warning(table, resource, written, value)):
-            unit_warnings[code] = f"{heading} {cell_text(cell)!r} means {warning}"
-        numbering[code] = len(quantities)
+        if not states_base_unit and (warning := _unit_warning(table, resource, written, value)):
+            warning_of_cell[code] = f"{heading} {cell_text(cell)!r} means {warning}"
+        quantity_of_cell[code] = len(quantities)
         quantities.append(quantity)
-    if unit_warnings:
-        rows = np.flatnonzero(np.isin(codes, list(unit_warnings)))
-        count = table.frame.index[rows].nunique()
-        more = f" The same applies to {counted(count - 1, 'more row')}." if count > 1 else ""
-        message = f"{table.origin}, {table.locate(int(rows[0]))}: {unit_warnings[codes[rows[0]]]}{more}"
-        table.notices.append(Notice("doubtful-unit", message, count))
-    return Codes(numbering[codes], tuple(quantities))
+    if warning_of_cell:
+        _report_doubtful_units(table, codes, warning_of_cell)
+    return Codes(quantity_of_cell[codes], tuple(quantities))
+
+
+def _report_doubtful_units(table: Table, codes: np.ndarray[Any, Any], warning_of_cell: dict[int, str]) -> None:
+    """Add one notice, with the warning of the first row that has one. `codes` has the cell of each row."""
+    rows = np.flatnonzero(np.isin(codes, list(warning_of_cell)))
+    first = int(rows[0])
+    count = table.frame.index[rows].nunique()  # A count column repeats the rows, but not their labels in the index.
+    more = f" The same applies to {counted(count - 1, 'more row')}." if count > 1 else ""
+    message = f"{table.origin}, {table.locate(first)}: {warning_of_cell[codes[first]]}{more}"
+    table.notices.append(Notice("doubtful-unit", message, count))
 
 
 def _quantity(table: Table, cell: Any, resource: str, suffix: str | None) -> Quantity:

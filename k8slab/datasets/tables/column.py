@@ -85,16 +85,27 @@ class Cells:
             self.reject(np.isinf(values), expected)
             return values
 
-        # Each distinct cell is converted once, by the fastest way that applies: as a plain number, by `parse_many`,
-        # or by `parse`.
+        codes, _ = self.distinct()
+        # The appended NaN serves the code -1 of empty cells.
+        by_cell = np.append(self._distinct_numbers(parse, parse_many), np.nan)
+        by_row: Numbers = by_cell[codes]
+        self.reject(np.isinf(by_row), expected)
+        return by_row
+
+    def _distinct_numbers(
+        self, parse: Callable[[str], float], parse_many: Callable[[pd.Index[str]], Numbers] | None
+    ) -> Numbers:
+        """Return the number of each distinct cell: NaN for a text such as "unknown", and infinity if it is invalid.
+
+        Each cell is converted in the fastest way that applies: as a plain number, by `parse_many`, or by `parse`.
+        """
         codes, cells = self.distinct()
         texts = cells.astype(str)
-        plain = np.asarray(texts.str.fullmatch(_PLAIN), dtype=np.bool_)
-        # One value for each distinct cell. The appended NaN serves the code -1 of empty cells.
-        values = np.append(parse_many(texts) if parse_many else np.full(len(cells), np.nan), np.nan)
-        values[:-1][plain] = texts[plain].to_numpy(dtype=object).astype(np.float64)
-        rest = np.isnan(values[:-1])
-        for code, text in zip(np.flatnonzero(rest).tolist(), texts[rest].tolist(), strict=True):
+        is_plain = np.asarray(texts.str.fullmatch(_PLAIN), dtype=np.bool_)
+        values = np.array(parse_many(texts), dtype=np.float64) if parse_many else np.full(len(cells), np.nan)
+        values[is_plain] = texts[is_plain].to_numpy(dtype=object).astype(np.float64)
+        is_left = np.isnan(values)
+        for code, text in zip(np.flatnonzero(is_left).tolist(), texts[is_left].tolist(), strict=True):
             try:
                 if text.strip().lower() not in MISSING:
                     # A text with a colon is a time such as 1:30, to which the table's number format does not apply.
@@ -103,9 +114,8 @@ class Cells:
                 if "is ambiguous" in str(error):
                     where = self.locate(int(np.argmax(codes == code)))
                     raise InputError(f"{where}, column {self.heading}: {error}") from None
-                values[code] = np.inf  # Marks the cell as invalid. It is rejected below, if its row is checked.
-        self.reject(np.isinf(values)[codes], expected)
-        return values[codes]
+                values[code] = np.inf
+        return values
 
 
 def show_cell(value: object) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+from collections.abc import Mapping, Sequence
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -70,7 +71,7 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
     """
     header = find_header(text, name, layout.knows)
     # In a saved file every name is meant as written, even " a", "#1" or "Total".
-    saved = layout.is_saved(header.cells) and ",".join(layout.saved_columns) in text[: header.end].replace('"', "")
+    saved = _is_as_saved(text, header, layout)
     headings = header.cells if saved else [cell.strip() for cell in header.cells]
     usage = _usage_notices(headings, layout, name)
     # The stamps among the headings, by the position of their column.
@@ -86,11 +87,10 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
     if saved:
         frame, typed = _strip_added_rows(frame, headings.index(layout.saved_columns[0]))
     text_rows = find_text_rows(frame, headings, typed)
-    if text_lines := [line for lines in text_rows.values() for line, _ in lines]:
-        frame = frame.drop(index=text_lines)
-    with_extra_cells = frame
-    frame = frame.iloc[:, : len(headings)].copy(deep=False)
-    if "'" in text and (stamps or not saved):  # files saved without a stamp predate escaping
+    with_extra_cells = _drop_text_rows(frame, text_rows)
+    frame = with_extra_cells.iloc[:, : len(headings)].copy(deep=False)  # Drop the cells beyond the last heading.
+    predates_escaping = saved and not stamps  # Early versions wrote no stamp, and escaped no cells.
+    if "'" in text and not predates_escaping:
         headings = [unescape_cell(heading) for heading in headings]
         _unescape_cells(frame)
 
@@ -114,6 +114,20 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
     if _EMPTY_LABEL in text:
         _restore_empty_labels(table)
     return table
+
+
+def _is_as_saved(text: str, header: Header, layout: Layout) -> bool:
+    """Return whether a header is as k8slab writes it: with the standard headings, separated by bare commas."""
+    if not layout.is_saved(header.cells):
+        return False
+    unquoted = text[: header.end].replace('"', "")
+    return ",".join(layout.saved_columns) in unquoted
+
+
+def _drop_text_rows(frame: pd.DataFrame, text_rows: Mapping[str, Sequence[tuple[int, str]]]) -> pd.DataFrame:
+    """Return the frame without some rows, which are given by kind as (line number, text)."""
+    lines = [line for rows in text_rows.values() for line, _ in rows]
+    return frame.drop(index=lines) if lines else frame
 
 
 def _strip_added_rows(frame: pd.DataFrame, saved_column: int) -> tuple[pd.DataFrame, pd.Index]:

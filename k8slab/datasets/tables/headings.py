@@ -71,6 +71,14 @@ class AddedColumn(NamedTuple):
     resource: str = ""
 
 
+class _Candidate(NamedTuple):
+    """A heading that could provide a column. Candidates sort by preference: by rank, and then by position."""
+
+    rank: int
+    position: int
+    column: Column
+
+
 @dataclass(frozen=True)
 class Layout:
     """The columns of one kind of table.
@@ -180,44 +188,44 @@ class Layout:
         unless one of them is added: added headings are then left out.
         With `saved`, resource names and label keys are taken exactly as written.
         """
-        # Group the headings that compete for one column. Each candidate is (rank, position, column).
-        groups: dict[str, list[tuple[int, int, Column]]] = {}
+        groups = self._candidates(headings, saved=saved)
+        chosen = {}
+        if "job" in self.fields and "job" not in groups:
+            # "job" is also a heading for the names of pods. If a better column has the names, "job" names the jobs.
+            for runner_up in groups.get(self.key, [])[1:]:
+                if squash(headings[runner_up.position]) == "job":
+                    chosen[runner_up.position] = Column("job")
+
+        added = self.added_headings(headings)
+        for candidates in groups.values():
+            if _is_tie(candidates):
+                candidates = [candidate for candidate in candidates if headings[candidate.position] not in added]
+            if _is_tie(candidates):
+                raise _tie_error([headings[candidate.position] for candidate in candidates[:2]], origin)
+            if candidates:
+                best = candidates[0]
+                chosen[best.position] = best.column
+        return dict(sorted(chosen.items()))
+
+    def _candidates(self, headings: Sequence[str], *, saved: bool) -> dict[str, list[_Candidate]]:
+        """Group the known headings by the column for which they compete. Each group starts with its best heading."""
+        groups: dict[str, list[_Candidate]] = {}
         for position, heading in enumerate(headings):
             is_exact = heading.startswith((LABEL, FOREIGN, ARRAY)) or (is_known(heading) and " " not in heading)
             column = Column(heading) if saved and is_exact else self.match(heading)
             if column is not None:
-                candidate = self._rank(heading, column), position, column
+                candidate = _Candidate(self._rank(heading, column), position, column)
                 groups.setdefault(_group_of(column), []).append(candidate)
-
-        chosen = {}
-        names = sorted(groups.get(self.key, []))
-        if "job" in self.fields and "job" not in groups:
-            # "job" is also a heading for the names of pods. If a better column has the names, "job" names the jobs.
-            chosen = {at: Column("job") for _, at, _ in names[1:] if squash(headings[at]) == "job"}
-
-        # In each group, the candidate with the lowest rank wins.
-        added = self.added_headings(headings)
-        for group in groups.values():
-            ranks = sorted(rank for rank, _, _ in group)
-            is_tie = len(ranks) > 1 and ranks[0] == ranks[1]
-            candidates = [(rank, at, column) for rank, at, column in group if not (is_tie and headings[at] in added)]
-            if not candidates:
-                continue
-            (rank, position, column), *others = sorted(candidates)
-            if others and others[0][0] == rank:  # The runner-up has the same rank.
-                other_position = others[0][1]
-                second, first = sorted((headings[position], headings[other_position]))
-                if first == second:
-                    raise InputError(f"{origin}: column {first!r} appears twice. Remove or rename one of them.")
-                raise InputError(f"{origin}: it has both {first!r} and {second!r}; expected one of them")
-            chosen[position] = column
-        return dict(sorted(chosen.items()))
+        return {name: sorted(candidates) for name, candidates in groups.items()}
 
     def is_saved(self, headings: Sequence[str]) -> bool:
         """Whether `save`, of any version, or `to_frame` produces such headings."""
         width = len(self.saved_columns)
         has_run = any(tuple(headings[at : at + width]) == self.saved_columns for at in range(len(headings)))
-        return has_run and headings[0] == self.key and (PRICE in self.fields or "memory_bytes" in headings)
+        if not has_run or headings[0] != self.key:
+            return False
+        is_catalog = PRICE in self.fields
+        return is_catalog or "memory_bytes" in headings
 
     def _rank(self, heading: str, column: Column) -> int:
         """Return the rank of a heading among the headings of the same column. The lowest rank is preferred.
@@ -227,8 +235,9 @@ class Layout:
         """
         word = squash(heading)
         if heading == column.name:
-            # "ephemeral-storage" yields to "ephemeral_storage_bytes".
-            return int(heading == EPHEMERAL_STORAGE or (heading.startswith("hugepages-") and not resource_of(heading)))
+            # Two Kubernetes names yield to the column of whole bytes: "ephemeral-storage" to "ephemeral_storage_bytes".
+            is_huge_page_quantity = heading.startswith("hugepages-") and not resource_of(heading)
+            return 1 if heading == EPHEMERAL_STORAGE or is_huge_page_quantity else 0
         if self.holds_usage and "req" in word:  # "CPU request" yields to "CPU usage".
             return 2
         if word == "cores" and PRICE in self.fields:  # A price list has the physical cores beside the vCPUs.
@@ -236,6 +245,19 @@ class Layout:
         if column.name == SPOT_PRICE and re.search("min|max", word):  # An extreme yields to the usual price.
             return 3 if "min" in word else 2
         return 2 + self.name_headings.index(word) if word in self.name_headings else 1
+
+
+def _is_tie(candidates: Sequence[_Candidate]) -> bool:
+    """Return whether the best two of some sorted candidates have the same rank."""
+    return len(candidates) > 1 and candidates[0].rank == candidates[1].rank
+
+
+def _tie_error(pair: Sequence[str], origin: str) -> InputError:
+    """Return the error for two headings that are equally good for one column."""
+    first, second = sorted(pair, reverse=True)
+    if first == second:
+        return InputError(f"{origin}: column {first!r} appears twice. Remove or rename one of them.")
+    return InputError(f"{origin}: it has both {first!r} and {second!r}; expected one of them")
 
 
 def _group_of(column: Column) -> str:

@@ -104,16 +104,21 @@ def read_power_curves(source: TableSource) -> CheckedTable:
             frame[column] = _amounts(table, column, "watts, 0 or more", _watts)
     # Add the GPU columns that the table lacks, filled with NaN.
     frame = frame.reindex(columns=list(dict.fromkeys([*frame, *GPU_COLUMNS])))
-    for idle, peak in (("idle_watts", "max_watts"), GPU_COLUMNS):
-        # The main curve is required in every row, and the GPU curve only in rows that have one of its ends.
-        is_needed = frame[[idle, peak]].notna().any(axis="columns") | (idle == "idle_watts")
-        # The negated comparison also rejects empty cells, which are NaN.
-        invalid_rows = np.flatnonzero(is_needed & ~(frame[idle] <= frame[peak]))
-        if len(invalid_rows):
-            row = invalid_rows.item(0)
-            raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
+    # The main curve is required in every row, and the GPU curve only in rows that have one of its ends.
+    _check_curve_ends(table, frame, "idle_watts", "max_watts")
+    _check_curve_ends(table, frame, *GPU_COLUMNS, may_be_empty=True)
     table.cells("node_type").reject(frame["node_type"].duplicated().to_numpy(), "one row for each node type")
     return _finished(table, frame, "Power is read from idle_watts, max_watts and columns such as watts_at_50.")
+
+
+def _check_curve_ends(table: Table, frame: pd.DataFrame, idle: str, peak: str, *, may_be_empty: bool = False) -> None:
+    """Raise InputError for the first row that lacks an end of a power curve, or whose peak is below its idle power."""
+    is_valid = frame[idle] <= frame[peak]  # False for an empty cell, which is NaN.
+    if may_be_empty:
+        is_valid |= frame[idle].isna() & frame[peak].isna()
+    if not is_valid.all():
+        row = int(np.argmin(is_valid.to_numpy()))
+        raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
 
 
 def read_carbon_intensity(source: TableSource) -> CheckedTable:

@@ -76,17 +76,23 @@ class FrameReader:
         if "" in distinct:
             self.fail(names.index(""), key, cells[names.index("")], "a name")
         self._names = names
+        if len(distinct) == len(names):
+            return
         # Repeated names can be told apart by their namespaces, or by the numbers that `_repeat_rows` appends.
-        if len(distinct) < len(names) and "namespace" in self:
+        if "namespace" in self:
             self._names = qualify_names(names, self.texts("namespace").to_array().tolist())
-        if len(distinct) < len(names) and COUNT not in self:
-            seen: dict[str, int] = {}
-            for row, name in enumerate(self._names):
-                if seen.setdefault(name, row) != row:
-                    raise InputError(
-                        f"{self.origin}, {self.table.locate(row)}: {self.what} {name!r} already appears in "
-                        f"{self.table.locate(seen[name])}. Give each {self.what} its own name, or add a count column."
-                    )
+        if COUNT not in self:
+            self._reject_repeated_names()
+
+    def _reject_repeated_names(self) -> None:
+        first_row: dict[str, int] = {}
+        for row, name in enumerate(self._names):
+            if name in first_row:
+                raise InputError(
+                    f"{self.origin}, {self.table.locate(row)}: {self.what} {name!r} already appears in "
+                    f"{self.table.locate(first_row[name])}. Give each {self.what} its own name, or add a count column."
+                )
+            first_row[name] = row
 
     def _repeat_rows(self) -> None:
         table = self.table
@@ -116,13 +122,15 @@ class FrameReader:
                 self._missing(column_of(required), f" (nor {required!r}, which may hold quantities)")
         defaults = {CPU: None, MEMORY: None, PODS: max_pods}
         amounts = {} if max_pods is None else {PODS: np.full(len(self.names), max_pods, dtype=np.int64)}
-        # The column "gpu" is read first, and the other columns keep their order. ":" marks a label, an array or
-        # foreign usage.
-        for column in sorted(self.columns, key=lambda column: column != GPU):
+        gpu_first = sorted(self.columns, key=lambda column: column != GPU)  # The other columns keep their order.
+        for column in gpu_first:
             resource = quantity_resource(column) or resource_named_by(column)
-            if resource and ":" not in column and (resource != PODS or max_pods is not None):
-                read_column = self.quantities if quantity_resource(column) else self.amounts
-                amounts[resource] = read_column(column, defaults.get(resource, 0))
+            if not resource or ":" in column:  # A colon marks a label, an array or foreign usage.
+                continue
+            if resource == PODS and max_pods is None:
+                continue
+            read_column = self.quantities if quantity_resource(column) else self.amounts
+            amounts[resource] = read_column(column, defaults.get(resource, 0))
         return ResourceSchema.of(amounts), amounts
 
     def amounts(self, column: str, default: int | None = None) -> Ints:
@@ -183,18 +191,20 @@ class FrameReader:
                 values.append(parse(text))
             except ValueError:
                 self.fail(int(np.argmax(texts.codes == code)), column, text, expected)
-        # Texts that parse to equal values share a code. The appended value serves the code -1 of missing cells.
-        index = {value: code for code, value in enumerate(dict.fromkeys([*values, parse("")]))}
-        renumbered = np.array([index[value] for value in [*values, parse("")]], dtype=np.int32)
-        return Codes(renumbered[texts.codes], tuple(index))
+        values.append(parse(""))  # This last value serves the code -1 of missing cells.
+        # Texts that parse to equal values share a code.
+        code_of_value = {value: code for code, value in enumerate(dict.fromkeys(values))}
+        code_of_text = np.array([code_of_value[value] for value in values], dtype=np.int32)
+        return Codes(code_of_text[texts.codes], tuple(code_of_value))
 
     def json_values(self, column: str, kind: Any, expected: str, default: object) -> Codes[Any]:
         """Parse a column of JSON as type `kind`. Missing cells and values equal to `default` get code -1."""
         found = self.parsed(column, lambda text: from_json(kind, text) if text else default, expected)
-        # Number the values other than the default from 0. `new_codes` has the new code for each code of `found`.
-        index: dict[Any, int] = {}
-        new_codes = [-1 if value == default else index.setdefault(value, len(index)) for value in found.values]
-        return Codes(np.array([*new_codes, -1], dtype=np.int32)[found.codes], tuple(index))
+        kept = [value for value in found.values if value != default]  # These values are distinct.
+        code_of_value = {value: code for code, value in enumerate(kept)}
+        # The new code for each code of `found`. The appended -1 serves the code -1.
+        new_codes = [code_of_value.get(value, -1) for value in found.values]
+        return Codes(np.array([*new_codes, -1], dtype=np.int32)[found.codes], tuple(kept))
 
     def timestamps(self, column: str) -> Ints:
         """Return int64[rows] of epoch nanoseconds, parsed without float rounding. Missing cells are NOT_STARTED."""

@@ -66,15 +66,15 @@ def canonical(value: Any, field: str = "spec") -> Any:
     for key, child in value.items():
         is_canonical = type(child) in _SCALARS and key not in _QUANTITY_FIELDS  # Most fields need no call.
         form = child if is_canonical else canonical(child, key)
-        if key not in _SPECIAL_FIELDS:  # Most fields have no default.
-            if form or form not in _EMPTY:  # 0 and False are values, not empty fields.
-                fields[str(key)] = form
-            continue
-        default = _pull_policy(value) if key == "imagePullPolicy" else _DEFAULTS_BY_PARENT.get((field, key))
-        is_unset = form in (*_EMPTY, default, _DEFAULTS.get(key))
-        # An empty selector selects everything, but a missing selector selects nothing.
-        is_empty_selector = form == {} and key in _SELECTOR_FIELDS
-        if is_empty_selector or not is_unset:
+        if key not in _SPECIAL_FIELDS:
+            # Most fields have no default, and are dropped only if they are empty. 0 and False are not empty.
+            is_set = form or form not in _EMPTY
+        elif key in _SELECTOR_FIELDS and form == {}:
+            is_set = True  # An empty selector selects everything, but a missing selector selects nothing.
+        else:
+            default = _pull_policy(value) if key == "imagePullPolicy" else _DEFAULTS_BY_PARENT.get((field, key))
+            is_set = form not in (*_EMPTY, default, _DEFAULTS.get(key))
+        if is_set:
             fields[str(key)] = form
     # A stored template also has the deprecated alias serviceAccount, which serviceAccountName overrides.
     if "serviceAccount" in fields:

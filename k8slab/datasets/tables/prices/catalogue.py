@@ -27,7 +27,24 @@ def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
     price_lists.skip_unreadable_cells(table)
     bursts = price_lists.read_bursts(table)
 
-    # Convert each column to one text per row. The unused columns are collected in `skipped`.
+    columns = _column_texts(table)
+    columns[PRICE] = _hourly_prices(table, columns[PRICE])
+
+    rows = []
+    for row in range(len(table.frame)):
+        where = f"{table.origin}, {table.locate(row)}"
+        cells = {name: texts[row] for name, texts in columns.items()}
+        for name in ("launch_failure", "boot_sigma", "limit"):
+            if name in cells:
+                cells[name] = _plain_number(table, cells[name], name, where)
+        if bursts[row]:
+            cells[price_lists.BURSTABLE] = "true"
+        rows.append(price_lists.with_standard_cells(Row(where, cells)))
+    return price_lists.merge_zones(rows, table.layout.key) if price_lists.is_price_list(table) else rows
+
+
+def _column_texts(table: Table) -> dict[str, list[str]]:
+    """Return one text per row for each column that a catalog uses, and report the other columns."""
     columns: dict[str, list[str]] = {}
     skipped = [*table.unknown, *price_lists.unpaired_columns(table)]
     for column, heading in table.headings.items():
@@ -46,19 +63,7 @@ def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
         else:
             skipped.append(heading)
     table.report_columns(skipped, "Labels belong in the labels column, as key=value.")
-    columns[PRICE] = _hourly_prices(table, columns[PRICE])
-
-    rows = []
-    for row in range(len(table.frame)):
-        where = f"{table.origin}, {table.locate(row)}"
-        cells = {name: texts[row] for name, texts in columns.items()}
-        for name in ("launch_failure", "boot_sigma", "limit"):
-            if name in cells:
-                cells[name] = _plain_number(table, cells[name], name, where)
-        if bursts[row]:
-            cells[price_lists.BURSTABLE] = "true"
-        rows.append(price_lists.with_standard_cells(Row(where, cells)))
-    return price_lists.merge_zones(rows, table.layout.key) if price_lists.is_price_list(table) else rows
+    return columns
 
 
 def _check_columns(table: Table) -> None:
@@ -76,21 +81,22 @@ def _check_columns(table: Table) -> None:
 def _hourly_prices(table: Table, prices: list[str]) -> list[str]:
     """Convert prices to plain numbers per hour. All prices must have one currency."""
     numbers = []
-    first = ""  # The first currency that a cell names.
+    table_currency = ""  # The first currency that a cell names.
     # An "h" in the heading stands for "hour", unless it is part of the currency CHF.
     has_period = "h" in squash(table.headings[PRICE]).replace("chf", "")
     # `hours` is the length of the period that a cell states, or None if it states no period.
     for row, (number, currency, hours) in enumerate(map(split_price, prices)):
         where = f"{table.origin}, {table.locate(row)}"
-        first = first or currency
-        if currency not in ("", first):
+        table_currency = table_currency or currency
+        if currency not in ("", table_currency):
             raise InputError(
-                f"{where}: the price is in {currency}, but earlier prices are in {first}. Use one currency."
+                f"{where}: the price is in {currency}, but earlier prices are in {table_currency}. Use one currency."
             )
         number = _plain_number(table, number, PRICE, where)
         has_period = has_period or hours is not None
-        with suppress(ArithmeticError):  # the caller reports a price that is not a number
-            number = number if hours in (None, 1) else f"{Decimal(number) / (hours or 1):.12g}"
+        if hours not in (None, 1):
+            with suppress(ArithmeticError):  # the caller reports a price that is not a number
+                number = f"{Decimal(number) / (hours or 1):.12g}"
         numbers.append(number)
     if not has_period:
         message = f"{table.origin}: column {table.headings[PRICE]!r} names no period and was read as {PRICE}"

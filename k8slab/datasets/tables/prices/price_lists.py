@@ -62,15 +62,15 @@ def may_have_gaps(table: Table) -> bool:
     """Return whether an empty size or a price of 0 means that a type is not offered.
 
     This is so in a provider's list. A user's own catalog may have a zone or a region too, but its price of 0 is meant.
-    Without a column of on-demand prices, a table with zones or regions counts as a provider's list in two cases: it has
-    both columns and a price heading other than the standard one, or it repeats a type or leaves a needed cell empty.
     """
     if _has_on_demand_prices(table):
         return True
-    has_both = {REGION, ZONES} <= {*table.headings} and table.headings[PRICE] != PRICE
+    # Otherwise a table with zones or regions is a provider's list if it has both columns and its own price heading,
+    # or if it is irregular: it repeats a type, or leaves a needed cell empty.
+    has_provider_headings = {REGION, ZONES} <= {*table.headings} and table.headings[PRICE] != PRICE
     needed = table.frame[[column for column in (table.layout.key, PRICE, CPU, MEMORY) if column in table.frame]]
     is_irregular = table.frame[table.layout.key].duplicated().any() or needed.isna().any(axis=None)
-    return is_price_list(table) and bool(has_both or is_irregular)
+    return is_price_list(table) and bool(has_provider_headings or is_irregular)
 
 
 def keep_region(table: Table, region: str | None) -> None:
@@ -174,8 +174,10 @@ def merge_zones(rows: Iterable[Row], key: str) -> list[Row]:
     for row in rows:
         same = by_type.setdefault(row.cells[key], [])
         same.append(row)
-        differing = [name for name, text in row.cells.items() if text != same[0].cells.get(name)]
-        if differing := [name for name in differing if name not in (ZONES, SPOT_PRICE)]:
+        first = same[0]
+        compared = [name for name in row.cells if name not in (ZONES, SPOT_PRICE)]
+        differing = [name for name in compared if row.cells[name] != first.cells.get(name)]
+        if differing:
             raise InputError(
                 f"{row.where}: {row.cells[key]!r} is listed again, with another {differing[0]}. Keep one row for each "
                 "type, such as that for Linux on demand with shared tenancy, in the cluster's region."
