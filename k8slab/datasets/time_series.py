@@ -56,6 +56,7 @@ def cores_per_unit(heading: str) -> float:
     if match := _SMALL_CORES.search(squash(heading)):
         return _SCALE_WORDS[match[1] or match[2]]
     column = USAGE.match(heading)
+    # A match is the name of a column and the suffix of its unit. The column "cpu_milli" needs no suffix.
     is_milli = column in ((CPU, "m"), (column_of(CPU), None)) or heading.endswith(("(m)", "[m]"))
     return 1e-3 if is_milli else 1.0
 
@@ -186,13 +187,10 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
         frame = parquet_frame(content, name, "a time series")
         return frame.reset_index(drop=frame.index.name is None).rename(columns=str), "", []
     text, skipped = table_text(content, name, _is_time_heading, ("load", "series"))
-    # The other headings are arbitrary, so the search for the header starts at the first line with a time heading.
     lines = re.split(r"\r\n?|\n", text, maxsplit=_SEARCHED_LINES)
-    is_header = [
-        any(map(_is_time_heading, re.split("[,;\t|]", line)[:_SEARCHED_CELLS])) for line in lines[:_SEARCHED_LINES]
-    ]
-    start = is_header.index(True) if any(is_header) else 0
+    start = _header_position(lines[:_SEARCHED_LINES])
     text = "\n" * start + "\n".join(lines[start:])  # Blank lines replace the titles, so that line numbers stay right.
+    # The titles are gone and no column needs special parsing, so both predicates on headings are always false.
     header = find_header(text, name, lambda heading: False)
     rows = read_rows(text, name, header, lambda heading: False).frame
     headings = [cell.strip() for cell in header.cells]
@@ -204,8 +202,18 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
     frame = rows.iloc[:, : len(headings)].set_axis(headings, axis="columns")
     if titles := [line for line in lines[:start] if line.strip(',;\t" ') and "sep=" not in line]:
         notices.append(Notice("skipped-rows", f"{name}: skipped {counted(len(titles), 'title row')}", len(titles)))
-    # Drop the columns that have neither a heading nor content.
-    return frame.loc[:, (frame.columns != "") | frame.notna().any().to_numpy()], header.separator, notices
+    has_heading = frame.columns != ""
+    has_content = frame.notna().any().to_numpy()
+    return frame.loc[:, has_heading | has_content], header.separator, notices
+
+
+def _header_position(lines: list[str]) -> int:
+    """Return the position of the first line with a time heading, or 0. The other headings are arbitrary."""
+    for position, line in enumerate(lines):
+        cells = re.split("[,;\t|]", line)[:_SEARCHED_CELLS]
+        if any(map(_is_time_heading, cells)):
+            return position
+    return 0
 
 
 def _rows_without_data(rows: pd.DataFrame, headings: list[str]) -> dict[str, list[tuple[int, str]]]:
@@ -259,7 +267,9 @@ def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[No
 def _unit_of(times: pd.Series[Any]) -> str:
     """Return the unit that the heading states, or "ms" for Unix times of 13 digits, as Grafana exports them."""
     match = _TIME_HEADING.fullmatch(squash(str(times.name)))
-    return (match and match[1]) or ("ms" if times.astype(str).str.fullmatch(r"[12][0-9]{12}").all() else "")
+    if match and match[1]:
+        return match[1]
+    return "ms" if times.astype(str).str.fullmatch(r"[12][0-9]{12}").all() else ""
 
 
 def _read_values(cells: Cells, notices: list[Notice]) -> Numbers:
@@ -271,12 +281,12 @@ def _read_values(cells: Cells, notices: list[Notice]) -> Numbers:
         match = _FORMATTED.fullmatch(text)
         if match is None:
             return float(text)
-        units.add(match[3])
-        # The groups are the number, the scale and the unit.
-        scaled = float(cells.number_format.number(match[1])) * _SCALES[match[2]]
-        value = scaled / (100 if match[3] == "%" else 1)
-        # A cell's own unit of CPU takes precedence over the unit of the heading.
-        is_in_cores = _SCALES[match[2]] < 1 or (match[3] or "").lstrip("v").startswith(("cpu", "core"))
+        number, scale, unit = match.groups("")
+        units.add(unit)
+        scaled = float(cells.number_format.number(number)) * _SCALES[scale]
+        value = scaled / (100 if unit == "%" else 1)
+        # A cell such as "250m" or "2 cores" states cores, whatever the unit of the heading is.
+        is_in_cores = _SCALES[scale] < 1 or unit.lstrip("v").startswith(("cpu", "core"))
         return value / heading_cores if is_in_cores else value
 
     values = cells.numbers(parse, _EXPECTED)

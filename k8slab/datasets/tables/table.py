@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +26,19 @@ def holds_names(index: pd.Index[Any]) -> bool:
 
 def _has_name_column(layout: Layout, headings: Sequence[str]) -> bool:
     return any(column is not None and column.name == layout.key for column in map(layout.match, headings))
+
+
+def _unknown_headings(data: pd.DataFrame, written: Sequence[str], known: Container[int]) -> list[str]:
+    """Return the headings to report as not recognized. `known` has the positions of the recognized columns."""
+    unknown = []
+    for position, heading in enumerate(written):
+        if position in known or Stamp.parse(heading):
+            continue
+        if heading:
+            unknown.append(heading)
+        elif data.iloc[:, position].notna().any():
+            unknown.append(f"{position + 1} (no heading)")
+    return unknown
 
 
 class Table:
@@ -84,14 +97,7 @@ class Table:
         self.frame = data.iloc[:, list(columns)].set_axis(list(self.headings), axis="columns")
         if not separator:  # The index of a text file is kept, because it holds the line numbers.
             self.frame = self.frame.reset_index(drop=True)
-        # A stamp is no column, and a column with neither a heading nor content is not reported.
-        self.unknown = [
-            heading or f"{position + 1} (no heading)"
-            for position, heading in enumerate(written)
-            if position not in columns
-            and not Stamp.parse(heading)
-            and (heading or data.iloc[:, position].notna().any())
-        ]
+        self.unknown = _unknown_headings(data, written, known=columns.keys())
         self.stamp: Stamp | None = None
         added = self.layout.added_headings(written)
         self.added = {column for column, heading in self.headings.items() if heading in added}

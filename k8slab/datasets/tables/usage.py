@@ -153,27 +153,39 @@ def _amounts(table: Table, column: str, resource: str) -> list[Fraction | None]:
 def read_amounts(table: Table, column: str, resource: str) -> Numbers:
     """Return a column in cores, bytes or GPUs, with NaN for empty cells. Raises InputError for an invalid cell."""
     suffix = _suffix(table, column)
-    amounts = _plain_numbers(table, column)
-    is_plain = amounts is not None
-    if amounts is None:
+    numbers = _plain_numbers(table, column)
+    if numbers is None:
         found = read_quantities(table, column, resource, suffix)
-        amounts = np.array([*(float(parse_quantity(quantity)) for quantity in found.values), np.nan])[found.codes]
+        values = [float(parse_quantity(quantity)) for quantity in found.values]
+        amounts: Numbers = np.array([*values, np.nan])[found.codes]  # The code -1 of an empty cell selects the NaN.
     else:
-        amounts = amounts * float(parse_quantity(f"1{suffix or ''}"))
-        if suffix is None and resource == CPU and (amounts > MAX_PLAUSIBLE_POD_CORES).any():
-            row = int(np.nanargmax(amounts))
-            remedy = "Name the column 'cpu (m)' for millicores, or else 'cpu (cores)'."
-            message = f"{table.origin}, {table.locate(row)}: read {amounts[row]:,g} as cores. {remedy}"
-            table.notices.append(Notice("doubtful-unit", message))
-    # Memory below 1Mi is normally rejected, but a container that sleeps or starts does use less. Such an amount is
-    # credible if it is at least `_MIN_WORKING_SET_BYTES`. In a column of plain numbers without a scale, all cells have
-    # the same unit, so all are credible if one of them reaches 1Mi.
-    is_credible = amounts >= _MIN_WORKING_SET_BYTES
-    if is_plain and not suffix:
-        is_credible = (amounts > 0) & (amounts >= _MIN_MEMORY_BYTES).any()
+        amounts = numbers * float(parse_quantity(f"1{suffix or ''}"))
+        if suffix is None and resource == CPU:
+            _report_implausible_cores(table, amounts)
+    is_credible = _is_credible(amounts, lacks_scale=numbers is not None and not suffix)
     # NaN passes the check, so only the amounts that are not credible are checked.
     _check_amounts(table, column, resource, np.where(is_credible, np.nan, amounts))
     return amounts
+
+
+def _report_implausible_cores(table: Table, cores: Numbers) -> None:
+    """Add a notice if CPU amounts without a unit are so large that they are probably millicores."""
+    if (cores > MAX_PLAUSIBLE_POD_CORES).any():
+        row = int(np.nanargmax(cores))
+        remedy = "Name the column 'cpu (m)' for millicores, or else 'cpu (cores)'."
+        message = f"{table.origin}, {table.locate(row)}: read {cores[row]:,g} as cores. {remedy}"
+        table.notices.append(Notice("doubtful-unit", message))
+
+
+def _is_credible(amounts: Numbers, *, lacks_scale: bool) -> Mask:
+    """Return which amounts are accepted as bytes even if they are below 1Mi, as for a container that sleeps.
+
+    `lacks_scale` means that neither the cells nor the heading have a suffix such as "Mi".
+    """
+    if lacks_scale:
+        # All cells have the same unit. If one of them reaches 1Mi, that unit is bytes.
+        return np.asarray((amounts > 0) & (amounts >= _MIN_MEMORY_BYTES).any())
+    return amounts >= _MIN_WORKING_SET_BYTES
 
 
 def _suffix(table: Table, column: str) -> str | None:

@@ -174,12 +174,16 @@ def _names(table: Table, key: str) -> tuple[Ints, list[str]]:
         return codes, names
     namespace_codes, namespaces = _codes_and_texts(table, "namespace")
     # Encode each pair of namespace and name as one integer, to find the distinct pairs.
-    codes, pairs = pd.factorize(namespace_codes * len(names) + codes)
-    pairs_of_names = ((namespaces[pair // len(names)], names[pair % len(names)]) for pair in pairs.tolist())
-    full = [f"{space}/{name}" if space and "/" not in name else name for space, name in pairs_of_names]
+    pair_of_row, pairs = pd.factorize(namespace_codes * len(names) + codes)
+    full_names = []
+    for pair in pairs.tolist():
+        namespace_code, name_code = divmod(pair, len(names))
+        namespace = namespaces[namespace_code]
+        name = names[name_code]
+        full_names.append(f"{namespace}/{name}" if namespace and "/" not in name else name)
     # Different pairs can give the same full name, if a name already has its namespace. Their codes are merged.
-    merged, distinct = pd.factorize(np.array(full, dtype=object))
-    return merged[codes], distinct.tolist()
+    code_of_pair, distinct = pd.factorize(np.array(full_names, dtype=object))
+    return code_of_pair[pair_of_row], distinct.tolist()
 
 
 def _times(table: Table, column: str) -> tuple[Numbers, Literal["run", "date", "age"]]:

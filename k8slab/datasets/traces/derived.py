@@ -116,9 +116,11 @@ def pai_tasks(table: TraceTable) -> Derived:
     rows.impute(is_running, "assumed no end for {} still running when the trace ended", "task")
     rows.note(rows.kept, "the task table has no submit times, so each job arrives at its first start", "assumed-times")
 
-    # Group the kept tasks by job. Each task gets the times of its job, and the row of the job's first task.
     tasks = pd.DataFrame({"row": np.arange(len(rows)), "start": start, "end": np.where(is_running, np.inf, end)})
-    jobs = tasks.where(pd.Series(rows.kept), axis=0).groupby(table.cells("job_name").distinct()[0])
+    kept_tasks = tasks.where(pd.Series(rows.kept), axis=0)  # Dropped tasks become NaN, which min and max ignore.
+    job_of_task, _ = table.cells("job_name").distinct()
+    jobs = kept_tasks.groupby(job_of_task)
+    # Each task gets the times of its job, and the row of the job's first task.
     first = jobs[["row", "start"]].transform("min")
     return {
         "submit": first["start"].to_numpy(),
@@ -139,18 +141,27 @@ def batch_tasks(table: TraceTable) -> Derived:
     names = table.texts("task_name", keep=True)
     groups = table.texts("job_name", keep=True)
     job = groups + "/" + names
-    # "R3_1_2" is task 3 of its group, and depends on tasks 1 and 2. Column 0 gets "3", and column 1 gets "_1_2".
-    numbers = names.str.extract(r"^[A-Za-z]+([0-9]+)((?:_[0-9]+)*)").dropna()
-    # Each entry is the row, the group, the task's number, the numbers of its parents, and its name as a job.
-    tasks = list(zip(numbers.index, groups[numbers.index], numbers[0], numbers[1], job[numbers.index], strict=True))
-    task_named = {(group, number): task for _, group, number, _, task in tasks}
-    parents = np.full(len(rows), None)
-    # A parent that the table lacks is named "GROUP/NUMBER".
-    for row, group, _, listed, _ in tasks:
-        found = (task_named.get((group, number), f"{group}/{number}") for number in listed.split("_")[1:])
-        parents[row] = ";".join(found) or None
+    parents = _batch_parents(names, groups, job)
     times = {"submit": start, "duration": end - start}
     return {"job": job, **times, "min_count": np.ones(len(rows)), "depends_on": parents}
+
+
+def _batch_parents(names: Any, groups: Any, jobs: Any) -> Any:
+    """Return for each task the jobs that it depends on, joined by ";", or None.
+
+    The arguments are Series with the name of each task, its group, and its name as a job. The task "R3_1_2" has the
+    number 3 in its group, and depends on the tasks 1 and 2. A parent that the table lacks is named "GROUP/NUMBER".
+    """
+    parts = names.str.extract(r"^[A-Za-z]+(?P<number>[0-9]+)(?P<parents>(?:_[0-9]+)*)").dropna()
+    rows = parts.index  # The tasks whose names have this form.
+    group_and_number = zip(groups[rows], parts["number"], strict=True)
+    job_named = dict(zip(group_and_number, jobs[rows], strict=True))
+
+    parents = np.full(len(names), None)
+    for row, group, listed in zip(rows, groups[rows], parts["parents"], strict=True):
+        numbers = listed.split("_")[1:]  # "_1_2" gives "1" and "2".
+        parents[row] = ";".join(job_named.get((group, number), f"{group}/{number}") for number in numbers) or None
+    return parents
 
 
 def azure_vms(table: TraceTable) -> Derived:
@@ -183,17 +194,21 @@ def vm_events(table: TraceTable) -> Derived:
     kinds.reject(~np.isin(kind, (0, 1)), "0 for a creation or 1 for a deletion")
     table.cells("time").reject(np.isnan(times), "seconds")
 
-    # For each row, the row of the VM's next event, or -1. `deleted` marks the creations that a deletion follows.
-    ends = _next_events(table.cells("vmid").distinct()[0], times, rows.kept)
-    deleted = (kind == 0) & (ends >= 0) & (kind[ends] == 1)
-    is_paired = np.zeros(len(rows), dtype=np.bool_)
-    is_paired[ends[deleted]] = True
-    rows.drop((kind == 1) & ~is_paired, "without an earlier creation", "deletion")
-    rows.drop((kind == 0) & (ends >= 0) & ~deleted, "repeated before a deletion", "creation")
+    vm, _ = table.cells("vmid").distinct()
+    next_row = _next_events(vm, times, rows.kept)
+    has_next = next_row >= 0
+    is_creation = kind == 0
+    is_deletion = kind == 1
+    # A pair is a creation and the deletion that is the next event of its VM.
+    starts_pair = is_creation & has_next & is_deletion[next_row]
+    ends_pair = np.zeros(len(rows), dtype=np.bool_)
+    ends_pair[next_row[starts_pair]] = True
+    rows.drop(is_deletion & ~ends_pair, "without an earlier creation", "deletion")
+    rows.drop(is_creation & has_next & ~starts_pair, "repeated before a deletion", "creation")
     # Each VM is represented by the row of its creation.
-    rows.kept &= kind == 0
-    rows.impute(~deleted, "assumed no end for {} deleted after the trace")
-    return {"submit": times, "duration": np.where(deleted, times[ends] - times, np.inf)}
+    rows.kept &= is_creation
+    rows.impute(~starts_pair, "assumed no end for {} deleted after the trace")
+    return {"submit": times, "duration": np.where(starts_pair, times[next_row] - times, np.inf)}
 
 
 def task_events(table: TraceTable) -> Derived:
@@ -212,26 +227,26 @@ def task_events(table: TraceTable) -> Derived:
     names = table.texts("job_id", keep=True) + "/" + table.texts("task_index", keep=True)
     table.as_cells(names, "job_id or task_index").reject(names.isna().to_numpy(), "a number")
 
-    # Each row is an event. `task` numbers the tasks, and `ends` has the row of the task's next start or end, or -1.
-    task = names.factorize()[0]
+    # Each row is an event, and `task` has the number of its task.
+    task, _ = names.factorize()
     is_start = (kind == _SCHEDULE) & np.isfinite(times) & rows.kept
-    ends = _next_events(task, times, is_start | (np.isin(kind, _TASK_ENDS) & rows.kept))
-    # An attempt lasts from a start until that next event. Other rows get 0, and avoid infinity minus infinity.
-    end_times = np.where(ends >= 0, times[ends], np.inf)
-    start_times = np.where(is_start, times, 0)
-    attempts = np.where(is_start, end_times - start_times, 0)
+    is_end = np.isin(kind, _TASK_ENDS) & rows.kept
+    attempts = _attempt_seconds(task, times, is_start, is_end)
 
     events = pd.DataFrame({"time": np.where(rows.kept, times, np.inf), "attempt": attempts, "is_start": is_start})
     tasks = events.groupby(task)
-    # For each row, how often its task started. A task without a start is reported once, by its first row.
-    starts = tasks["is_start"].transform("sum").to_numpy()
-    rows.drop((starts == 0) & (tasks.cumcount() == 0).to_numpy(), "not scheduled within the file", "task")
+    starts = tasks["is_start"].transform("sum").to_numpy()  # For each row, how often its task started.
+    # A task without a start is reported once, by its first row.
+    is_first_event = (tasks.cumcount() == 0).to_numpy()
+    rows.drop((starts == 0) & is_first_event, "not scheduled within the file", "task")
     # Each task is represented by the row of its first start.
-    rows.kept &= is_start & (tasks["is_start"].cumsum() == 1).to_numpy()
+    starts_so_far = tasks["is_start"].cumsum().to_numpy()
+    rows.kept &= is_start & (starts_so_far == 1)
     rows.drop(np.isnan(table.cells("cpu_request").numbers()), "without requests", "task")
     submit = tasks["time"].transform("min").to_numpy()
-    # Sum the attempts of each task. Adding 1 keeps the code -1, of a dropped row without a name, from being negative.
-    duration = np.bincount(task + 1, attempts)[task + 1].round(6)
+    task_bin = task + 1  # A dropped row without a name has the task -1, and bins cannot be negative.
+    seconds_by_bin = np.bincount(task_bin, weights=attempts)
+    duration = seconds_by_bin[task_bin].round(6)
     rows.impute(submit == 0, "assumed a submit time of 0 for {} submitted before the trace", "task")
     rows.impute(np.isinf(duration), "assumed no end for {} still running when the file ended", "task")
     rows.impute(starts > 1, "added up the attempts of {} that ran more than once", "task")
@@ -240,11 +255,21 @@ def task_events(table: TraceTable) -> Derived:
     return {"job": names, "submit": submit, "duration": duration}
 
 
+def _attempt_seconds(task: Any, times: Numbers, is_start: Any, is_end: Any) -> Numbers:
+    """Return for each start the time until the next start or end of its task, or infinity. Other events get 0."""
+    next_row = _next_events(task, times, is_start | is_end)
+    end_times = np.where(next_row >= 0, times[next_row], np.inf)
+    start_times = np.where(is_start, times, 0)  # Another event may be at infinity, which must not be subtracted.
+    return np.where(is_start, end_times - start_times, 0)
+
+
 def _next_events(keys: Any, times: Numbers, selected: Any) -> Ints:
     """Return the row of the next selected event with the same key, or -1. Ties in time keep the file's order."""
     rows = np.flatnonzero(selected)
     # After sorting by key and then by time, the next event of a row is its neighbor, if that has the same key.
     rows = rows[np.lexsort((times[rows], keys[rows]))]
     following = np.full(len(keys), -1)
-    following[rows[:-1]] = np.where(keys[rows[1:]] == keys[rows[:-1]], rows[1:], -1)
+    earlier = rows[:-1]
+    later = rows[1:]
+    following[earlier] = np.where(keys[later] == keys[earlier], later, -1)
     return following

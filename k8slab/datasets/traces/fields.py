@@ -134,12 +134,18 @@ class TraceFormat:
 
     def is_text(self, heading: str, columns: Mapping[str, str]) -> bool:
         """Whether a column holds names. `columns` is the user's mapping."""
-        # The format and the user may state that the column holds names. An entry can be "a|b", for two headings.
-        named = [mapping.get(name, "") for mapping in (self.columns, columns) for name in TEXT_FIELDS]
-        if squash(heading) in map(squash, [*"|".join(named).split("|"), *self.texts.split()]):
-            return bool(heading)
+        # The format and the user may state that the column holds names.
+        stated = self.texts.split()
+        for mapping in (self.columns, columns):
+            for name in TEXT_FIELDS:
+                stated += mapping.get(name, "").split("|")  # An entry can be "a|b", for two headings.
+        if squash(heading) in map(squash, stated):
+            return bool(heading)  # A field without a column has added "", which must not match an empty heading.
         # Otherwise, a usual heading of a text field holds names, unless the user has mapped it to another field.
-        usual_field = (match_heading(heading) or ("",))[0]
+        match = match_heading(heading)
+        if match is None:
+            return False
+        usual_field, _, _ = match
         return usual_field in TEXT_FIELDS and heading not in columns.values()
 
 
@@ -298,19 +304,25 @@ def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, s
     # For each field, the rank and the heading of each column that could hold it.
     candidates: dict[str, list[tuple[int, str]]] = {}
     for position, heading in enumerate(table.headings):
-        # A match is the field, the rank and the unit.
-        match = None if squash(heading) in taken else match_heading(heading)
-        # A column "nodes" that does not hold numbers lists the names of nodes.
-        if match and match[0] not in stated and (match[0] != "nodes" or table.holds_numbers(position)):
-            candidates.setdefault(match[0], []).append((match[1], heading))
+        match = match_heading(heading)
+        if match is None or squash(heading) in taken:
+            continue
+        name, rank, _ = match
+        if name in stated:
+            continue
+        if name == "nodes" and not table.holds_numbers(position):
+            continue  # This column lists the names of nodes.
+        candidates.setdefault(name, []).append((rank, heading))
 
-    # The heading with the lowest rank wins. A tie with the runner-up is an error.
+    # The heading with the lowest rank wins, and a tie is an error.
     chosen = {}
     for name, found in candidates.items():
-        (rank, chosen[name]), *others = sorted(found)
-        if others and others[0][0] == rank:
-            both = f"{chosen[name]!r} and {others[0][1]!r}"
+        best_rank = min(rank for rank, _ in found)
+        best = sorted(heading for rank, heading in found if rank == best_rank)
+        if len(best) > 1:
+            both = f"{best[0]!r} and {best[1]!r}"
             raise InputError(f"{table.rows.file}: both {both} could be {name}. Choose {HOW_TO_MAP.format(name)}.")
+        chosen[name] = best[0]
     if squash(chosen.get("submit", "")).startswith("timestamp") and "start" in {*chosen, *stated}:
         del chosen["submit"]  # The timestamp may be the time at which the row was logged.
     return chosen

@@ -311,30 +311,45 @@ class _Reader:
 
     def _published_header(self, text: str) -> Header | None:
         """Return the header of a file that is published without one, if its name or its first row identify it."""
-        line = text[:_SNIFFED_BYTES].lstrip("\r\n").partition("\n")[0].partition("\r")[0]
-        is_unquoted = self.format in FORMATS and FORMATS[self.format].is_unquoted and "\t" in line
-        # Unless the format fixes the separator, the most frequent candidate is taken.
-        separator = "\t" if is_unquoted else max(",;\t|", key=line.count)
-        written = line.split(separator) if is_unquoted else next(csv.reader([line], delimiter=separator), [])
-        cells = [cell.strip() for cell in written]
+        cells, separator = self._first_row(text)
         is_data = any(map(NUMBER.fullmatch, cells))
-
-        # Try each format that is published without a header, unless the first line already is that format's header.
         for name, format in FORMATS.items():
-            headings = format.header.split()
-            if not headings or self.format not in (None, name) or format.matches(cells):
+            if not self._fits_without_header(name, cells):
                 continue
-            is_named = self.format == name or (format.file_name and re.search(format.file_name, self.file))
-            # `format.shape` is a pattern for a row with commas between the cells and points in the numbers.
-            row = ",".join(cell.replace(",", ".") for cell in cells[: len(headings)])
-            has_width = len(cells) >= len(headings) and not any(cells[len(headings) :])
-            if has_width and (is_named or re.fullmatch(format.shape, row)):
-                if is_data:
-                    self.format = name
-                    return Header(headings, separator, 0, 0)
-                if self.format == name:  # The file has been given a header with other headings.
-                    return replace(find_header(text, self.file, cells.__contains__), cells=headings)
+            headings = format.header.split()
+            if is_data:
+                self.format = name
+                return Header(headings, separator, 0, 0)
+            if self.format == name:  # The file has been given a header with other headings.
+                return replace(find_header(text, self.file, cells.__contains__), cells=headings)
         return None
+
+    def _first_row(self, text: str) -> tuple[list[str], str]:
+        """Return the cells of the first line that is not empty, and their separator."""
+        line = text[:_SNIFFED_BYTES].lstrip("\r\n").partition("\n")[0].partition("\r")[0]
+        if self.format in FORMATS and FORMATS[self.format].is_unquoted and "\t" in line:
+            separator = "\t"
+            written = line.split(separator)
+        else:
+            separator = max(",;\t|", key=line.count)
+            written = next(csv.reader([line], delimiter=separator), [])
+        return [cell.strip() for cell in written], separator
+
+    def _fits_without_header(self, name: str, cells: list[str]) -> bool:
+        """Return whether a file with this first row has a format that is published without a header."""
+        format = FORMATS[name]
+        width = len(format.header.split())
+        if not width or self.format not in (None, name):
+            return False
+        if format.matches(cells):  # The first row is the format's own header, so the file needs no other.
+            return False
+        if len(cells) < width or any(cells[width:]):
+            return False
+        if self.format == name or (format.file_name and re.search(format.file_name, self.file)):
+            return True
+        # `format.shape` is a pattern for a row with commas between the cells and points in the numbers.
+        row = ",".join(cell.replace(",", ".") for cell in cells[:width])
+        return re.fullmatch(format.shape, row) is not None
 
     def _choose_format(self, headings: list[str]) -> str:
         """Check the headings against `self.format`, or set the format from the headings. Return the format."""

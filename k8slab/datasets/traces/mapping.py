@@ -44,10 +44,7 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     """Read a table. `columns` and `units` override what the format and the headings imply."""
     fields = Fields(table, format, columns, units)
     rows = table.rows
-    # Whether the table or its format says how many pods or processors a job has.
-    is_sized = any(name in fields for name in ("pods", "processors", "min_count")) or format.per_pod
-    # Whether the requests are read as the totals of a job, and not as the amounts of each of its pods.
-    has_totals = "processors" not in fields and (bool(fields.totals) or not is_sized or "nodes" in fields.mapped)
+    has_totals = _has_totals(fields, format)
 
     # `jobs` collects the standard columns of `Trace.jobs`.
     jobs = _read_times(fields) | _read_requests(fields, format, has_totals)
@@ -66,28 +63,45 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     parents = jobs.pop("depends_on", None)
     deadlines = _read_deadlines(fields, jobs)
 
-    # `others` collects the further columns. All are kept, and those that k8slab does not interpret are reported.
-    others = table.other_columns(lambda heading: format.is_text(heading, columns))
-    # Give the topology columns their standard spelling, unless a column already has that spelling.
-    for heading in list(others):
-        name = _TOPOLOGY_COLUMNS.get(squash(heading), heading)
-        if name not in others:
-            others[name] = others.pop(heading)
-    remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
-    used = (
-        *SIZE_RANGES,
-        *_TOPOLOGY_COLUMNS.values(),
-        *(fields.headings.get(name) for name in ("deadline", "due_in") if deadlines),
-    )
-    unused = [name for name in others if name not in used]
-    rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
-
-    others |= deadlines
+    others = _other_columns(fields, format, columns, has_deadlines=bool(deadlines)) | deadlines
     if parents is not None:
         others["depends_on"] = read_parents(rows, as_texts(names), parents)
     trace = rows.finish(jobs, format.title, format.source, format.citation, others, fields.derived.get("first_task"))
     states_cpu = CPU in fields or "processors" in fields
     return replace(trace, counts_processors="processors" in fields, has_totals=has_totals, states_cpu=states_cpu)
+
+
+def _has_totals(fields: Fields, format: TraceFormat) -> bool:
+    """Return whether the requests are read as the totals of a job, and not as the amounts of each of its pods."""
+    if "processors" in fields:
+        return False
+    if fields.totals or "nodes" in fields.mapped:
+        return True
+    # If nothing says how many pods a job has, its requests can only be totals.
+    states_pods = "pods" in fields or "min_count" in fields or format.per_pod
+    return not states_pods
+
+
+def _other_columns(
+    fields: Fields, format: TraceFormat, columns: Mapping[str, str], *, has_deadlines: bool
+) -> dict[str, Any]:
+    """Return the further columns of the table, and report the columns that k8slab does not interpret."""
+    others = fields.table.other_columns(lambda heading: format.is_text(heading, columns))
+    # Give the topology columns their standard spelling, unless a column already has that spelling.
+    for heading in list(others):
+        name = _TOPOLOGY_COLUMNS.get(squash(heading), heading)
+        if name not in others:
+            others[name] = others.pop(heading)
+
+    used = [*SIZE_RANGES, *_TOPOLOGY_COLUMNS.values()]
+    if has_deadlines:
+        used += [fields.headings[name] for name in ("deadline", "due_in") if name in fields.headings]
+    unused = [name for name in others if name not in used]
+    # Only a published format has a citation, and its columns need no mapping.
+    remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
+    rows = fields.table.rows
+    rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
+    return others
 
 
 def _unit_option(name: str) -> str:
@@ -99,7 +113,8 @@ def _read_instants(fields: Fields, columns: Mapping[str, Cells]) -> dict[str, Nu
     rows = fields.table.rows
     seconds = dict[str, Numbers]()
     # One unit of dates, or "s", applies to the fields without a unit of their own.
-    shared = next((unit for name in INSTANTS if (unit := fields.units.get(name, "")) in (*DATE_FORMS, "s")), "")
+    stated = [fields.units.get(name, "") for name in INSTANTS]
+    shared = next((unit for unit in stated if unit in (*DATE_FORMS, "s")), "")
     units = {name: fields.units[name] or shared for name in columns}
     for unit in dict.fromkeys(units.values()):
         names = [name for name in columns if units[name] == unit]
@@ -153,15 +168,9 @@ def _read_times(fields: Fields) -> dict[str, Any]:
 def _read_deadlines(fields: Fields, jobs: Mapping[str, Numbers]) -> dict[str, Numbers]:
     """Return the column `DUE_IN_S`, if the table has deadlines. A value of 0 or less means no deadline."""
     rows = fields.table.rows
-    names = [name for name in ("due_in", "deadline") if name in fields]
-    if not names:
+    name = _choose_deadline_field(fields)
+    if not name:
         return {}
-    # A field that the user mapped takes precedence over a field that was found by its heading.
-    name = next((name for name in names if name in fields.mapped), names[0])
-    if len(names) > 1:
-        if set(names) <= fields.mapped.keys():
-            raise InputError(f"{rows.file}: both deadline and due_in are mapped to a column; expected one of them")
-        fields.headings.pop("due_in" if name == "deadline" else "deadline", None)  # reported as unused
     if name in fields.derived:
         return {DUE_IN_S: fields.derived[name]}
     cells = fields.table.cells(fields.headings[name], keep=True)
@@ -182,6 +191,23 @@ def _read_deadlines(fields: Fields, jobs: Mapping[str, Numbers]) -> dict[str, Nu
     text = f"{cells.heading} is a point in time, which {{}} cannot meet even without waiting. {remedy}"
     rows.note(due_in < jobs["duration_s"].round(6), text, "early-deadline")
     return {DUE_IN_S: due_in}
+
+
+def _choose_deadline_field(fields: Fields) -> str:
+    """Return "due_in", "deadline", or "" if the table has neither. Of both, the other field loses its column."""
+    present = [name for name in ("due_in", "deadline") if name in fields]
+    if len(present) < 2:
+        return present[0] if present else ""
+    if "deadline" not in fields.mapped:
+        fields.headings.pop("deadline", None)  # The column is then reported as unused.
+        return "due_in"
+    if "due_in" in fields.mapped:
+        raise InputError(
+            f"{fields.table.rows.file}: both deadline and due_in are mapped to a column; expected one of them"
+        )
+    # A field that the user mapped takes precedence over a field that was found by its heading.
+    fields.headings.pop("due_in", None)
+    return "deadline"
 
 
 def _read_deadline_times(fields: Fields, cells: Cells) -> Numbers:
@@ -218,8 +244,9 @@ def _duration_includes_wait(fields: Fields) -> bool:
         return False  # the start and the end are not needed otherwise
     # Times may differ by one second, or by one unit of the duration if that unit is longer.
     tolerance = max(1.0, TIME_UNITS.get(fields.units["duration"], 1.0))
-    # The duration includes the wait if it differs from end - start in some row, and from end - submit in no row.
-    if not (np.abs(end - start - duration) > tolerance).any() or (np.abs(end - submit - duration) > tolerance).any():
+    differs_from_run_time = np.abs(end - start - duration) > tolerance
+    differs_from_time_since_submit = np.abs(end - submit - duration) > tolerance
+    if not differs_from_run_time.any() or differs_from_time_since_submit.any():
         return False
     text = f"{durations.heading} includes the wait, so the run time of {{}} is the end minus the start"
     table.rows.impute(table.rows.kept, text)

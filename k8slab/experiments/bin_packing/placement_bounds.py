@@ -207,27 +207,33 @@ class _Relaxation:
         preemptible = _held(self._bound)[~self._fixed]
         sizes = np.vstack([self._sizes[staying], preemptible[:, self._checked]])
         values = np.concatenate([self._held[staying, resource], preemptible[:, resource]])
-        # Running pods may overcommit their nodes, so that the relaxation would have to drop some that can stay.
-        overcommitted = np.zeros_like(self._free)
-        np.add.at(overcommitted, self._optional_nodes, preemptible[:, self._checked])
-        return int(self._used[:, resource].sum()) + self._most_value(sizes, values, overcommitted)
+        # Running pods may overcommit their node and still stay. So each node counts as having at least as much free
+        # as its preemptible pods hold.
+        preemptible_by_node = np.zeros_like(self._free)
+        np.add.at(preemptible_by_node, self._optional_nodes, preemptible[:, self._checked])
+        return int(self._used[:, resource].sum()) + self._most_value(sizes, values, least_free=preemptible_by_node)
 
     def _most_value(self, sizes: Ints, values: Ints, least_free: Ints | int = 0) -> int:
         """Bound the total value of the pods that fit. Each node counts as having at least `least_free` free."""
-        # Each row of `distinct` is a class of pods: its value in column 0, and then its size. `group` has the class of
-        # each pod.
-        distinct, group = distinct_rows(np.column_stack([values, sizes])[values > 0])
-        if not len(distinct) or not len(self._free):
+        # A class is the pods with the same value and size. Pods without a value cannot add to the total.
+        classes, class_of_pod = distinct_rows(np.column_stack([values, sizes])[values > 0])
+        if not len(classes) or not len(self._free):
             return 0
-        groups = shape_lp.group_nodes(np.maximum(self._free, least_free), np.ones(len(self._free), dtype=np.bool_))
-        counts = np.bincount(group)
+        class_values = classes[:, 0]
+        class_sizes = classes[:, 1:]
+        class_counts = np.bincount(class_of_pod)
+        all_in_use = np.ones(len(self._free), dtype=np.bool_)
+        shapes = shape_lp.group_nodes(np.maximum(self._free, least_free), all_in_use)
         # Every total is a multiple of the values' greatest common divisor, so the bound is rounded down to a multiple.
-        unit = int(np.gcd.reduce(distinct[:, 0]))
-        most = shape_lp.most_value(groups, distinct[:, 1:], counts, distinct[:, 0] / unit)
-        return min(math.floor(most * (1 + _TOLERANCE)) * unit, int(values.sum()))
+        unit = int(np.gcd.reduce(class_values))
+        most_units = shape_lp.most_value(shapes, class_sizes, class_counts, class_values / unit)
+        return min(math.floor(most_units * (1 + _TOLERANCE)) * unit, int(values.sum()))
 
     def fewest_nodes(self, staying: Mask, placed: int, *, count_per_node_pods: bool) -> int:
-        """Return the fewest nodes that hold a pod at the end, if `placed` pods of the workload get a node."""
+        """Return the fewest nodes that hold a pod at the end, if `placed` pods of the workload get a node.
+
+        Without `count_per_node_pods`, a node that holds only per-node pods, such as DaemonSet pods, does not count.
+        """
         # `counting` marks the pods that make their node count, and `in_use` the nodes that count already.
         counting = staying
         in_use = np.zeros(len(self._free), dtype=np.bool_)
@@ -235,19 +241,21 @@ class _Relaxation:
             in_use[self._fixed_nodes] = True
         else:
             counting = staying & ~is_per_node(self._workload)
-            in_use[self._fixed_nodes[~is_per_node(self._bound)[self._fixed]]] = True
+            is_fixed_pod_per_node = is_per_node(self._bound)[self._fixed]
+            in_use[self._fixed_nodes[~is_fixed_pod_per_node]] = True
         # A pod that does not make its node count is assumed to be placed, so only the remaining pods need nodes.
         required = placed - int((~counting).sum())
         if required <= 0:
             return int(in_use.sum())
 
         # Keep the classes of pods that fit on some node.
-        sizes, group = distinct_rows(self._sizes[counting])
+        class_sizes, class_of_pod = distinct_rows(self._sizes[counting])
         groups = shape_lp.group_nodes(self._free, in_use)
-        # The row of zeros keeps the shape of the result if there are no groups.
-        fitting = np.any([np.zeros(len(sizes), dtype=np.bool_), *(nodes.fits(sizes) for nodes in groups)], axis=0)
-        sizes = sizes[fitting]
-        counts = np.bincount(group)[fitting]
+        fits_a_node = np.zeros(len(class_sizes), dtype=np.bool_)
+        for group in groups:
+            fits_a_node |= group.fits(class_sizes)
+        sizes = class_sizes[fits_a_node]
+        counts = np.bincount(class_of_pod)[fits_a_node]
 
         nodes = math.inf
         if counts.sum() >= required:
@@ -268,7 +276,8 @@ class _Relaxation:
             # `missing` is what the smallest `required` pods need beyond the nodes in use, and `supply[k]` is the free
             # amount of the k largest other nodes.
             missing = shape_lp.cheapest_total(demand, counts, required) * (1 - _TOLERANCE) - free[in_use].sum()
-            supply = np.cumsum(np.append(0, np.sort(free[~in_use])[::-1]))
+            largest_first = np.sort(free[~in_use])[::-1]
+            supply = np.cumsum(np.append(0, largest_first))
             added = max(added, int(np.searchsorted(supply, missing)))
         return int(in_use.sum()) + added
 

@@ -82,11 +82,15 @@ class Observer:
         """Convert amounts, int64[the snapshot's resources, K], to float32[R, K] between 0 and 1."""
         names = snapshot.nodes.schema.names
         if names != self.resources:
-            # Another cluster may offer its GPUs under another name.
-            rows = dict(zip(names, amounts, strict=True))
-            gpus = milli_units(names) @ amounts
-            rows |= {name: gpus / unit for name, unit in MILLI_PER_UNIT.items() if name not in rows}
-            amounts = np.array([rows.get(name, 0 * gpus) for name in self.resources])
+            # The agent runs on another cluster, so select the agent's resources by name. A missing one counts as 0.
+            by_name = dict(zip(names, amounts, strict=True))
+            # That cluster may offer its GPUs under another name, so every GPU resource that it lacks gets the total.
+            gpu_milli = milli_units(names) @ amounts
+            for name, milli_per_unit in MILLI_PER_UNIT.items():
+                if name not in by_name:
+                    by_name[name] = gpu_milli / milli_per_unit
+            zeros = np.zeros_like(gpu_milli)
+            amounts = np.array([by_name.get(name, zeros) for name in self.resources])
         return np.clip(amounts / self.scale[:, None], 0, 1).astype(np.float32)
 
 

@@ -33,7 +33,7 @@ _PREDICATES: Final = {
     "NODE_STATE": "changed its state",
     "NODE_REMOVED": "was removed",
 }
-# The columns that identify an event. The first three give its time and its subject.
+# The columns that identify an event.
 _KEYS: Final = ["time_ns", "kind", "name", "predicate"]
 # The search first covers the time of this many journal rows, and then of `_SEARCH_GROWTH` times as many, and so on.
 _FIRST_ROWS: Final = 4096
@@ -46,12 +46,14 @@ def first_difference(runs: Mapping[str, RunRecord]) -> RunExplanation:
     differing = _differing_events(runs)
     if not len(differing):
         return RunExplanation("run", "", "The runs did not differ in any binding, eviction, scaling or node change.")
-    first, *_ = rows = differing.head(_EVENTS_LISTED).to_dict("records")
+    rows = differing.head(_EVENTS_LISTED).to_dict("records")
+    first = rows[0]
     at_ns = first["time_ns"]
     kind = first["kind"]
     name = first["name"]
     # A *side* is the name of a run. `events` has each side's first differing event about the same subject and time.
-    same_subject = differing[(differing[_KEYS[:3]] == [at_ns, kind, name]).all(axis=1)]
+    is_same_subject = (differing["time_ns"] == at_ns) & (differing["kind"] == kind) & (differing["name"] == name)
+    same_subject = differing[is_same_subject]
     events = {row["side"]: row for row in same_subject.drop_duplicates("side").to_dict("records")}
     subject = f"{kind} {name}"
     if len(events) == 1:
@@ -96,35 +98,44 @@ def _journal_events(run: RunRecord, until_ns: int) -> pd.DataFrame:
     """
     state = run.world.state
     journal = state.journal.columns(copy=False)
-    rows = np.arange(journal["time_ns"].searchsorted(until_ns, side="right"))
-    predicates = np.array([_PREDICATES.get(name, "") for name in EVENT_TYPES], dtype=object)[journal["verb"][rows]]
-    event, node, value = (journal[key][rows] for key in ("verb", "node_row", "value"))
-    # These rows withdraw a nomination or a termination.
-    is_nomination_cleared = (event == EVENT_TYPES.index("NOMINATED")) & (node < 0)
-    is_termination_cleared = (event == EVENT_TYPES.index("LEAVING")) & (value == 0)
-    is_undone = is_nomination_cleared | is_termination_cleared
-    # `rows` starts as all rows from 0, so the kept rows also index `predicates`, `event` and `node`.
-    rows = rows[(predicates != "") & ~is_undone]
-    predicates = predicates[rows]
-    pod = journal["pod_row"][rows]
+    rows = _compared_rows(journal, until_ns)
     time_ns = journal["time_ns"][rows]
-
+    event = journal["verb"][rows]
+    pod = journal["pod_row"][rows]
+    node = journal["node_row"][rows]
     # An event without a node has the row -1, which selects the appended "".
-    names = np.append(state.node_names.to_array(), "")[node[rows]]
-    # Append the node to the predicates that name one. The subject is the pod if the event has one, and else the node.
-    names_node = np.array([text.endswith(" ") for text in predicates], dtype=np.bool_)
-    predicates[names_node] += names[names_node]
-    names[pod >= 0] = state.pod_names.take(pod[pod >= 0]).to_array()
+    node_names = np.append(state.node_names.to_array(), "")[node]
+
+    predicate_by_type = np.array([_PREDICATES.get(name, "") for name in EVENT_TYPES], dtype=object)
+    predicates = predicate_by_type[event]
+    needs_node = np.array([text.endswith(" ") for text in predicates], dtype=np.bool_)
+    predicates[needs_node] += node_names[needs_node]
+
+    # The subject is the pod if the event has one, and else the node.
+    has_pod = pod >= 0
+    subjects = node_names.copy()
+    subjects[has_pod] = state.pod_names.take(pod[has_pod]).to_array()
+    first_row_of_step = journal["time_ns"].searchsorted(time_ns)
     return pd.DataFrame(
         {
             "time_ns": time_ns,
-            "kind": np.where(pod >= 0, "pod", "node").astype(object),
-            "name": names,
+            "kind": np.where(has_pod, "pod", "node").astype(object),
+            "name": subjects,
             "predicate": predicates,
-            "order": rows - journal["time_ns"].searchsorted(time_ns),
-            "journal_row": np.where(event[rows] == EVENT_TYPES.index("BOUND"), rows, -1),
+            "order": rows - first_row_of_step,
+            "journal_row": np.where(event == EVENT_TYPES.index("BOUND"), rows, -1),
         }
     )
+
+
+def _compared_rows(journal: Mapping[str, Any], until_ns: int) -> np.ndarray[Any, Any]:
+    """Return the journal rows up to a time that have a predicate, except those that undo an earlier event."""
+    count = journal["time_ns"].searchsorted(until_ns, side="right")
+    event = journal["verb"][:count]
+    is_compared_type = np.array([name in _PREDICATES for name in EVENT_TYPES])
+    clears_nomination = (event == EVENT_TYPES.index("NOMINATED")) & (journal["node_row"][:count] < 0)
+    clears_termination = (event == EVENT_TYPES.index("LEAVING")) & (journal["value"][:count] == 0)
+    return np.flatnonzero(is_compared_type[event] & ~clears_nomination & ~clears_termination)
 
 
 def _scalings(run: RunRecord) -> pd.DataFrame:

@@ -98,7 +98,7 @@ class _ScaleDownChecks:
             return
         blocked = list(self._blocking_pods(at_ns))
         yield from blocked
-        if settings:
+        if settings:  # No scan examined the node, so neither cooldowns nor decisions matter.
             return
         cooldowns = [cooldown for cooldown in self._log.cooldowns if cooldown.start_ns <= at_ns < cooldown.end_ns]
         last = max(cooldowns, key=lambda cooldown: cooldown.end_ns, default=None)
@@ -125,11 +125,15 @@ class _ScaleDownChecks:
         state = self._state
         names = self._state.schema.names
         pods = np.flatnonzero(state.pod_node == self._node)
-        ignored = state.pod_request[pods[self._classifier.is_ignored(pods, self._config.rules.ignored)]].sum(axis=0)
-        expendable = state.pod_request[pods[self._classifier.expendable(pods)]].sum(axis=0)
+        ignored_pods = pods[self._classifier.is_ignored(pods, self._config.rules.ignored)]
+        expendable_pods = pods[self._classifier.expendable(pods)]
+        # Ignored pods count neither as requests nor as capacity. Expendable pods only do not count as requests.
+        ignored = state.pod_request[ignored_pods].sum(axis=0)
+        expendable = state.pod_request[expendable_pods].sum(axis=0)
         capacity = state.allocatable[:, self._node] - ignored
         shares = (state.requested[:, self._node] - ignored - expendable) / np.maximum(capacity, 1)
-        return float(shares[[is_gpu(name) if self._group.gpu else name in (CPU, MEMORY) for name in names]].max())
+        is_measured = [is_gpu(name) if self._group.gpu else name in (CPU, MEMORY) for name in names]
+        return float(shares[is_measured].max())
 
     def _statuses(self, at_ns: int) -> tuple[Ints, DrainStatuses]:
         """Move to a time, and return the node's pods with their drain statuses."""
@@ -164,14 +168,17 @@ class _ScaleDownChecks:
                 return f"a node must be unneeded for {format_duration(wait_ns)}, and it had been only since {since}"
             return "" if is_paused else self._why_overdue(scan_ns)
         failed = self._log.latest_unremovable(self._node, at_ns)
+        if failed is None:
+            return self._why_no_candidate(scan_ns)
         # A failed drain explains the node until its recheck. With a recheck timeout of 0, the 1 ns lets a failure of
         # the latest scan itself count.
-        if failed is not None and scan_ns < (recheck_ns := failed.at_ns + max(self._config.rules.recheck_ns, 1)):
-            return (
-                f"{self._why_unremovable(failed)} when it was examined at {format_duration(failed.at_ns)}, and it "
-                f"would not be examined again before {format_duration(recheck_ns)}"
-            )
-        return self._why_no_candidate(scan_ns)
+        recheck_ns = failed.at_ns + max(self._config.rules.recheck_ns, 1)
+        if scan_ns >= recheck_ns:
+            return self._why_no_candidate(scan_ns)
+        return (
+            f"{self._why_unremovable(failed)} when it was examined at {format_duration(failed.at_ns)}, and it "
+            f"would not be examined again before {format_duration(recheck_ns)}"
+        )
 
     def _why_overdue(self, scan_ns: int) -> str:
         """Say why a scan did not remove a node that had been unneeded for long enough; "" if no cause is found.
@@ -216,7 +223,9 @@ class _ScaleDownChecks:
         if fit.has_room.any():
             filters = [key for key, nodes in fit.constraint_rejections().items() if (nodes & fit.has_room).any()]
             return f"{joined(filters or ['the GPU filter'])} rejected the other nodes with room for {name}"
-        if exclusions := fit.exclusions(fit.with_room(fit.free, self._filters.available())):
+        # No node that the pod may use has room. Look for a filter that excludes the available nodes that do have room.
+        available_with_room = fit.with_room(fit.free, self._filters.available())
+        if exclusions := fit.exclusions(available_with_room):
             return f"{exclusions[0].plugin} rejected the other nodes with room for {name}"
         return f"no other node had room for {name}"
 

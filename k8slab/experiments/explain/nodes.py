@@ -82,16 +82,18 @@ def _removal(diagnosis: Diagnosis, node: int, removed_ns: int) -> str:
     name = diagnosis.state.node_name(node)
     actions = diagnosis.run.frames.node_scaling
     actions = actions[(actions["node"] == name) & actions["action"].isin(["scale-down", "scale-down-empty", "removed"])]
-    # The last two rows are the decision and the removal. The decision has the fuller reason, but it does not count if
-    # it failed and something else removed the node.
-    actions = actions[actions["autoscaler"] == actions["autoscaler"].iloc[-1]].tail(2) if len(actions) else actions
+    if len(actions):
+        # An earlier decision of another autoscaler has failed, so only the autoscaler of the last row counts.
+        actions = actions[actions["autoscaler"] == actions["autoscaler"].iloc[-1]]
     if not len(actions):
         return f"It was removed at {format_duration(removed_ns)}; the cause is unknown."
-    reason = actions["reason"].iloc[0] or "no reason was recorded"
-    diagnosis.state.seek(int(actions["time_ns"].iloc[0]))
+    # The last row is the removal. The row before it, if there is one, is the decision, which has the fuller reason.
+    decision = actions.tail(2).iloc[0]
+    reason = decision["reason"] or "no reason was recorded"
+    diagnosis.state.seek(int(decision["time_ns"]))
     is_down = NODE_STATES[diagnosis.state.node_state[node]] in (NodeState.NOT_READY, NodeState.UNKNOWN)
     note = " It was not ready at that time." if is_down else ""
-    return f"It was removed at {format_duration(removed_ns)} by {actions['autoscaler'].iloc[0]} ({reason}).{note}"
+    return f"It was removed at {format_duration(removed_ns)} by {decision['autoscaler']} ({reason}).{note}"
 
 
 def _load(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
@@ -130,7 +132,9 @@ def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
 
     def rows(frame: pd.DataFrame) -> list[dict[Any, Any]]:
         """Return the rows about the node itself, without the rows about its pods."""
-        of_node = frame[(frame["node"] == name) & (frame["pod"].isna() if "pod" in frame else True)]
+        of_node = frame[frame["node"] == name]
+        if "pod" in frame:
+            of_node = of_node[of_node["pod"].isna()]
         return list(of_node.to_dict("records"))
 
     for row in rows(frames.node_intervals):

@@ -49,9 +49,10 @@ def pod_events(diagnosis: Diagnosis, pods: Ints, stays: Spans) -> list[Event]:
     """Return the history of some pods in order of time. Equal events of several pods are merged."""
     arrived_ns = diagnosis.run.history.arrived_ns[pods]
     # One event for each distinct time of arrival, with the number of pods that arrived then.
+    times_ns, counts = np.unique(arrived_ns[arrived_ns < NEVER], return_counts=True)
     events = [
         (at_ns, "arrived" if len(pods) == 1 else f"{counted(count, 'pod')} arrived")
-        for at_ns, count in np.column_stack(np.unique(arrived_ns[arrived_ns < NEVER], return_counts=True)).tolist()
+        for at_ns, count in zip(times_ns.tolist(), counts.tolist(), strict=True)
     ]
     events += _kueue_events(diagnosis, pods.item(0))
     events += _node_faults(diagnosis, stays)
@@ -106,12 +107,18 @@ def _successors(diagnosis: Diagnosis, stays: Spans) -> str:
     spans = diagnosis.spans
     outcomes = diagnosis.run.frames.job_outcomes
     # The spans are sorted by their start, so those that began at the end of these stays are one range.
-    bounds = spans.start_ns.searchsorted([stays.end_ns[0], stays.end_ns[0] + 1])
-    started = spans.take(np.arange(*bounds))
-    # `units_of` gives the job of each pod, and a negative number for a pod without a job.
-    started_there = diagnosis.units_of(started.pod[np.isin(started.node, stays.node)])
-    jobs = np.setdiff1d(started_there, diagnosis.units_of(stays.pod))
-    return f"; job {listed(outcomes.names(jobs[jobs >= 0]))} started there" if (jobs >= 0).any() else ""
+    first = spans.start_ns.searchsorted(stays.end_ns[0], side="left")
+    end = spans.start_ns.searchsorted(stays.end_ns[0], side="right")
+    started = spans.take(np.arange(first, end))
+    pods_started_there = started.pod[np.isin(started.node, stays.node)]
+    jobs = np.setdiff1d(_jobs_of(diagnosis, pods_started_there), _jobs_of(diagnosis, stays.pod))
+    return f"; job {listed(outcomes.names(jobs))} started there" if len(jobs) else ""
+
+
+def _jobs_of(diagnosis: Diagnosis, pods: Ints) -> Ints:
+    """Return the distinct jobs of some pods, in ascending order."""
+    jobs = diagnosis.units_of(pods)
+    return np.unique(jobs[jobs >= 0])  # A pod without a job has a negative number.
 
 
 def _controller_events(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
@@ -163,18 +170,21 @@ def wait_end(diagnosis: Diagnosis, stays: Spans) -> str:
     state = run.world.state
     journal = state.journal.columns(copy=False)
     # The journal rows of this time step before the first binding, without the rows about the bound pods themselves.
-    rows = np.arange(journal["time_ns"].searchsorted(at_ns), stays.first.item(0))
-    rows = rows[~np.isin(journal["pod_row"][rows], stays.pod)]
-    nearby = rows[np.isin(journal["node_row"][rows], stays.node)]
+    earlier_rows = np.arange(journal["time_ns"].searchsorted(at_ns), stays.first.item(0))
+    is_about_own_pod = np.isin(journal["pod_row"][earlier_rows], stays.pod)
+    rows = earlier_rows[~is_about_own_pod]
+    is_on_own_node = np.isin(journal["node_row"][rows], stays.node)
+    nearby = rows[is_on_own_node]
     clauses = [text for time_ns, text in _kueue_events(diagnosis, stays.pod.item(0)) if time_ns == at_ns]
     clauses += _changes(diagnosis, nearby) or _changes(diagnosis, rows)
 
-    # Name the jobs that had waited too, and were bound earlier in this time step. A pod without a job has a negative
-    # number.
-    bound = journal["pod_row"][rows[journal["verb"][rows] == BOUND]]
-    jobs = np.unique(diagnosis.units_of(bound[run.history.arrived_ns[bound] < at_ns]))
-    if (jobs >= 0).any():
-        clauses.append(f"job {listed(run.frames.job_outcomes.names(jobs[jobs >= 0]))} started before it")
+    # Name the jobs that had waited too, and were bound earlier in this time step.
+    binding_rows = rows[journal["verb"][rows] == BOUND]
+    bound_pods = journal["pod_row"][binding_rows]
+    had_waited = run.history.arrived_ns[bound_pods] < at_ns
+    jobs = _jobs_of(diagnosis, bound_pods[had_waited])
+    if len(jobs):
+        clauses.append(f"job {listed(run.frames.job_outcomes.names(jobs))} started before it")
     nodes = listed(dict.fromkeys(state.node_names.take(stays.node).to_array()))
     return f" on {nodes}, when {joined(clauses)}" if clauses else f" on {nodes}"
 
@@ -185,8 +195,8 @@ def _changes(diagnosis: Diagnosis, rows: Ints) -> list[str]:
     journal = state.journal.columns(copy=False)
     # The names of the pods or nodes by verb. Each inner dict is an ordered set.
     subjects: dict[str, dict[str, None]] = defaultdict(dict)
-    # The first column of the journal is the time, which is not needed here.
-    for event, pod, node, value in np.column_stack([journal[key][rows] for key in list(journal)[1:]]).tolist():
+    columns = [journal[key][rows].tolist() for key in ("verb", "pod_row", "node_row", "value")]
+    for event, pod, node, value in zip(*columns, strict=True):
         match EVENT_TYPES[event]:
             case "FINISHED" if node >= 0:
                 subjects["ended"][state.pod_name(pod)] = None

@@ -136,25 +136,15 @@ class PodStory:
         stays = self._stays
         start = f"At {format_duration(at_ns)}, {self._kind} {self._name}"
 
-        # It was waiting. The first wait that covers the time gives the answer.
         is_open = np.array([self._is_open(wait) for wait in range(len(waits.pod))], dtype=np.bool_)
-        for wait in np.flatnonzero((waits.start_ns <= at_ns) & ((at_ns < waits.end_ns) | is_open)).tolist():
-            pod = waits.pod.item(wait)
-            finding = describe(self._diagnosis, pod, at_ns, waits.end_ns.item(wait))
-            cause = finding.cause
-            ending = self._ending(wait, f"The wait began at {format_duration(waits.start_ns[wait])}, and")
-            second = second_obstacle(finding, with_detail=False)
-            answer = f"{start} was waiting because {MEANINGS[cause]}. {second}".rstrip()
-            result = self._result(answer, [finding.detail, ending], self._stay_after(wait))
-            return replace(result, cause=cause.value, rejection=self._rejection(cause, pod, at_ns))
+        current_waits = np.flatnonzero((waits.start_ns <= at_ns) & ((at_ns < waits.end_ns) | is_open))
+        if len(current_waits):
+            return self._while_waiting(start, current_waits.item(0), at_ns)
 
-        # It was on a node. A stay whose `last` is negative lasted until the end of the run.
-        (current,) = ((stays.start_ns <= at_ns) & ((at_ns < stays.end_ns) | (stays.last < 0))).nonzero()
-        if len(current):
-            nodes = listed(dict.fromkeys(self._run.world.state.node_names.take(stays.node[current]).to_array()))
-            since = format_duration(stays.start_ns[current].max())
-            answer = " ".join([f"{start} was on {nodes}, since {since}.", *self._troubles(current, at_ns)])
-            return self._result(answer, [], current.item(0))
+        lasts_to_end = stays.last < 0  # No journal row ends such a stay.
+        current_stays = np.flatnonzero((stays.start_ns <= at_ns) & ((at_ns < stays.end_ns) | lasts_to_end))
+        if len(current_stays):
+            return self._while_bound(start, current_stays, at_ns)
 
         # It had not yet arrived, or it neither waited nor ran. An event is a time and a text.
         earlier = [event for event in events if event[0] <= at_ns]
@@ -163,6 +153,26 @@ class PodStory:
             raise InputError(f"{self._kind} {self._name} had not arrived at {format_duration(at_ns)}.{arrival}")
         last_ns, last = earlier[-1]
         return self._result(f"{start} neither waited nor ran. At {format_duration(last_ns)}: {last}.", [], None)
+
+    def _while_waiting(self, start: str, wait: int, at_ns: int) -> RunExplanation:
+        """Explain a time within a wait. `start` has the first words of the answer."""
+        waits = self._waits
+        pod = waits.pod.item(wait)
+        finding = describe(self._diagnosis, pod, at_ns, waits.end_ns.item(wait))
+        cause = finding.cause
+        ending = self._ending(wait, f"The wait began at {format_duration(waits.start_ns[wait])}, and")
+        second = second_obstacle(finding, with_detail=False)
+        answer = f"{start} was waiting because {MEANINGS[cause]}. {second}".rstrip()
+        result = self._result(answer, [finding.detail, ending], self._stay_after(wait))
+        return replace(result, cause=cause.value, rejection=self._rejection(cause, pod, at_ns))
+
+    def _while_bound(self, start: str, stays: Ints, at_ns: int) -> RunExplanation:
+        """Explain a time within some stays. `start` has the first words of the answer."""
+        names = self._run.world.state.node_names.take(self._stays.node[stays]).to_array()
+        nodes = listed(dict.fromkeys(names))
+        since = format_duration(self._stays.start_ns[stays].max())
+        answer = " ".join([f"{start} was on {nodes}, since {since}.", *self._troubles(stays, at_ns)])
+        return self._result(answer, [], stays.item(0))
 
     def _troubles(self, stays: Ints, at_ns: int) -> list[str]:
         """Say whether bound pods were terminating, or on nodes that were not ready."""
@@ -238,14 +248,17 @@ class PodStory:
     def _periods(self) -> pd.DataFrame:
         """Return one row for each period of waiting with a single cause."""
         checked = self._checked
-        # `first` has the first checked moment of each period: a moment of a new wait, or with a new cause.
         is_new_wait = checked["end_ns"] != checked["end_ns"].shift()
-        first = checked[is_new_wait | (checked["cause"] != checked["cause"].shift())]
-        # A sampled period is extended to the start of its wait, or to the next sample with another cause.
-        wait_start_ns = self._waits.start_ns[self._waits.end_ns.searchsorted(first["end_ns"])]
-        start_ns = np.where(is_new_wait[first.index], wait_start_ns, first["at_ns"])
+        is_new_cause = checked["cause"] != checked["cause"].shift()
+        first = checked[is_new_wait | is_new_cause]  # The first checked moment of each period.
+
+        # The first period of a wait starts with the wait, and a later period starts at its first checked moment.
+        wait_of_period = self._waits.end_ns.searchsorted(first["end_ns"])
+        starts_wait = is_new_wait[first.index]
+        start_ns = np.where(starts_wait, self._waits.start_ns[wait_of_period], first["at_ns"])
         # A period ends with its wait, or at the start of the next period.
-        end_ns = np.minimum(first["end_ns"].to_numpy(), np.append(start_ns[1:], NEVER)[: len(first)])
+        next_start_ns = np.append(start_ns, NEVER)[1:]
+        end_ns = np.minimum(first["end_ns"].to_numpy(), next_start_ns)
         return pd.DataFrame(
             {"start_s": start_ns / SECOND_NS, "end_s": end_ns / SECOND_NS, "cause": first["cause"].to_numpy(object)}
         )

@@ -50,13 +50,16 @@ def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> Run
 
     # `shown` is the decision to explain: for a whole run, the rescale to the most replicas, and else the latest one.
     if at_ns is None and len(rescales):
-        low, high = (function(rescales[["replicas", "desired"]].to_numpy()) for function in (np.min, np.max))
+        counts = rescales[["replicas", "desired"]].to_numpy()
+        low = counts.min()
+        high = counts.max()
         answer += f" It was rescaled {counted(len(rescales), 'time')}, between {low:,} and {high:,} replicas."
         shown = rescales.nlargest(1, "desired")
     else:
         shown = scaling[scaling["time_ns"] <= when_ns].tail(1)
     details = []
-    for row in shown.to_dict("records"):  # At most one row.
+    if len(shown):
+        (row,) = shown.to_dict("records")
         writer = _other_writers(diagnosis, shown).get(row["autoscaler"])
         answer += f" At {format_duration(row['time_ns'])}, {writer or 'its autoscaler'} {_change(row)}."
         if not writer:
@@ -182,8 +185,9 @@ def _latest_sample(diagnosis: Diagnosis, name: str, at_ns: int) -> list[str]:
     samples = samples[samples["workload"] == name]
     if not len(samples):
         return ["No HPA or threshold autoscaler scales it."]
-    samples = samples[samples["time_ns"] == samples.loc[samples["time_ns"] <= at_ns, "time_ns"].max()]
-    return [*map(_sample_text, samples.to_dict("records"))]
+    earlier = samples[samples["time_ns"] <= at_ns]
+    latest = earlier[earlier["time_ns"] == earlier["time_ns"].max()]
+    return [*map(_sample_text, latest.to_dict("records"))]
 
 
 def _sample_text(row: dict[Any, Any]) -> str:

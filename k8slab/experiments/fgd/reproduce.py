@@ -186,8 +186,8 @@ class Journal:
                 inputs = record.pop("inputs")
             except (ValueError, KeyError, TypeError):
                 continue
-            # The default of `get` keeps the lines of traces that this call does not use.
-            if line.endswith("\n") and self._inputs.get(key.trace, inputs) == inputs:
+            is_stale = key.trace in self._inputs and self._inputs[key.trace] != inputs
+            if line.endswith("\n") and not is_stale:
                 kept.append(line)
                 self.finished[key] = record
         return kept
@@ -218,8 +218,10 @@ def _policies(given: Iterable[PolicyLike] | None) -> dict[str, str | Policy]:
         if isinstance(requested, str) and re.fullmatch(r"\d+-\w+", requested):
             raise UnknownName("FGD study policy", requested, published_names)
         policy = load_policy(requested) if isinstance(requested, str) else as_policy(requested)
-        if policy.name in POLICIES or others.setdefault(policy.name, policy) is not policy:
+        has_namesake = policy.name in others and others[policy.name] is not policy
+        if policy.name in POLICIES or has_namesake:
             raise InputError(f"two policies are named {policy.name!r}; give yours another name with renamed()")
+        others[policy.name] = policy
         if policy.may_overfill:
             raise InputError(f"policy {policy.name!r} can overcommit a node, so its fragmentation is undefined")
     return {**{label: label for label in POLICIES if label in chosen}, **others}

@@ -99,9 +99,10 @@ class Evidence:
         # Count in how many examples each set of usable nodes occurs.
         usable = (np.flatnonzero(example.matching & example.large_enough & is_fixed) for example in self.examples)
         counts = Counter(tuple(rows.tolist()) for rows in usable if len(rows))
+        ranked = counts.most_common()
         # The most frequent set is returned however rare it is.
-        ranked = enumerate(counts.most_common())
-        return [np.array(rows) for rank, (rows, count) in ranked if not rank or count >= _MIN_FRACTION * _EXAMPLES]
+        frequent_others = [(rows, count) for rows, count in ranked[1:] if count >= _MIN_FRACTION * _EXAMPLES]
+        return [np.array(rows) for rows, _ in (*ranked[:1], *frequent_others)]
 
     @property
     def peak_nodes(self) -> dict[str, int]:
@@ -155,7 +156,8 @@ class Evidence:
         groups = [] if world.parts.cloud is None else world.parts.cloud.groups
         # One row for each resource, and one column for each node and node group.
         amounts = np.column_stack([world.state.allocatable, *(group.template.capacity for group in groups)])
-        return all(example.pod.requests[0][~amounts.any(axis=1)].any() for example in self.examples)
+        is_missing = ~amounts.any(axis=1)
+        return all(example.pod.requests[0][is_missing].any() for example in self.examples)
 
     @property
     def untolerated_taints(self) -> list[str]:

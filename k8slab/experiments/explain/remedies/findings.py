@@ -202,25 +202,27 @@ class Findings:
         rows = self.rows
         chosen = recommended(rows)
         named = {row.remedy for row in chosen}
-        # Move the recommended remedy to the front. The sort is stable, so the others keep their order.
-        rows.sort(key=lambda row: not (chosen and row is chosen[0]))
+        if chosen:
+            best = chosen[0]
+            rows = [best, *(row for row in rows if row is not best)]
 
-        # A doubt is minor if it concerns no recommended remedy. The failed and untested remedies, the gaps, are minor
-        # if the recommended remedy suffices.
+        # A doubt is minor if it concerns no recommended remedy.
         doubts = {f"With {_quoted(sorted(labels))}: {doubt}": labels for doubt, labels in self._doubts.items()}
-        gaps = sorted(self._failures)
-        if untested:
-            gaps.append(f"Not tested ({reason}): {_quoted([change.label for change in untested])}.")
         minor = [notice for notice, labels in doubts.items() if named.isdisjoint(labels)]
+
+        # The remedies that failed or were not tested are minor if the recommended remedy suffices.
+        without_result = sorted(self._failures)
+        if untested:
+            without_result.append(f"Not tested ({reason}): {_quoted([change.label for change in untested])}.")
         if chosen and chosen[0].expected_percent >= _SUFFICIENT_PERCENT:
-            minor += gaps
+            minor += without_result
         return RunRemedies(
             queue=self._queue,
             subject=self._subject,
             wait_s=self.base.wait_ns / SECOND_NS,
             still_waiting=self.base.still_waiting,
             rows=rows,
-            notices=[*sorted(self._notices), *sorted(doubts), *gaps],
+            notices=[*sorted(self._notices), *sorted(doubts), *without_result],
             minor=minor,
         )
 

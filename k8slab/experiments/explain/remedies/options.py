@@ -118,12 +118,16 @@ def _features(cluster: Cluster) -> Ints:
 
 def _models(cluster: Cluster, rows: Ints, count: int) -> list[int]:
     """Choose a few of the nodes in `rows`, with about the same mix of sizes, taints and labels as all of `rows`."""
-    # `kinds` numbers the kind of each node, and `first` has the position in `rows` of the first node of each kind.
-    _, first, kinds = np.unique(_features(cluster)[:, rows], axis=1, return_index=True, return_inverse=True)
-    size = min(count, _MAX_MODELS)
-    # Sort the nodes by kind, cut them into `size` equal parts, and take the kind in the middle of each part.
-    chosen = np.sort(kinds.ravel())[(2 * np.arange(size) + 1) * len(rows) // (2 * size)]
-    models: list[int] = rows[first[chosen]].tolist()
+    # Nodes with equal features are of one kind, and the first node of each kind represents it.
+    features = _features(cluster)[:, rows]
+    _, first_of_kind, kind_of_node = np.unique(features, axis=1, return_index=True, return_inverse=True)
+    row_of_kind = rows[first_of_kind]
+    # Sort the nodes by kind, cut them into equal parts, and take the kind in the middle of each part.
+    # For 8 nodes in 2 parts, these are the positions 2 and 6.
+    parts = min(count, _MAX_MODELS)
+    middles = (2 * np.arange(parts) + 1) * len(rows) // (2 * parts)
+    chosen_kinds = np.sort(kind_of_node.ravel())[middles]
+    models: list[int] = row_of_kind[chosen_kinds].tolist()
     return models[:1] if len(set(models)) == 1 else models
 
 

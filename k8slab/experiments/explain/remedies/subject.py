@@ -20,8 +20,11 @@ if TYPE_CHECKING:
 
 _KINDS: Final = ("pod", "job", "workload")
 _MAX_SUGGESTED: Final = 20_000
-# Arrival times are compared between runs, to notice that a name has gone to another pod or job. A subject without a
-# time to compare has this value, which is equal in all runs. None, in contrast, means that a run lacks the subject.
+# With another seed or a remedy, the name of a pod may go to another pod. To notice that, two runs compare the arrival
+# of the subject. An arrival is one of three things:
+#   a time         when the pod or job of that name arrived
+#   None           the run has nothing of that name
+#   _NOT_COMPARED  there is no time to compare. This value is equal in all runs, so the comparison always passes
 _NOT_COMPARED: Final = -1
 
 
@@ -116,7 +119,7 @@ def measure(run: Run, subject: Subject, horizon_ns: int) -> Outcome:
     return Outcome(
         wait_ns=float(lengths_ns(subject_waits).sum()),
         still_waiting=int(is_open(subject_waits).sum()),
-        arrived_ns=_arrival_ns(run, subject),
+        arrived_ns=_creation_ns(run, subject),
         by_name_ns=pd.Series(lengths_ns(all_waits)).groupby(_names(diagnosis, subject.unit, all_waits.pod)).sum(),
         cost=run.metrics["cost"][0] if cloud is not None else np.nan,
         capacity=pd.Series(cluster.allocatable.sum(axis=1, dtype=np.float64), index=list(cluster.schema.names)),
@@ -152,14 +155,18 @@ def _is_waiting(run: Run, unit: str, pods: Ints) -> npt.NDArray[np.bool_]:
         return np.isin(pods, run.world.state.pending_rows())
     outcomes = run.frames.job_outcomes
     has_node = outcomes.table.per_job(np.logical_or, run.world.state.pod_node >= 0)
-    return np.asarray((~has_node & (outcomes.end_ns > run.until_ns))[outcomes.table.jobs_of(pods)])
+    is_job_waiting = ~has_node & (outcomes.end_ns > run.until_ns)
+    return np.asarray(is_job_waiting[outcomes.table.jobs_of(pods)])
 
 
-def _arrival_ns(run: Run, subject: Subject) -> int | None:
-    """Return `Outcome.arrived_ns`: `first_arrival_ns`, but `_NOT_COMPARED` if no workload created the pod or job."""
+def _creation_ns(run: Run, subject: Subject) -> int | None:
+    """Return `Outcome.arrived_ns`: the arrival of the subject, if a workload such as a Deployment created it."""
     arrived_ns = first_arrival_ns(run, subject)
-    if arrived_ns is None or arrived_ns < 0:
+    if arrived_ns is None:
+        return None
+    if arrived_ns < 0:  # This is _NOT_COMPARED.
         return arrived_ns
+    # A pod without a workload has its name from the input, so no remedy can give that name to another pod.
     has_workload = run.world.state.pod_owner[_first_pod(run, subject)] >= 0
     return arrived_ns if has_workload else _NOT_COMPARED
 
