@@ -190,7 +190,7 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
     lines = re.split(r"\r\n?|\n", text, maxsplit=_SEARCHED_LINES)
     start = _header_position(lines[:_SEARCHED_LINES])
     text = "\n" * start + "\n".join(lines[start:])  # Blank lines replace the titles, so that line numbers stay right.
-    # The titles are gone and no column needs special parsing, so both predicates on headings are always false.
+    # No heading is needed to find the header, and no column is read as numbers yet.
     header = find_header(text, name, lambda heading: False)
     rows = read_rows(text, name, header, lambda heading: False).frame
     headings = [cell.strip() for cell in header.cells]

@@ -126,8 +126,11 @@ class Codes(Generic[V]):
         if len(self.values) <= 64 + len(self.codes):
             return self
         # Appending -1 makes the missing value the first entry of `used`, even if no row lacks a value.
-        used, codes = np.unique(np.append(self.codes, -1), return_inverse=True)
-        return Codes((codes[:-1] - 1).astype(np.int32), tuple([self.values[code] for code in used[1:].tolist()]))
+        used, position_in_used = np.unique(np.append(self.codes, -1), return_inverse=True)
+        # Drop the appended row. Subtracting 1 turns the missing value's position 0 back into the code -1.
+        new_codes = position_in_used[:-1] - 1
+        used_values = [self.values[code] for code in used[1:].tolist()]
+        return Codes(new_codes.astype(np.int32), tuple(used_values))
 
     def joined(self, other: Codes[V]) -> Codes[V]:
         """Append the rows of another column, merging the two sets of values."""
@@ -202,15 +205,16 @@ class Names(Sequence[str]):
         if self._listed is not None:
             return self._listed[row % self._count]
         if self._picked is not None:
-            # The first item is the names that were selected from, and the second is the selected rows.
-            return self._picked[0][int(self._picked[1][row])]
+            base, base_rows = self._picked
+            return base[int(base_rows[row])]
         return f"{self._prefix}{row % self._count}"
 
     def __iter__(self) -> Iterator[str]:
         if self._listed is not None:
             return islice(self._listed, self._count)
         if self._picked is not None:
-            return (self._picked[0][row] for row in self._picked[1].tolist())
+            base, base_rows = self._picked
+            return (base[row] for row in base_rows.tolist())
         return (f"{self._prefix}{row}" for row in range(self._count))
 
     def row(self, name: str) -> int:

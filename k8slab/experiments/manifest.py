@@ -162,17 +162,18 @@ def policies(
     custom_by_name = {
         policy.name: _at_recorded_release(policy, entries[policy.name]) for policy in custom if policy.name in entries
     }
+    _check_custom_policies(manifest["policies"], custom_by_name)
     return tuple(
-        custom_by_name.get(entry["name"]) or _rebuild_policy(entry, substitute)
-        for entry in _check_custom_policies(manifest["policies"], custom_by_name)
+        custom_by_name.get(entry["name"]) or _rebuild_policy(entry, substitute) for entry in manifest["policies"]
     )
 
 
 def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
     """Pin a caller's policy to the Kubernetes release of its entry, whatever the version of the cluster.
 
-    Before 0.3.0, no release had NodeDeclaredFeatures, the score DynamicResources, or image volumes, and
-    LeastStranded had another formula.
+    The policy also gets the plugins that k8slab had when it wrote the entry. Before k8slab 0.3.0, the plugins
+    NodeDeclaredFeatures and PreferredDevices (the score DynamicResources) did not exist, ImageLocality ignored image
+    volumes, and LeastStranded had another formula.
     """
     profiles = {profile.get("scheduler_name"): profile for profile in entry.get("profiles", ())}
 
@@ -184,8 +185,10 @@ def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
         plugins = {plugin["name"]: plugin for plugin in _plugins(recorded)}
 
         def is_recorded(plugin: Any) -> bool:
-            """Return False for a plugin of a later release that the entry lacks."""
-            return plugin.name in plugins or not isinstance(plugin, NodeDeclaredFeatures | PreferredDevices)
+            """Return whether a plugin is kept. Of the plugins that k8slab added later, only the entry's are."""
+            if isinstance(plugin, NodeDeclaredFeatures | PreferredDevices):
+                return plugin.name in plugins
+            return True
 
         scores = [(_recorded_version(score, plugins), weight) for score, weight in profile.scores if is_recorded(score)]
         # An entry without this key is from a release whose ImageLocality did not count image volumes.
@@ -197,8 +200,8 @@ def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
     return policy.map_profiles(pin)
 
 
-def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mapping[str, Policy]) -> list[dict[str, Any]]:
-    """Return `entries`. Raises InputError if a caller's policy differs from the entry with its name."""
+def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mapping[str, Policy]) -> None:
+    """Raise InputError if a caller's policy differs from the entry with its name."""
     for entry in entries:
         policy = custom_by_name.get(entry["name"])
         if policy is None:
@@ -212,7 +215,6 @@ def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mappin
             else:
                 detail = f"got {actual}, expected {recorded}"
             raise InputError(f"the policy {policy.name!r} does not match the manifest: {detail}")
-    return entries
 
 
 def _with_merged_arguments(entry: Mapping[str, Any]) -> dict[str, Any]:

@@ -81,22 +81,27 @@ def recorded_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Wor
 
 def _recorded_form(data: Input, sha256: str, parts: list[AddedPart]) -> tuple[Input, list[str]]:
     """Return the form of an input that has this hash, or else the input, and the titles of what was removed."""
-    # Try the input without each combination of the added parts, the smallest combinations first. For each of these
-    # forms, also try the forms that release 0.1.0 would have read.
+    for form, titles in _earlier_forms(data, parts):
+        if form.content_hash() == sha256:
+            return form, titles
+    return data, []
+
+
+def _earlier_forms(data: Input, parts: list[AddedPart]) -> Iterator[tuple[Input, list[str]]]:
+    """Yield the input without each combination of the added parts, each with the titles of what was removed.
+
+    The smallest combinations come first. Each form is followed by the forms that release 0.1.0 would have read.
+    """
     for count in range(len(parts) + 1):
         for removed in combinations(parts, count):
             form = data
-            titles: list[str] = []
             for part in removed:
                 form = part.remove(form)
-                titles.append(part.title)
-            if form.content_hash() == sha256:
-                return form, titles
+            titles = [part.title for part in removed]
+            yield form, titles
             first_forms = [_released_cluster(form)] if isinstance(form, Cluster) else _released_workloads(form)
             for first_form in first_forms:
-                if first_form.content_hash() == sha256:
-                    return first_form, [*titles, _FIRST_RELEASE_SKIPPED]
-    return data, []
+                yield first_form, [*titles, _FIRST_RELEASE_SKIPPED]
 
 
 def _with_pods(cluster: Cluster, change: Callable[[Workload], Any], **fields: Any) -> Cluster:
@@ -108,7 +113,8 @@ def _with_pods(cluster: Cluster, change: Callable[[Workload], Any], **fields: An
 def _with_specs(pods: Workload, change: Callable[[PodSpec], PodSpec]) -> Workload:
     distinct = Codes.of(None if spec == PLAIN else spec for spec in map(change, pods.specs.values))
     # The appended entry keeps code -1 (no spec) at -1.
-    return replace(pods, specs=Codes(np.append(distinct.codes, np.int32(-1))[pods.specs.codes], distinct.values))
+    new_code_of_old = np.append(distinct.codes, np.int32(-1))
+    return replace(pods, specs=Codes(new_code_of_old[pods.specs.codes], distinct.values))
 
 
 def _released_cluster(cluster: Cluster) -> Cluster:

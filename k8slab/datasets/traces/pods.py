@@ -2,7 +2,6 @@
 
 `split_jobs` makes pods that fit real nodes. `pool_jobs` makes one pod of each job, for a single node that stands for
 the whole machine. Both start from *groups* of equal pods: a group is a task if the trace has tasks, and else a job.
-`-(-a // b)` is the integer division of a by b, rounded up.
 """
 
 from __future__ import annotations
@@ -63,19 +62,46 @@ class ListedPods:
 
     def of_jobs(self, jobs: pd.DataFrame, card: TraceCard) -> Workload:
         """Return the pods of some jobs, with all their constraints. No pod runs longer than its job."""
-        import pandas as pd
-
-        # The position in `jobs` of each pod's job, or -1 if the job is not selected.
-        job = pd.Index(jobs["line"]).get_indexer(pd.Index(self.lines))
-        rows = np.flatnonzero(job >= 0)
-        rows = rows[np.argsort(job[rows], kind="stable")]
+        rows, job_of_pod = _rows_by_job(self.lines, jobs)
         pods = self.workload.take(rows)
         assert pods.duration_ns is not None
         # `Trace.cleaned` may have shortened a job, which it marks as imputed. The job's pods are shortened with it.
-        is_cut = jobs["imputed"].to_numpy()[job[rows]]
-        cut_ns = np.minimum(pods.duration_ns, nanoseconds(jobs["duration_s"].to_numpy()[job[rows]]))
+        is_cut = jobs["imputed"].to_numpy()[job_of_pod]
+        cut_ns = np.minimum(pods.duration_ns, nanoseconds(jobs["duration_s"].to_numpy()[job_of_pod]))
         duration_ns = np.where(is_cut, cut_ns, pods.duration_ns)
         return replace(pods, duration_ns=duration_ns, notices=card.notices, changes=card.changes)
+
+
+class _Split(NamedTuple):
+    """How groups are split into pods.
+
+    A group has a number of equal *units*, and each pod takes up to `width` of them. For example, 40 processors with a
+    width of 16 give pods of 16, 16 and 8.
+
+    units, width : int64[groups]
+    group        : int64[pods]  the group of each pod
+    position     : int64[pods]  the position of each pod within its group
+    has_totals   : whether the amounts of a group are its totals, and not the amounts of one unit
+    """
+
+    units: Ints
+    width: Ints
+    group: Ints
+    position: Ints
+    has_totals: bool
+
+    def share(self, amounts: Ints) -> Ints:
+        """Return each pod's share of a resource, given the amount of each group."""
+        group = self.group
+        if not self.has_totals:
+            units_left = self.units[group] - self.position * self.width[group]
+            return np.asarray(amounts[group] * np.minimum(self.width[group], units_left))
+        # A full pod gets ceil(amounts * width / units). Dividing first keeps the products small.
+        per_unit, remainder = np.divmod(amounts, self.units)
+        full_by_group = per_unit * self.width + _divided_up(remainder * self.width, self.units)
+        # Each pod gets that amount until the total is used up.
+        full = full_by_group[group]
+        return np.asarray(np.clip(amounts[group] - self.position * full, 0, full))
 
 
 def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | None, bytes_per_core: int) -> Workload:
@@ -86,63 +112,45 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     bytes_per_core : the memory to assume for a job that states none
     """
     jobs = trace.jobs
-    notices = []
-    groups, job = pod_groups(trace)
-    cpu, memory, gpu = (groups[name].to_numpy() for name in REQUESTS)
+    groups, job_of_group = pod_groups(trace)
     nodes = None if cluster is None else NodeSizes.of(cluster)
-    # Each group is divided into `units` equal parts, and a pod takes up to `width` of the parts. For example, 40
-    # processors with a width of 16 give pods of 16, 16 and 8. These arrays, and `cpu` to `gpu`, are indexed by group.
-    if trace.has_totals:
-        stated_cpu = cpu if trace.states_cpu else np.zeros_like(cpu)
-        known = np.stack([stated_cpu, np.nan_to_num(memory), gpu], axis=1).astype(np.int64)
-        units, width = split_totals(known, jobs["nodes"].to_numpy(), nodes, gpus)
-    else:
-        units = groups["pods"].to_numpy()
-        width = np.full(len(groups), cores if trace.counts_processors else 1)
-    counts = -(-units // width)  # The number of pods of each group, rounded up.
-    limits.PODS.check(counts.sum(dtype=np.float64), trace.card.file)
-    # The group of each pod, and the pod's position within that group.
-    group = np.repeat(np.arange(len(groups)), counts)
-    nth = np.arange(len(group)) - np.repeat(np.cumsum(counts) - counts, counts)
-
-    def share(amounts: Ints) -> Ints:
-        """Return each pod's share, given each group's amount: a total with `has_totals`, and otherwise per unit."""
-        if not trace.has_totals:
-            # Each pod takes `width` units, and the last pod takes the remaining units.
-            return np.asarray(amounts[group] * np.minimum(width[group], units[group] - nth * width[group]))
-        # A full pod gets ceil(amounts * width / units). Dividing first keeps the products small.
-        full = (amounts // units * width - (-(amounts % units) * width // units))[group]
-        # Each pod gets that amount until the total is used up.
-        return np.asarray(np.clip(amounts[group] - nth * full, 0, full))
+    split = _split_groups(trace, groups, nodes, cores, gpus)
+    job_of_pod = job_of_group[split.group]
+    sizes = np.bincount(job_of_pod, minlength=len(jobs))  # The number of pods of each job.
 
     # The requests of each pod. Where the trace states no CPU or memory, they are assumed.
-    pod_gpu = share(gpu)
-    pod_cpu = share(cpu) if trace.states_cpu else cpu[group]
+    group_cpu, group_memory, group_gpu = (groups[name].to_numpy() for name in REQUESTS)
+    pod_gpu = split.share(group_gpu)
+    pod_cpu = split.share(group_cpu) if trace.states_cpu else group_cpu[split.group]
     if nodes is not None:  # an assumed request must not be what keeps a pod from a node
         bytes_per_core = min(bytes_per_core, nodes.bytes_per_core)
         if not trace.states_cpu:
-            pod_cpu = np.minimum(pod_cpu, np.where(pod_gpu > 0, pod_gpu * nodes.cores_per_gpu, np.inf)).astype(np.int64)
-    assumed = np.ceil(pod_cpu / 1000 * bytes_per_core).astype(np.int64)
-    pod_memory = np.where(np.isnan(memory)[group], assumed, share(np.nan_to_num(memory).astype(np.int64)))
+            most_cpu = np.where(pod_gpu > 0, pod_gpu * nodes.cores_per_gpu, np.inf)
+            pod_cpu = np.minimum(pod_cpu, most_cpu).astype(np.int64)
+    lacks_memory = np.isnan(group_memory)[split.group]
+    assumed_memory = np.ceil(pod_cpu / 1000 * bytes_per_core).astype(np.int64)
+    stated_memory = split.share(np.nan_to_num(group_memory).astype(np.int64))
+    pod_memory = np.where(lacks_memory, assumed_memory, stated_memory)
     gpu_resource = GPU if nodes is None else nodes.gpu_resource
 
-    # From here on, `job` is indexed by pod. `sizes` has the number of pods of each job.
-    job = job[group]
-    sizes = np.bincount(job, minlength=len(jobs))
+    # Report the assumed and changed requests.
+    notices: list[Notice] = []
 
-    # Report the assumed and changed requests. In each entry, `rows` has the affected jobs, possibly repeated.
-    is_split = trace.has_totals & (sizes > jobs["nodes"].fillna(1).to_numpy())
-    is_rounded = pod_gpu % MILLI_PER_UNIT[gpu_resource] > 0
-    assumes_cpu = not trace.states_cpu and bool(gpu.any())
-    with_assumed_cpu = job if assumes_cpu else job[:0]
-    for code, rows, text in (
-        (IMPUTED, job[np.isnan(memory)[group]], f"assumed {format_bytes(bytes_per_core)} of memory per core for {{}}"),
-        (RESHAPED, with_assumed_cpu, "assumed up to 1 core per pod for {} without a CPU request"),
-        (RESHAPED, np.flatnonzero(is_split), "split the total requests of {} into a gang of smaller pods"),
-        (RESHAPED, job[is_rounded], f"rounded the GPUs of {{}} up, because {gpu_resource} counts whole GPUs"),
-    ):
-        if count := len(np.unique(rows)):
+    def report(code: str, affected_jobs: Ints, text: str) -> None:
+        """Add a notice if any job is affected. Jobs may be repeated, and "{}" stands for their number."""
+        if count := len(np.unique(affected_jobs)):
             notices.append(Notice(code, f"{trace.card.file}: {text.format(counted(count, 'job'))}", count))
+
+    report(IMPUTED, job_of_pod[lacks_memory], f"assumed {format_bytes(bytes_per_core)} of memory per core for {{}}")
+    if not trace.states_cpu and group_gpu.any():
+        report(RESHAPED, job_of_pod, "assumed up to 1 core per pod for {} without a CPU request")
+    if trace.has_totals:
+        exceeds_stated_nodes = sizes > jobs["nodes"].fillna(1).to_numpy()
+        report(
+            RESHAPED, np.flatnonzero(exceeds_stated_nodes), "split the total requests of {} into a gang of smaller pods"
+        )
+    is_rounded = pod_gpu % MILLI_PER_UNIT[gpu_resource] > 0
+    report(RESHAPED, job_of_pod[is_rounded], f"rounded the GPUs of {{}} up, because {gpu_resource} counts whole GPUs")
     changes = changes_in(notices)
     if trace.counts_processors and (sizes > 1).any():
         changes += (f"split {counted(int((sizes > 1).sum()), 'job')} into pods of up to {counted(cores, 'core')}",)
@@ -150,13 +158,57 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
         changes += (f"gave each pod at most {counted(gpus, 'GPU')}",)
     card = replace(trace.card, notices=(*trace.card.notices, *notices), changes=trace.card.changes + changes)
 
-    identifiers = jobs["job"].tolist()
-    parts = np.arange(len(job)) - (np.cumsum(sizes) - sizes)[job]  # The position of each pod within its job.
-    names = Names([f"job-{identifiers[row]}-{part}" for row, part in zip(job.tolist(), parts.tolist(), strict=True)])
-    pod_gpu = -(-pod_gpu // MILLI_PER_UNIT[gpu_resource])  # Rounded up to the unit of the resource.
-    pods = _pods_of(jobs, card, job, names, [pod_cpu, pod_memory, pod_gpu], gpu_resource)
-    pods = _with_other_columns(pods, groups, group)
+    gpu_units = _divided_up(pod_gpu, MILLI_PER_UNIT[gpu_resource])
+    names = _pod_names(jobs, job_of_pod, sizes)
+    pods = _pods_of(jobs, card, job_of_pod, names, [pod_cpu, pod_memory, gpu_units], gpu_resource)
+    pods = _with_other_columns(pods, groups, split.group)
+    return _with_job_constraints(pods, jobs, job_of_pod, sizes, cores if trace.counts_processors else 1)
 
+
+def _split_groups(trace: Trace, groups: pd.DataFrame, nodes: NodeSizes | None, cores: int, gpus: int | None) -> _Split:
+    """Decide into how many pods each group is split. See `split_jobs` for `cores` and `gpus`."""
+    if trace.has_totals:
+        cpu, memory, gpu = (groups[name].to_numpy() for name in REQUESTS)
+        stated_cpu = cpu if trace.states_cpu else np.zeros_like(cpu)
+        totals = np.stack([stated_cpu, np.nan_to_num(memory), gpu], axis=1).astype(np.int64)
+        units, width = split_totals(totals, trace.jobs["nodes"].to_numpy(), nodes, gpus)
+    else:
+        units = groups["pods"].to_numpy()
+        width = np.full(len(groups), cores if trace.counts_processors else 1)
+    pod_counts = _divided_up(units, width)
+    limits.PODS.check(pod_counts.sum(dtype=np.float64), trace.card.file)
+    group = np.repeat(np.arange(len(groups)), pod_counts)
+    return _Split(units, width, group, _positions(group, pod_counts), trace.has_totals)
+
+
+def _divided_up(dividend: Ints, divisor: Ints | int) -> Ints:
+    """Divide integers, and round up."""
+    return np.asarray(-(-dividend // divisor))
+
+
+def _positions(owner: Ints, counts: Ints) -> Ints:
+    """Return each pod's position among the pods of its group or job. The owners [0, 0, 1] give [0, 1, 0].
+
+    `owner` is sorted, and `counts` has the number of pods of each owner.
+    """
+    first_pod = np.cumsum(counts) - counts
+    return np.asarray(np.arange(len(owner)) - first_pod[owner])
+
+
+def _pod_names(jobs: pd.DataFrame, job_of_pod: Ints, sizes: Ints) -> Names:
+    """Return the names job-IDENTIFIER-POSITION. `sizes` has the number of pods of each job."""
+    identifiers = jobs["job"].tolist()
+    pods = zip(job_of_pod.tolist(), _positions(job_of_pod, sizes).tolist(), strict=True)
+    return Names([f"job-{identifiers[job]}-{position}" for job, position in pods])
+
+
+def _with_job_constraints(pods: Workload, jobs: pd.DataFrame, job: Ints, sizes: Ints, units_per_pod: int) -> Workload:
+    """Give the pods the gang, topology key, GPU model, limit per node and minimum size of their jobs.
+
+    job           : the job of each pod
+    sizes         : the number of pods of each job
+    units_per_pod : converts a job's minimum to pods. If the trace counts processors, so does the minimum
+    """
     # These labels and specs are indexed by job, and `take(job)` repeats them for the pods.
     labels = {
         GANG: _encode(jobs["job"].where(sizes > 1)),
@@ -168,8 +220,7 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
         labels[_APP] = _encode(jobs["tenant"].fillna("default"))
     used = {key: column.take(job) for key, column in labels.items() if column.values}
     pods = replace(pods, labels={**pods.labels, **used}, specs=specs.take(job))
-    # If the trace counts processors, so does its minimum, which is converted to pods here.
-    min_count = np.minimum(np.ceil(jobs["min_count"].to_numpy() / (cores if trace.counts_processors else 1)), sizes)
+    min_count = np.minimum(np.ceil(jobs["min_count"].to_numpy() / units_per_pod), sizes)
     if np.isnan(min_count).all():
         return pods
     return replace(pods, arrays={**pods.arrays, MIN_COUNT: min_count[job]})
@@ -246,10 +297,10 @@ def _pool_size(trace: Trace, cpu: Ints, gpu: Ints, *, processors: int | None, gp
         gpus = None
         messages.append(f"{file} states no GPU requests, so the number of GPUs limits nothing")
     if processors is None and trace.states_cpu and gpus is None:
-        processors = max(1, -(-int(cpu.max()) // 1000))
+        processors = max(1, (int(cpu.max()) + 999) // 1000)
         assumed["processors"] = counted(processors, "processor")
     if gpus is None and gpu.any():
-        gpus = -(-int(gpu.max()) // 1000)
+        gpus = (int(gpu.max()) + 999) // 1000
         assumed["gpus"] = counted(gpus, "GPU")
     in_words = ""
     if assumed:
@@ -266,16 +317,24 @@ def _pool_size(trace: Trace, cpu: Ints, gpu: Ints, *, processors: int | None, gp
 
 def pod_groups(trace: Trace) -> tuple[pd.DataFrame, Ints]:
     """Return the groups of equal pods, with the columns "pods" and `REQUESTS`, and the job of each, in order."""
-    import pandas as pd
-
     groups = trace.tasks if trace.listed_pods is None else trace.listed_pods.as_tasks()
     if groups is None:
         return trace.jobs, np.arange(len(trace))
-    # The position in `trace.jobs` of each group's job, or -1 if the trace no longer has the job.
-    job = pd.Index(trace.jobs["line"]).get_indexer(pd.Index(groups["line"]))
-    rows = np.flatnonzero(job >= 0)
-    rows = rows[np.argsort(job[rows], kind="stable")]
-    return groups.take(rows), job[rows]
+    rows, job = _rows_by_job(groups["line"].to_numpy(), trace.jobs)
+    return groups.take(rows), job
+
+
+def _rows_by_job(lines: Ints, jobs: pd.DataFrame) -> tuple[Ints, Ints]:
+    """Return the rows of the pods or tasks whose job is in `jobs`, ordered by job, and the position of each job there.
+
+    `lines` has the line of the job of each pod or task.
+    """
+    import pandas as pd
+
+    job_of_row = pd.Index(jobs["line"]).get_indexer(pd.Index(lines))  # -1 if `jobs` lacks the job
+    selected = np.flatnonzero(job_of_row >= 0)
+    rows = selected[np.argsort(job_of_row[selected], kind="stable")]
+    return rows, job_of_row[rows]
 
 
 def _pods_of(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.datasets.traces.trace import Trace
+    from k8slab.datasets.workload import Workload
 
 DOUBTFUL_BLOCKS: Final = "doubtful-blocks"
 MIN_BLOCKS: Final = 5
@@ -48,8 +49,9 @@ def with_jobs_at(trace: Trace, rows: Ints, submit_s: Floats, copies: Ints | None
     if suffixes is not None:
         jobs["line"] = np.arange(len(jobs))
         for column in jobs.columns.intersection(["job", PARENTS]):
-            renamed = _renamed(jobs[column].astype(object).where(jobs[column].notna(), None).tolist(), suffixes)
-            jobs[column] = jobs[column].mask(jobs[column].notna(), renamed)
+            has_value = jobs[column].notna()
+            texts = jobs[column].astype(object).where(has_value, None).tolist()
+            jobs[column] = jobs[column].mask(has_value, _renamed(texts, suffixes))
 
     # Tasks and listed pods refer to their job by its line. They are selected, repeated and shifted with their job.
     lines = jobs["line"].to_numpy()
@@ -61,17 +63,23 @@ def with_jobs_at(trace: Trace, rows: Ints, submit_s: Floats, copies: Ints | None
         pod_rows, job = _members(trace.listed_pods.lines, old_lines)
         pods = trace.listed_pods.workload.take(pod_rows)
         assert pods.arrival_ns is not None
-        shift_ns = nanoseconds(jobs["submit_s"].to_numpy()) - nanoseconds(trace.jobs["submit_s"].to_numpy()[rows])
+        old_submit_ns = nanoseconds(trace.jobs["submit_s"].to_numpy()[rows])
+        shift_ns = nanoseconds(jobs["submit_s"].to_numpy()) - old_submit_ns
         pods = replace(pods, arrival_ns=np.maximum(pods.arrival_ns + shift_ns[job], 0))
         if suffixes is not None:
-            endings = [suffixes[row] for row in job.tolist()]
+            # `take` has numbered the repeated pods, so start again from their original names.
             names = trace.listed_pods.workload.names.take(pod_rows)
-            keys = pods.labels.keys() & {GANG, JOB, DEPENDS_ON}
-            labels = {key: Codes.of(_renamed(pods.labels[key].to_array().tolist(), endings)) for key in keys}
-            pod_names = Names([name + ending for name, ending in zip(names, endings, strict=True)])
-            pods = replace(pods, names=pod_names, labels={**pods.labels, **labels})
+            pods = _renamed_pods(pods, names, [suffixes[row] for row in job.tolist()])
         trace = replace(trace, listed_pods=ListedPods(pods, lines[job]))
     return replace(trace, jobs=jobs)
+
+
+def _renamed_pods(pods: Workload, names: Names, suffixes: list[str]) -> Workload:
+    """Append each pod's suffix to its name in `names`, and to the labels that name its gang, job and parents."""
+    keys = pods.labels.keys() & {GANG, JOB, DEPENDS_ON}
+    labels = {key: Codes.of(_renamed(pods.labels[key].to_array().tolist(), suffixes)) for key in keys}
+    new_names = Names([name + suffix for name, suffix in zip(names, suffixes, strict=True)])
+    return replace(pods, names=new_names, labels={**pods.labels, **labels})
 
 
 def _members(member_lines: Ints, job_lines: Ints) -> tuple[Ints, Ints]:
@@ -220,23 +228,30 @@ def _first_of_group(jobs: pd.DataFrame, gap_s: float, longest_s: float) -> Float
     from scipy.sparse import coo_array
     from scipy.sparse.csgraph import connected_components
 
-    submit_s = jobs["submit_s"]
-    # A job starts a session if it is its tenant's first, or follows a pause. The running count numbers the sessions.
-    is_first = ~(submit_s.groupby(jobs["tenant"]).diff() < gap_s)
-    sessions = submit_s.groupby([jobs["tenant"], is_first.groupby(jobs["tenant"]).cumsum()])
-    is_short = sessions.transform("max") - sessions.transform("min") <= longest_s
-
-    # Link each job to the previous job of its session, and to its parents. A link is a pair of rows.
-    previous = jobs.index.to_series().groupby(jobs["tenant"]).shift()
-    follows = previous[is_short & ~is_first]
-    links = list(zip(follows.index, follows.astype(np.int64), strict=True))
+    # A link is a pair of rows: a job and the previous job of its session, or a job and one of its parents.
+    links = _session_links(jobs, gap_s, longest_s)
     if PARENTS in jobs:
         row_of = {name: row for row, name in enumerate(jobs["job"])}
         for row, parents in jobs[PARENTS].dropna().items():
             links += [(row, row_of[name]) for name in parents.split(SEPARATOR) if name in row_of]
 
     # The groups are the connected components of these links.
-    ends = np.array(links, dtype=np.int64).reshape(-1, 2).T
-    graph = coo_array((np.ones(len(links)), (ends[0], ends[1])), shape=(len(jobs), len(jobs)))
-    groups = connected_components(graph, directed=False)[1]
-    return np.asarray(submit_s.groupby(groups).transform("min"))
+    job_rows, linked_rows = np.array(links, dtype=np.int64).reshape(-1, 2).T
+    graph = coo_array((np.ones(len(links)), (job_rows, linked_rows)), shape=(len(jobs), len(jobs)))
+    _, group_of_job = connected_components(graph, directed=False)
+    return np.asarray(jobs["submit_s"].groupby(group_of_job).transform("min"))
+
+
+def _session_links(jobs: pd.DataFrame, gap_s: float, longest_s: float) -> list[tuple[Any, Any]]:
+    """Return the row of each job that continues a session, with the row of the previous job of that session."""
+    submit_s = jobs["submit_s"]
+    tenants = jobs["tenant"]
+    pause_s = submit_s.groupby(tenants).diff()  # NaN for a tenant's first job, which therefore starts a session.
+    continues_session = pause_s < gap_s
+    session_number = (~continues_session).groupby(tenants).cumsum()
+    sessions = submit_s.groupby([tenants, session_number])
+    is_short = sessions.transform("max") - sessions.transform("min") <= longest_s
+
+    previous_row = jobs.index.to_series().groupby(tenants).shift()
+    linked = previous_row[is_short & continues_session]
+    return list(zip(linked.index, linked.astype(np.int64), strict=True))

@@ -67,14 +67,15 @@ class TraceTable:
             return header.separator in ",|" and not is_text(cell.strip())  # with other separators, "1.500" may be 1500
 
         # Identifiers in the first column are read much faster as integers, if the conversion loses no text.
-        is_plain = not is_numeric(header.cells[0]) and _has_integer_keys(text, header)
-        parsed = read_rows(text, file, header, lambda cell: is_numeric(cell) or (is_plain and cell == header.cells[0]))
+        first_heading = header.cells[0]
+        has_integer_keys = not is_numeric(first_heading) and _has_integer_keys(text, header)
 
-        # The rows that are not data, by kind. Each entry is a line number and a text.
-        skipped = {"title": header.titles, **find_text_rows(parsed.frame, headings, parsed.frame.index)}
-        skipped.pop("footnote", None)  # in a log, a last line of text is more likely a damaged row
-        labels = parsed.frame[0].tail(1).dropna()
-        skipped["total"] = [(line, label) for line, label in labels.items() if is_total_label(str(label))]
+        def is_read_as_number(cell: str) -> bool:
+            return is_numeric(cell) or (has_integer_keys and cell == first_heading)
+
+        parsed = read_rows(text, file, header, is_read_as_number)
+
+        skipped = _rows_without_data(parsed.frame, header, headings)
         frame = parsed.frame
         # Titles are above the header, so the frame does not have them.
         extra = [line for kind, lines in skipped.items() for line, _ in lines if kind != "title"]
@@ -108,8 +109,9 @@ class TraceTable:
             raise InputError(f"{self.rows.file}: {UnknownName('column', heading, self.headings)}")
         if len(found) > 1:
             raise InputError(f"{self.rows.file}: column {heading!r} appears twice. Remove or rename one of them.")
-        self._used.update(() if keep else found)
         index = found[0]
+        if not keep:
+            self._used.add(index)
         if index not in self._cells:  # Cached, so that a column finds its distinct cells only once.
             self._cells[index] = self.as_cells(self.frame.iloc[:, index], self.headings[index])
         return self._cells[index]
@@ -169,6 +171,15 @@ class TraceTable:
         cells = self.frame.head(_NUMBER_FORMAT_ROWS).to_numpy(dtype=object).ravel().tolist()
         numeric = (cell for cell in cells if isinstance(cell, str) and cell[:1].isdigit() and ":" not in cell)
         return NumberFormat.infer(numeric, self._separator)
+
+
+def _rows_without_data(frame: pd.DataFrame, header: Header, headings: list[str]) -> dict[str, Any]:
+    """Return the titles, comments and other rows that are not data, by kind, each as a line number and a text."""
+    skipped: dict[str, Any] = {"title": header.titles, **find_text_rows(frame, headings, frame.index)}
+    skipped.pop("footnote", None)  # in a log, a last line of text is more likely a damaged row
+    last_label = frame[0].tail(1).dropna()  # The first cell of the last row, unless it is empty.
+    skipped["total"] = [(line, label) for line, label in last_label.items() if is_total_label(str(label))]
+    return skipped
 
 
 def _list_text(cell: Any) -> str | None:

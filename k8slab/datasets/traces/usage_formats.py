@@ -65,9 +65,10 @@ def read_opendc(path: Path) -> UsageSamples:
     fragments = _parquet_table(found[0])
     codes, names = distinct_names(fragments.cells("id"))
     task_codes, task_names = distinct_names(tasks.cells("id"))
-    row_of_task = dict(zip((task_names[code] for code in task_codes.tolist()), range(len(task_codes)), strict=True))
-    # The row in `tasks` of each fragment's task, or -1 if the task is unknown.
-    task = np.array([row_of_task.get(name, -1) for name in names])[codes]
+    row_of_name = {task_names[code]: row for row, code in enumerate(task_codes.tolist())}
+    # The row in `tasks` for each of `names`, and then for each fragment. It is -1 if the task is unknown.
+    task_of_name = np.array([row_of_name.get(name, -1) for name in names])
+    task = task_of_name[codes]
     fragments.cells("id").reject(task < 0, f"a task of {tasks_file.name}")
     amounts = {}
     has_gpus = fragments.find("gpu_usage") and tasks.find("gpu_capacity")
@@ -75,7 +76,8 @@ def read_opendc(path: Path) -> UsageSamples:
     for resource in resources:
         used_mhz = _not_negative(fragments.cells(f"{resource}_usage"))
         # A task's capacity is the MHz of all its `count` cores or GPUs together. Both are indexed by fragment here.
-        count, mhz = (_not_negative(tasks.cells(f"{resource}_{name}"))[task] for name in ("count", "capacity"))
+        count = _not_negative(tasks.cells(f"{resource}_count"))[task]
+        mhz = _not_negative(tasks.cells(f"{resource}_capacity"))[task]
         # `~(mhz > 0)` also holds for NaN, which stands for an empty cell.
         fragments.cells(f"{resource}_usage").reject((used_mhz > 0) & ~(mhz > 0), "0, as its task has no capacity")
         amounts[resource] = used_mhz * count / np.where(mhz > 0, mhz, 1)

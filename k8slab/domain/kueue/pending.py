@@ -125,18 +125,19 @@ def lacks_quota(workload: Workload, available: dict[int, int], is_fair: bool) ->
 
     `available` caches the available quota by slot, which is the index of a pair of flavor and resource.
     """
-    # `options` has one entry for each flavor of a resource group: the amounts that the workload would use there.
-    for options in workload.demand.usages:
-        for usage in options:
+    for usage_by_flavor in workload.demand.usages:  # One item for each resource group.
+        for usage in usage_by_flavor:
+            is_short = False
             for slot, amount in usage:
                 if slot not in available:
                     available[slot] = workload.queue.available(slot)
                 if amount > available[slot] and amount and not _may_preempt_for(workload, slot, amount, is_fair):
-                    break  # Try the next flavor.
-            else:
-                break  # The group may fit this flavor.
+                    is_short = True
+                    break
+            if not is_short:
+                break  # The group may fit this flavor, so go on to the next group.
         else:
-            return True  # No flavor fits this group.
+            return True  # Every flavor is short of quota for this group.
     return False
 
 

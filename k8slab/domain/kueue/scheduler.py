@@ -248,7 +248,8 @@ class KueueScheduler:
         """Append to `misfits` if the reason for not fitting in a topology has changed. An empty `Misfit` is none."""
         misfit = entry.misfit or Misfit("", "")
         history = self.misfits.get(entry.workload.pod_sets, [])
-        if misfit != (history[-1][1] if history else Misfit("", "")):
+        latest = history[-1][1] if history else Misfit("", "")  # Each item is a time and a misfit.
+        if misfit != latest:
             self.misfits.setdefault(entry.workload.pod_sets, []).append((now_ns, misfit))
 
     def _nominate(self, workload: Workload) -> Assignment:
@@ -256,7 +257,8 @@ class KueueScheduler:
         queue = workload.queue
         # After a change in its queue, an earlier flavor may fit. Kueue still resumes in the very next cycle, so that a
         # busy queue reaches its later flavors at all.
-        if self._cycle - workload.resume_cycle > 1 and workload.resume_generation != queue.generation:
+        has_missed_a_cycle = self._cycle - workload.resume_cycle > 1
+        if has_missed_a_cycle and workload.resume_generation != queue.generation:
             workload.resume = ()
         # The memo keeps an assignment until the usage of the tree changes.
         key = workload, workload.resume
@@ -365,7 +367,9 @@ def _still_fits(entry: Assignment, earlier_victims: set[Workload]) -> bool:
     victims = [*earlier_victims, *entry.victims]
     remove_usage(victims)
     queue = entry.workload.queue
-    fits = queue.fits(entry.usage) and (not (entry.placement and queue.nodes) or queue.nodes.fits(entry.placement))
+    fits = queue.fits(entry.usage)
+    if fits and entry.placement and queue.nodes:
+        fits = queue.nodes.fits(entry.placement)
     restore_usage(victims)
     return fits
 

@@ -27,19 +27,25 @@ class FastPath:
         """Return the fields of a class that are not listed. Empty if neither the class nor a base class has a list."""
         if kind not in self._unlisted:
             lists = [self.supported[base.__name__] for base in kind.__mro__ if base.__name__ in self.supported]
-            names = [field.name for field in fields(kind) if field.init] if lists and is_dataclass(kind) else []
-            self._unlisted[kind] = [name for name in names if name not in " ".join(lists).split()]
+            unlisted = []
+            if lists and is_dataclass(kind):
+                listed = " ".join(lists).split()
+                unlisted = [field.name for field in fields(kind) if field.init and field.name not in listed]
+            self._unlisted[kind] = unlisted
         return self._unlisted[kind]
 
     def unsupported(self, values: Collection[Any]) -> str:
         """Return the first unlisted field that is in use, as CLASS.FIELD, or "". None and () mean unused."""
         # The values are examined only if one of their classes has an unlisted field.
-        if any(map(self.unlisted, set(map(type, values)))):
-            for value in values:
-                for name in self.unlisted(type(value)):
-                    setting = getattr(value, name)
-                    if setting is not None and not (isinstance(setting, tuple) and not setting):
-                        return f"{type(value).__name__}.{name}"
+        kinds = set(map(type, values))
+        if not any(map(self.unlisted, kinds)):
+            return ""
+        for value in values:
+            for name in self.unlisted(type(value)):
+                setting = getattr(value, name)
+                is_unused = setting is None or (isinstance(setting, tuple) and not setting)
+                if not is_unused:
+                    return f"{type(value).__name__}.{name}"
         return ""
 
 

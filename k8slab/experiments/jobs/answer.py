@@ -49,14 +49,16 @@ def answer(result: QueueComparison) -> str:
         return f"None of the {counted(int(rows['jobs_submitted'].max()), 'job')} completed."
     # Only samples of the trace give a ranking.
     ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples] if trials.blocks else []
-    text = _completion_times(result, result.summary[:1] if ranks else rows)
+    baseline_row = result.summary[:1]
+    text = _completion_times(result, baseline_row if ranks else rows)
     if set(overcommit.METRICS) <= set(result.frame):
         text += overcommit.summary(result.frame[list(overcommit.METRICS)].max().to_dict(), "up to ")
+    queues = list(result.metrics)
     return paragraph(
         _wins(ranks),
         _order_doubts(ranks),
         text,
-        *omission_sentences(trials, "jct_mean", list(result.metrics).__getitem__, "the completion time"),
+        *omission_sentences(trials, "jct_mean", lambda number: queues[number], "the completion time"),
         _trace_itself(result),
         _uncertain_size(result),
         _SMALL_POOL if is_pool_too_small(result.notices, result.summary) else "",
@@ -100,7 +102,8 @@ def _completion_times(result: QueueComparison, rows: pd.DataFrame) -> str:
     total = counted(int(rows["jobs_submitted"].max()), "job")
     if result.trials.blocks:
         is_ranked = len(rows) < len(result.metrics)  # the ranking has given the number of samples
-        means += "" if is_ranked else f", over {counted(seeds, 'sample')} of the trace"
+        if not is_ranked:
+            means += f", over {counted(seeds, 'sample')} of the trace"
         total = f"about {total}"
     elif seeds > 1:
         means += f", over {seeds:,} seeds"
@@ -133,9 +136,10 @@ def _uncertain_size(result: QueueComparison) -> str:
     for metric, subject in subjects.items():
         if doubts := result.doubts(metric):
             scope = f" under {joined(doubts)}" if len(doubts) < len(result.metrics) else ""
-            first, *others = dict.fromkeys(doubts.values())
-            # One reason is enough, and `_trace_itself` gives the reason if the samples disagree with the trace.
-            reason = "" if others or _trace_itself(result) else f": {first.text}"
+            reasons = list(dict.fromkeys(doubts.values()))
+            # Name the reason only if all queues have the same one, and `_trace_itself` has not already given one.
+            names_reason = len(reasons) == 1 and not _trace_itself(result)
+            reason = f": {reasons[0].text}" if names_reason else ""
             return f"The size of the {subject} is uncertain{scope}{reason}."
     return ""
 

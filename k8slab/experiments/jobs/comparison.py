@@ -69,6 +69,16 @@ def replay_metrics(run: Run, warmup: str | float) -> Metrics:
     return MetricDict(run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom})
 
 
+def _is_deterministic(run: Run) -> bool:
+    """Return whether the seed can affect neither the inputs of a run, such as its arrivals, nor its placements."""
+    simulation = run.simulation
+    has_only_traces = all(isinstance(part, Workload) for part in simulation.parts)
+    if draws_ahead(simulation) or not has_only_traces or is_drawn(simulation.usage):
+        return False
+    # With one node, only a policy that chooses among GPUs can use the seed.
+    return len(simulation.cluster) == 1 and "GpuDevices" not in simulation.policy.plugin_names
+
+
 def _stacked(frames: Mapping[str, pd.DataFrame]) -> pd.DataFrame:
     """Concatenate the frames of several queues, with the name of the queue as the first column."""
     return pd.concat(frames, names=["queue", None]).reset_index(level="queue").reset_index(drop=True)
@@ -175,8 +185,10 @@ class QueueComparison(TrialResult):
     def kueue_frames(self) -> dict[str, pd.DataFrame]:
         """The Kueue frames of `runs` by name, with the first column `queue`. `kueue_queues` omits the warm-up."""
         runs = {name: run.frames for name, run in self.runs.items() if run.simulation.kueue is not None}
+        if not runs:
+            return {}
         # `frames` is keyed by the name of the frame, and then by the name of the queue.
-        frames = {key: {name: tables[key] for name, tables in runs.items()} for key in KUEUE_FRAMES if runs}
+        frames = {key: {name: tables[key] for name, tables in runs.items()} for key in KUEUE_FRAMES}
         for name, tables in runs.items():
             frames["kueue_queues"][name] = queues_frame(after_warmup(tables["kueue_jobs"], self.warmup_ns))
         return {key: _stacked(by_queue) for key, by_queue in frames.items()}
@@ -476,9 +488,12 @@ class QueueComparison(TrialResult):
             The manifest that the runs share, with their queues and end times, and the warm-up.
         """
         shared = next(iter(self.runs.values())).manifest()
-        queues = [{**run.simulation.queue.describe(), "until_ns": run.until_ns} for run in self.runs.values()]
-        for entry, run in zip(queues, self.runs.values(), strict=True):
-            entry |= {"kueue": run.simulation.kueue.describe(run.simulation.parts)} if run.simulation.kueue else {}
+        queues = []
+        for run in self.runs.values():
+            entry = {**run.simulation.queue.describe(), "until_ns": run.until_ns}
+            if run.simulation.kueue:
+                entry["kueue"] = run.simulation.kueue.describe(run.simulation.parts)
+            queues.append(entry)
         per_run = ("queue", "kueue", "until_ns", "interrupted")
         shared = {key: value for key, value in shared.items() if key not in per_run}
         seeds = {"seeds": self.frame["seed"].unique().tolist()} if len(self.frame) > len(self.runs) else {}
@@ -532,28 +547,24 @@ class QueueComparison(TrialResult):
         """What the statistics and the report need to know about the simulation. A saved result keeps it."""
         run = next(iter(self.runs.values()))
         simulation = run.simulation
-        # Whether the seed affects the inputs, such as the arrivals or the usage.
-        has_draws = draws_ahead(simulation) or not all(isinstance(part, Workload) for part in simulation.parts)
-        has_draws |= is_drawn(simulation.usage)
-        # With one node and a fixed trace, only a policy that chooses among GPUs can use the seed.
-        no_choice = len(simulation.cluster) == 1 and "GpuDevices" not in simulation.policy.plugin_names
-        totals = zip(simulation.cluster.schema.names, simulation.cluster.totals().tolist(), strict=True)
+        about: dict[str, Any] = {}
+        if assumptions := self._distinct_assumptions():
+            about["assumptions"] = assumptions
         sections = [
             {**section, "title": f"{section['title']} under {name}"}
             for name, queue_run in self.runs.items()
             for section in queue_run.custom_sections
         ]
-        assumptions = list(
-            dict.fromkeys(sentence for queue_run in self.runs.values() for sentence in queue_run.assumptions)
-        )
-        if run.simulation.usage is not None:
-            assumptions[:0] = run.usage_sentences
-        return {
-            **({"assumptions": assumptions} if assumptions else {}),
-            **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),
-            "gpus": sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name)),
-            **({} if self._resampling is None else self._resampling.about()),
-            "deterministic": no_choice and not has_draws,
+        if simulation.reporters:
+            about["custom_metrics"] = run.custom_metrics
+            about["sections"] = sections
+        totals = zip(simulation.cluster.schema.names, simulation.cluster.totals().tolist(), strict=True)
+        # Only the resource "gpu" is counted in thousandths.
+        about["gpus"] = sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name))
+        if self._resampling is not None:
+            about |= self._resampling.about()
+        return about | {
+            "deterministic": _is_deterministic(run),
             "nodes": run.nodes_text(),
             "cores": float(simulation.cluster.totals()[0] / 1000),
             "policy": f"{simulation.policy.name}: {simulation.policy.summary}",
@@ -561,6 +572,14 @@ class QueueComparison(TrialResult):
             "input_sentences": replay_sentences(self.runs),
             "inputs": input_rows([queue_run.simulation for queue_run in self.runs.values()]),
         }
+
+    def _distinct_assumptions(self) -> list[str]:
+        """Return the sentences about the usage, if the runs have one, and then each assumption of any run once."""
+        first_run = next(iter(self.runs.values()))
+        assumptions = list(dict.fromkeys(sentence for run in self.runs.values() for sentence in run.assumptions))
+        if first_run.simulation.usage is None:
+            return assumptions
+        return [*first_run.usage_sentences, *assumptions]
 
     def report(self, remedies: Remedies | None = None) -> str:
         """Return the report as self-contained HTML.

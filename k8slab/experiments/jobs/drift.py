@@ -110,7 +110,9 @@ def _models(count: int) -> _Models:
     times = np.arange(count * _PARTS) / _PARTS  # The start of each part, in blocks.
     # A cycle within the blocks is no drift, so only the contrasts between blocks count. The eigenvectors of the
     # centering matrix, without the first and constant one, are an orthonormal basis of these contrasts.
-    between_blocks = np.linalg.eigh(np.eye(count) - 1 / count)[1][:, 1:]
+    centering = np.eye(count) - 1 / count
+    _, eigenvectors = np.linalg.eigh(centering)
+    between_blocks = eigenvectors[:, 1:]
     # The same contrasts for each of the parts of a block.
     contrasts = np.kron(between_blocks, np.eye(_PARTS))
 
@@ -118,8 +120,11 @@ def _models(count: int) -> _Models:
         values, vectors = np.linalg.eigh(contrasts.T @ covariance @ contrasts)
         return _Spectrum(values, contrasts @ vectors)
 
-    # The correlation of two parts decays with their distance, or else is 1 within a block and 0 between blocks.
+    # With a drift, the correlation of two parts decays with their distance. With independent levels, it is 1 within a
+    # block and 0 between blocks.
+    distance = np.abs(times[:, None] - times)
+    block = times // 1
+    is_same_block = block[:, None] == block
     return _Models(
-        drifting=spectrum(np.exp(-np.abs(times[:, None] - times) / _MEMORY)),
-        independent=spectrum(np.equal.outer(times // 1, times // 1).astype(np.float64)),
+        drifting=spectrum(np.exp(-distance / _MEMORY)), independent=spectrum(is_same_block.astype(np.float64))
     )

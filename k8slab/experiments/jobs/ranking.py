@@ -107,7 +107,9 @@ def deciding_metric(trials: Trials, metric: str, queue: int, baseline: int) -> s
     names = [f"{other}_{statistic}" for other in _NESTED_TIMES]
     gaps = {name: _gaps(trials.values(name)[[queue, baseline]]) for name in names if name in trials.metrics}
     # Take the first of the nested times that has the same differences. At the latest, that is `metric` itself.
-    return next(name for name in gaps if np.allclose(gaps[name], gaps[metric], 1e-9, _ROUNDING_S, equal_nan=True))
+    return next(
+        name for name in gaps if np.allclose(gaps[name], gaps[metric], rtol=1e-9, atol=_ROUNDING_S, equal_nan=True)
+    )
 
 
 def ranking(result: QueueComparison, baseline: str | None, metric: str) -> pd.DataFrame:
@@ -131,13 +133,16 @@ def _rank(result: QueueComparison, metric: str, numbers: list[int]) -> Rank:
     values = trials.values(metric)[numbers]
     is_paired = ~np.isnan(values).any(axis=0)
     deciding = deciding_metric(trials, metric, *numbers)
-    pair = trials.values(deciding)[numbers][:, is_paired]
+    deciding_values = trials.values(deciding)[numbers]
+    pair = deciding_values[:, is_paired]
     unfinished = trials.values("jobs_unfinished")[numbers]
     # A queue that leaves its slowest jobs unfinished would seem faster.
     covers_other_jobs = _gaps(unfinished)[is_paired].any() and not metric.startswith("jobs_")
-    # The order is tested only if both queues have comparable results. Otherwise, the doubt is OMISSIONS.
-    doubt: OrderDoubt | None = OrderDoubt.OMISSIONS
-    if is_paired.any() and trials.omissions(metric).ranked[numbers].all() and not covers_other_jobs:
+    are_both_ranked = is_paired.any() and trials.omissions(metric).ranked[numbers].all()
+    doubt: OrderDoubt | None
+    if not are_both_ranked or covers_other_jobs:
+        doubt = OrderDoubt.OMISSIONS
+    else:
         drifts = any(Doubt.DRIFT in run.doubts for run in result._own_runs.values())
         doubt = order_doubt(pair, _own_values(result, deciding, numbers), trials.blocks, drifts=drifts)
     return Rank(

@@ -308,7 +308,8 @@ class Backtest(TrialResult):
         """The fewest seeds with which a difference from the baseline can be significant; 1 if all are exact."""
         exact = self.trials.seed_independent
         # The baseline is first. A comparison needs several seeds unless both of its sides are independent of the seed.
-        return statistics.seeds_needed(int((~(exact[1:] & exact[0])).sum()))
+        is_exact_comparison = exact[1:] & exact[0]
+        return statistics.seeds_needed(int((~is_exact_comparison).sum()))
 
     def pareto(self, x: str = "pending_p95", y: str = "cost") -> list[str]:
         """Return the autoscalers on the Pareto front of two mean metrics.
@@ -439,15 +440,18 @@ def _merged_autoscalers(simulation: Simulation, autoscalers: tuple[Any, ...]) ->
     the horizontal autoscalers of the workloads that it scales.
     """
     scales_nodes = any(map(_groups_of, autoscalers))
-    replaced = {_name_of(item) for item in autoscalers if _is_custom(item)}
-    kept = [
-        item
-        for item in (*simulation.autoscalers, *simulation.controllers)
-        if not (scales_nodes and _groups_of(item)) and not (_is_custom(item) and _name_of(item) in replaced)
-    ]
-    # Two autoscalers of one workload would disable each other.
+    custom_names = {_name_of(item) for item in autoscalers if _is_custom(item)}
     targets = {item.deployment for item in autoscalers if isinstance(item, _REPLICA_SCALERS)}
-    kept = [item for item in kept if not (isinstance(item, _REPLICA_SCALERS) and item.deployment in targets)]
+
+    def is_replaced(item: Any) -> bool:
+        if scales_nodes and _groups_of(item):
+            return True
+        if _is_custom(item) and _name_of(item) in custom_names:
+            return True
+        # Two autoscalers of one workload would disable each other.
+        return isinstance(item, _REPLICA_SCALERS) and item.deployment in targets
+
+    kept = [item for item in (*simulation.autoscalers, *simulation.controllers) if not is_replaced(item)]
     return (*kept, *autoscalers)
 
 

@@ -36,8 +36,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.experiments.runtime.supervision import Progress
 
-# The metrics of the base run and of the other run, for one seed. Each metric is a value and a unit, so
-# `pairs[0][0][name][1]` is the unit of a metric in the base run of the first seed.
+# The metrics of the base run and of the other run, for one seed. Each metric is a value and a unit.
 Pair = tuple["Metrics", "Metrics"]
 # The columns of the pods whose differences `pods` reports.
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
@@ -89,10 +88,16 @@ def run_counterfactual(
         results: dict[int, Metrics] = {}
 
         def collect() -> Counterfactual:
-            # The two runs of a pair are neighbors in `tasks`.
-            complete = [index for index in range(0, len(tasks), 2) if index in results and index + 1 in results]
-            pairs = [(measure(base), measure(other)), *((results[index], results[index + 1]) for index in complete)]
-            return Counterfactual(base, other, pairs, [first_seed, *(tasks[index][1] for index in complete)])
+            """Return the comparison of the seeds whose two runs have both finished."""
+            pairs = [(measure(base), measure(other))]
+            finished_seeds = [first_seed]
+            for number, seed in enumerate(chosen_seeds[1:]):
+                base_task = 2 * number
+                other_task = base_task + 1
+                if base_task in results and other_task in results:
+                    pairs.append((results[base_task], results[other_task]))
+                    finished_seeds.append(seed)
+            return Counterfactual(base, other, pairs, finished_seeds)
 
         try:
             for number, metrics in execute(run_task, tasks, workers, bar.tick):
@@ -162,7 +167,8 @@ class Counterfactual(TrialResult):
     @cached_property
     def trials(self) -> Trials:
         """The metrics that all runs have, by side and seed. Two identical runs show that the seed has no effect."""
-        metrics = [name for name in self.pairs[0][0] if all(name in side for pair in self.pairs for side in pair)]
+        first_metrics, _ = self.pairs[0]
+        metrics = [name for name in first_metrics if all(name in side for pair in self.pairs for side in pair)]
         runs = [
             {"variant": variant, "seed": seed, **{name: side[name][0] for name in metrics}}
             for seed, pair in zip(self.seeds, self.pairs, strict=True)
@@ -198,7 +204,7 @@ class Counterfactual(TrialResult):
                 "high": tests["high"].to_numpy(float),
                 "verdict": tests["verdict"].fillna("").to_numpy(object),
                 "pairs": (other - base).count(axis=1),
-                "unit": np.array([self.pairs[0][0][name][1] for name in names], dtype=object),
+                "unit": np.array([self._unit_of(name) for name in names], dtype=object),
             }
         )
 
@@ -213,8 +219,7 @@ class Counterfactual(TrialResult):
         def rank(row: Any) -> tuple[Any, ...]:
             """Sort significant changes first, minor metrics last, and then by `_LEADING` and by relative size."""
             size = np.nan_to_num(abs(row.difference) / np.max(np.abs([row.base, row.other])), nan=1.0)
-            # A metric that is not in `_LEADING` gets the position after its end.
-            leading_position = (*_LEADING, row.metric).index(row.metric)
+            leading_position = _LEADING.index(row.metric) if row.metric in _LEADING else len(_LEADING)
             # The metrics that end in "_told" are the row counts of the event frames.
             is_minor = row.metric.endswith("_told") or row.metric in partial_waits
             return row.verdict not in ("higher", "lower"), is_minor, leading_position, -size
@@ -229,7 +234,12 @@ class Counterfactual(TrialResult):
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
-        return run_heading(metric, self.pairs[0][0][metric][1])
+        return run_heading(metric, self._unit_of(metric))
+
+    def _unit_of(self, metric: str) -> str:
+        base_metrics, _ = self.pairs[0]
+        _, unit = base_metrics[metric]
+        return unit
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return both means and their difference as text, with one row per metric.
@@ -387,6 +397,7 @@ class Counterfactual(TrialResult):
     @cached_property
     def _manifest(self) -> dict[str, Any]:
         base = self.base.manifest()
+        base_metrics, other_metrics = self.pairs[0]
         changes = text.changed_settings(self.base.simulation, self.other.simulation)
         return {
             "kind": "counterfactual",
@@ -394,7 +405,7 @@ class Counterfactual(TrialResult):
             "seeds": list(self.seeds),
             "until_ns": self.base.until_ns,
             "changes": {name: list(texts) for name, texts in changes.items()},
-            "uncompared_metrics": sorted(self.pairs[0][0].keys() ^ self.pairs[0][1].keys()),
+            "uncompared_metrics": sorted(base_metrics.keys() ^ other_metrics.keys()),
             "base": base,
             "other": self.other.manifest(),
         }

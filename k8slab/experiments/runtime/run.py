@@ -369,17 +369,16 @@ class Run(RunRecord, RunExplanations):
 
         state = self.world.state
         table = self.world.sink.columns("healing")
-        # For "pod" and "node": the column of row numbers, and the function that gives the name of a row.
-        names = {"pod": (table["pod_row"], state.pod_name), "node": (table["node_row"], state.node_name)}
         count = len(table["time_ns"])
         first = 0 if limit is None else max(0, count - limit)
         events = []
         for event_row in range(first, count):
             row = {name: column[event_row] for name, column in table.items()}
             # Add the names of the pod and the node. An event without one has the row -1, and gets "".
-            row |= {
-                kind: name(int(rows[event_row])) if rows[event_row] >= 0 else "" for kind, (rows, name) in names.items()
-            }
+            pod = int(row["pod_row"])
+            node = int(row["node_row"])
+            row["pod"] = state.pod_name(pod) if pod >= 0 else ""
+            row["node"] = state.node_name(node) if node >= 0 else ""
             events.append(healing_event(f"healing-{event_row + 1}", row))
         return events
 

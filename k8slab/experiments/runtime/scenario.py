@@ -258,19 +258,29 @@ class _Reader:
         # The pods of all manifests form one trace, which takes the position of the first [[trace]] with manifests.
         position = 0
         for table, where in self.tables(settings, "trace"):
-            paths = self.paths(table["file"], f"{where} file") if table.keys() == {"file"} else []
-            # A [[trace]] is read by itself unless its `file` names Kubernetes objects. The first result of `classify`
-            # says whether a file is a table.
-            if all(self.checked(f"{where} file", classify, path)[0] for path in paths):
+            paths = self.manifest_paths(table, where)
+            if not paths:
                 traces.append(self.trace(table, where))
-            else:
-                position = position if manifests else len(traces)
-                manifests += paths
+                continue
+            if not manifests:
+                position = len(traces)
+            manifests += paths
         where = "[cluster] and [[trace]] files" if manifests else "[cluster] file"
         cluster, pods = self.checked(where, read_pending, nodes, manifests, self.schedulers)
         if pods is not None:
             traces.insert(position, pods)
         return cluster, traces
+
+    def manifest_paths(self, table: Table, where: str) -> list[Path]:
+        """Return the files of a [[trace]] if any of them holds Kubernetes objects, and otherwise none."""
+        if table.keys() != {"file"}:
+            return []
+        paths = self.paths(table["file"], f"{where} file")
+        for path in paths:
+            is_table, *_ = self.checked(f"{where} file", classify, path)
+            if not is_table:
+                return paths
+        return []
 
     def cluster(self, settings: Table) -> Cluster | list[Path]:
         """Read [cluster], which has `nodes` and `zones`, `file`, `groups` or `node_pools`.

@@ -103,7 +103,11 @@ def _requested_mebibytes(table: TraceTable, cores: Numbers, nodes: Numbers) -> N
         value = int(text.removesuffix(".0"))
         flag = next((flag for flag in _PER_CORE_FLAGS if value >= flag), 0)
         # Without the flag, the 32-bit NO_VAL and INFINITE are 2**31 - 2 and 2**31 - 1. They are no amounts.
-        return value - flag if bool(flag) == per_core and value - flag < 2**31 - 2 else np.nan
+        mebibytes = value - flag
+        if mebibytes >= 2**31 - 2:
+            return np.nan
+        is_per_core = flag != 0
+        return mebibytes if is_per_core == per_core else np.nan
 
     expected = "a whole number of MiB"
     per_core = _per_cell(table, "mem_req", partial(parse, per_core=True), expected)

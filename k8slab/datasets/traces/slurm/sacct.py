@@ -37,10 +37,21 @@ def job_records(table: TraceTable) -> dict[str, Any]:
     The user chooses the columns of sacct, so any column may be missing. TRES are Slurm's trackable resources, in a list
     such as "cpu=4,mem=8G". GRES are its generic resources, in a list such as "gpu:2".
     """
-    rows = table.rows
+    _drop_steps_and_unfinished(table)
     fields = {}
+    if heading := table.find("Elapsed", "ElapsedRaw"):
+        fields["duration"] = _seconds(table, heading, "s")
+    if heading := table.find("Timelimit", "TimelimitRaw"):
+        is_raw = table.cells(heading).heading.lower().endswith("raw")
+        fields["estimate"] = _seconds(table, heading, "min" if is_raw else "s")
 
-    # Drop the steps, and the jobs that never started or had not ended.
+    totals = _totals(table)
+    return fields | {name: values for name, values in totals.items() if not np.isnan(values).all()}
+
+
+def _drop_steps_and_unfinished(table: TraceTable) -> None:
+    """Drop the steps, and the jobs that never started or had not ended."""
+    rows = table.rows
     if heading := table.find("JobID", "JobIDRaw"):
         # The ID of a step has a dot, as in "123.batch". sacct ends a cell with "+" if it cuts the cell off.
         rows.drop(_matches(table, heading, r"[^.]*\."), "of job steps, which are parts of jobs", "row")
@@ -55,14 +66,10 @@ def job_records(table: TraceTable) -> dict[str, Any]:
     rows.drop(running, "that had not ended")
     rows.note(_matches(table, "JobID", r"\d+\+\d"), "{} of heterogeneous jobs start independently", noun="component")
 
-    # Read the run times and the time limits.
-    if heading := table.find("Elapsed", "ElapsedRaw"):
-        fields["duration"] = _seconds(table, heading, "s")
-    if heading := table.find("Timelimit", "TimelimitRaw"):
-        is_raw = table.cells(heading).heading.lower().endswith("raw")
-        fields["estimate"] = _seconds(table, heading, "min" if is_raw else "s")
 
-    # Read the totals of each job. ReqMem and the GRES columns fill in what the TRES columns lack.
+def _totals(table: TraceTable) -> dict[str, Numbers]:
+    """Return the nodes, cores, bytes and GPUs of each job. ReqMem and GRES fill in what the TRES columns lack."""
+    rows = table.rows
     for heading in filter(table.find, ("AllocTRES", "ReqTRES")):
         table.cells(heading).reject(_matches(table, heading, r".*\+$"), _NOT_CUT)
     nodes = _first_known(table, "node", "NNodes", "AllocNodes", "ReqNodes")
@@ -70,9 +77,11 @@ def job_records(table: TraceTable) -> dict[str, Any]:
     memory = _first_known(table, "mem")
     gpus = _first_known(table, "gres/gpu")
     if table.find("ReqMem"):
-        per_core, per_node = (_matches(table, "ReqMem", f".*{suffix}$") for suffix in "cn")
-        requested = table.cells("ReqMem").numbers(_mebibytes, "memory such as 4G, 4Gn or 500Mc") * 2**20
-        requested *= np.select([per_core, per_node], [np.nan_to_num(cores, nan=1), np.fmax(nodes, 1)], 1)
+        is_per_core = _matches(table, "ReqMem", ".*c$")
+        is_per_node = _matches(table, "ReqMem", ".*n$")
+        stated = table.cells("ReqMem").numbers(_mebibytes, "memory such as 4G, 4Gn or 500Mc") * 2**20
+        factor = np.select([is_per_core, is_per_node], [np.nan_to_num(cores, nan=1), np.fmax(nodes, 1)], default=1)
+        requested = stated * factor
         memory = np.where(np.isnan(memory) & (requested > 0), requested, memory)  # 0 asks for a node's whole memory
     if heading := table.find("AllocGRES", "ReqGRES"):
         counts = table.cells(heading).numbers(gres_gpus, "resources such as gpu:2")
@@ -82,8 +91,7 @@ def job_records(table: TraceTable) -> dict[str, Any]:
         rows.note(rows.kept, "it states no GPUs. If jobs use them, add AllocTRES to the --format of sacct")
     shares_gpu = _matches(table, "AllocTRES", r".*gres/(?:shard|mps)\b") & np.isnan(gpus)
     rows.note(shares_gpu, "the GPU shares (gres/shard or gres/mps) of {} are not modeled, so they hold no GPU")
-    amounts = {"nodes": nodes, "cpu": cores, "memory": memory, "gpu": gpus}
-    return fields | {name: values for name, values in amounts.items() if not np.isnan(values).all()}
+    return {"nodes": nodes, "cpu": cores, "memory": memory, "gpu": gpus}
 
 
 def sacct_usage(table: TraceTable) -> pd.DataFrame:
@@ -196,8 +204,10 @@ def _tres(resource: str, text: str) -> float:
 
 def gres_gpus(text: str) -> float:
     """Return the GPUs in a list such as "gpu:v100:2", as Slurm wrote it before 20.11."""
-    entries = [entry.split("(")[0].removeprefix("PER_NODE:").split(":") for entry in text.split(",")]
-    # 7696487 is Slurm's numeric ID of "gpu". An entry without a count stands for one GPU.
-    return sum(
-        float(parts[-1]) if parts[-1].isdecimal() else 1.0 for parts in entries if parts[0] in ("gpu", "7696487")
-    )
+    counts = []
+    for entry in text.split(","):
+        # An entry is NAME[:MODEL][:COUNT], perhaps with details in parentheses. Without a count, it is one device.
+        parts = entry.split("(")[0].removeprefix("PER_NODE:").split(":")
+        if parts[0] in ("gpu", "7696487"):  # 7696487 is Slurm's numeric ID of "gpu".
+            counts.append(float(parts[-1]) if parts[-1].isdecimal() else 1.0)
+    return sum(counts)

@@ -128,7 +128,9 @@ def spot_options(
         return spot_only, ""
     kind = np.arange(len(options)) if kind is None else kind
     # The distinct instance types of the spot options, cheapest first.
-    by_price = list(dict.fromkeys(kind[spot_only][np.argsort(price[spot_only], kind="stable")].tolist()))
+    cheapest_first = np.argsort(price[spot_only], kind="stable")
+    spot_kinds = kind[spot_only]
+    by_price = list(dict.fromkeys(spot_kinds[cheapest_first].tolist()))
     count = len(by_price)
     if count < MIN_SPOT_TYPES:
         return (
