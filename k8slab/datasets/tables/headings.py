@@ -235,7 +235,7 @@ class Layout:
         """
         word = squash(heading)
         if heading == column.name:
-            # Two Kubernetes names yield to the column of whole bytes: "ephemeral-storage" to "ephemeral_storage_bytes".
+            # "ephemeral-storage" yields to "ephemeral_storage_bytes", and "hugepages-2Mi" to "hugepages-2Mi_bytes".
             is_huge_page_quantity = heading.startswith("hugepages-") and not resource_of(heading)
             return 1 if heading == EPHEMERAL_STORAGE or is_huge_page_quantity else 0
         if self.holds_usage and "req" in word:  # "CPU request" yields to "CPU usage".
