@@ -174,8 +174,9 @@ def skewed_mean(values: Floats, blocks: int, *, confidence: float = CONFIDENCE) 
     """Return `resampled_mean` with its bound that is farther from zero moved out, to allow for skew.
 
     The spread of waits grows with their mean, so a trace that understates the mean also understates its error. The
-    half-width h is therefore scaled from the mean m to the far bound, by (|m| + h) / |m|, but at most doubled. The
-    other bound stays, so the interval of paired differences agrees with `resampled_p`.
+    distance h from the mean m to the far bound is therefore multiplied by (|m| + h) / |m|, but at most doubled. For
+    example, the interval from 8 to 12 around a mean of 10 becomes 8 to 12.4. The bound nearer to zero stays, so the
+    interval of paired differences agrees with `resampled_p`.
     """
     plain = resampled_mean(values, blocks, confidence=confidence)
     if plain.mean == 0:
@@ -221,7 +222,9 @@ def sign_flip_p(differences: npt.ArrayLike, *, seed: int = 0) -> float:
     n = len(sample)
     if n <= _MAX_EXACT_SIZE:
         # Row i has the signs given by the bits of i, so the rows are all 2**n sign patterns.
-        sums = (1.0 - 2.0 * ((np.arange(2**n)[:, None] >> np.arange(n)) & 1)) @ sample
+        bits = (np.arange(2**n)[:, None] >> np.arange(n)) & 1
+        signs = 1.0 - 2.0 * bits
+        sums = signs @ sample
     else:
         rng = np.random.default_rng(seed)
         sums = np.concatenate([rng.choice((-1.0, 1.0), (size, n)) @ sample for size in _batches(2**_MAX_EXACT_SIZE, n)])
@@ -271,8 +274,9 @@ def holm(p_values: npt.ArrayLike) -> Floats:
     """
     p = np.asarray(p_values, dtype=np.float64)
     order = np.argsort(p, kind="stable")
+    multiplied = p[order] * np.arange(len(p), 0, -1)
     adjusted = np.empty_like(p)
-    adjusted[order] = np.minimum(1.0, np.maximum.accumulate(p[order] * np.arange(len(p), 0, -1)))
+    adjusted[order] = np.minimum(1.0, np.maximum.accumulate(multiplied))
     return adjusted
 
 
@@ -342,7 +346,7 @@ def paired_differences(
     for gap, p, is_tested in zip(gaps, p_values.tolist(), tested, strict=True):
         if is_tested:
             interval = mean_interval(gap, blocks, confidence=confidence)
-            verdict = _verdict(gap, interval, p <= 1.0 - confidence, len(gap) >= needed)
+            verdict = _verdict(gap, interval, significant=p <= 1.0 - confidence, enough=len(gap) >= needed)
             differences.append(Difference(interval, p, verdict))
         else:
             differences.append(_exact_difference(float(gap[0])))

@@ -104,6 +104,16 @@ class _CurrentView(ClusterView):
         return EventWatcher(self._call.parts().state, WATCHABLE_EVENTS, self._since).take()
 
 
+def _with_recorded_controllers(simulation: Simulation) -> Simulation:
+    """Return a copy in which each custom controller is copied and wrapped, so that its actions are recorded."""
+    inputs = copy(simulation)
+    inputs.controllers = tuple(
+        controller if isinstance(controller, RecordedController) else RecordedController(controller)
+        for controller in fresh_copies(simulation.controllers)
+    )
+    return inputs
+
+
 class SteppedRun(SuggestsNames):
     """A simulation in progress. `Simulation.start` creates it.
 
@@ -135,18 +145,13 @@ class SteppedRun(SuggestsNames):
         self._to_completion = to_completion
         self._progress = progress
 
-        # Wrap each custom controller so that its actions are recorded for forks. Users see the unwrapped controllers.
-        inputs = copy(simulation)
-        inputs.controllers = tuple(
-            controller if isinstance(controller, RecordedController) else RecordedController(controller)
-            for controller in fresh_copies(simulation.controllers)
-        )
-        self._world = world = assemble(inputs, until_ns)
+        self._world = world = assemble(_with_recorded_controllers(simulation), until_ns)
+        # Forks need the recording wrappers, whereas users see the controllers inside them.
         self._recorded: tuple[RecordedController, ...] = tuple(world.controllers.values())
         world.controllers = {controller.name: controller.controller for controller in self._recorded}
 
-        # The times up to which the run goes in turn: only `until_ns`, unless it runs to completion. `_target_ns` is the
-        # current one, and None once the run is done.
+        # The run is done once it has reached all its target times. A run to completion gets one target after another,
+        # and any other run has only `until_ns`. `_target_ns` is the next target, or None once the run is done.
         self._targets = completion_targets(world) if to_completion else iter([until_ns])
         self._target_ns: int | None = next(self._targets)
         # The manual actions that the simulation has yet to repeat.
@@ -164,8 +169,9 @@ class SteppedRun(SuggestsNames):
         # The user's view and actions are those of a custom controller.
         sources = {name: source for controller in self._recorded for name, source in controller.metric_sources.items()}
         self._metrics = metrics_of(world, sources)
-        # Until the first action, the evictor stays out of the run, because it would rule out fast paths. It is added to
-        # a detached copy of the world instead, and `_before_action` adds it to the real world.
+        # Views and actions need components such as the evictor, which would rule out the run's fast paths. A run with
+        # custom controllers needs them anyway. Otherwise they are built on a detached copy of the world for now, and
+        # `_before_action` adds them to the real world at the first action.
         detached = replace(world, calendar=Calendar(world.clock), parts=copy(world.parts))
         components = ensure_components(world if self._recorded else detached, simulation.autoscalers)
         self._call = Call(MANUAL, 0, replace(components, metrics=self._metrics))
@@ -478,8 +484,10 @@ class _FramesSoFar(Mapping[str, "pd.DataFrame"]):
         return self._built[name]
 
     def __getattr__(self, name: str) -> pd.DataFrame:
-        if name.startswith("_") or name not in self:
-            raise AttributeError(name if name.startswith("_") else f"no frame {name!r}; expected {', '.join(self)}")
+        if name.startswith("_"):
+            raise AttributeError(name)
+        if name not in self:
+            raise AttributeError(f"no frame {name!r}; expected {', '.join(self)}")
         return self[name]
 
     def __contains__(self, name: object) -> bool:

@@ -102,8 +102,8 @@ def load(path: str | Path, *, policies: Iterable[PolicyLike] = ()) -> Any:
             return _load_tables(folder)
         reader = ResultReader(folder)
         if reader.kind in _READERS:
-            # This rejects custom policies, because these results hold none.
-            _policies([], as_policies(policies))
+            # These results hold no policies, so this call raises UnknownName if the caller has passed any.
+            _policies(entries=[], custom=as_policies(policies))
             return _READERS[reader.kind](reader)
         if reader.kind not in _LOADERS:
             raise InputError(f"{str(folder)!r} holds a {reader.kind}, which this version cannot load. Upgrade k8slab")
@@ -180,12 +180,13 @@ def _load_frames(reader: ResultReader) -> SavedTables:
     return SavedTables(reader.folder, reader.kind, frames, reader.manifest)
 
 
+# The loaders of the results that hold policies, by kind. Each also takes the caller's custom policies.
 _LOADERS: Final[dict[str, Callable[[ResultReader, tuple[Policy, ...]], Any]]] = {
     "placement": _load_placement,
     "comparison": _load_comparison,
     "run": _load_run,
 }
-# These results hold no policies.
+# The loaders of the results that hold no policies, by kind.
 _READERS: Final[dict[str, Callable[[ResultReader], Any]]] = {
     "sweep": Sweep.from_saved,
     "backtest": Backtest.from_saved,
@@ -225,17 +226,21 @@ def _inline_frame(stored: Mapping[str, Any]) -> pd.DataFrame:
     return decode_frame(stored["csv"].encode(), ".csv", stored["columns"])
 
 
+def _unindexed_kind(manifest: Mapping[str, Any]) -> Any:
+    """Return the kind of a result that has no index, or None. A manifest that names no kind is known by its keys."""
+    if "kind" in manifest:
+        return manifest["kind"]
+    if "study" in manifest:
+        return "reproduction"
+    return "run" if "until_ns" in manifest else None
+
+
 def _load_tables(folder: Path) -> SavedTables:
+    """Load a folder without an index. Unless release 0.1.0 wrote the folder, the index was lost, which is an error."""
     manifest = read_json(folder, MANIFEST)
     if not isinstance(manifest.get("versions"), dict) or "k8slab" not in manifest["versions"]:
         raise InputError(f"{str(folder)!r} is not a saved result: its {MANIFEST} was not written by k8slab")
-    # Only some manifests of that version name their kind. The others are recognized by their keys.
-    implied_kind = None
-    if "study" in manifest:
-        implied_kind = "reproduction"
-    elif "until_ns" in manifest:
-        implied_kind = "run"
-    kind = manifest.get("kind", implied_kind)
+    kind = _unindexed_kind(manifest)
     if kind not in _PLAIN_TABLES or manifest["versions"]["k8slab"] != _UNINDEXED_VERSION or (folder / ARCHIVE).exists():
         raise DamagedResult(folder, f"{INDEX} is missing")
     frames = {}

@@ -50,19 +50,17 @@ def replace_earlier_result(output: OutputFolder, report: Callable[[], str]) -> N
     earlier = read_json(output.folder, INDEX)
     if not (isinstance(earlier["files"], dict) and isinstance(earlier.get(SIDE_FILES, {}), dict)):
         return  # A damaged index does not tell which files are the user's.
-    # `index` is the new index, which is still staged. `remaining` collects the checksums of the earlier result's files
-    # that the new result does not overwrite.
-    index = read_json(written[INDEX].parent, INDEX)
-    remaining = _side_files(output.folder, earlier)
+    staged = read_json(written[INDEX].parent, INDEX)
+    earlier_files = _side_files(output.folder, earlier)
     # The tables of another kind of result stay, because programs save two kinds into one folder.
-    if earlier.get("kind") == index["kind"]:
-        remaining |= _unchanged_files(output.folder, earlier["files"])
-    remaining = {name: checksum for name, checksum in remaining.items() if name not in written}
-    if _is_same_result(earlier, index):
+    if earlier.get("kind") == staged["kind"]:
+        earlier_files |= _unchanged_files(output.folder, earlier["files"])
+    not_overwritten = {name: checksum for name, checksum in earlier_files.items() if name not in written}
+    if _is_same_result(earlier, staged):
         # The result is saved again, perhaps in another format, so these files still describe it.
-        write_index(output, {**index, SIDE_FILES: remaining | index[SIDE_FILES]})
+        write_index(output, {**staged, SIDE_FILES: not_overwritten | staged[SIDE_FILES]})
     else:
-        output.remove(*remaining)
+        output.remove(*not_overwritten)
 
 
 def record_side_files(output: OutputFolder) -> None:

@@ -120,7 +120,7 @@ class SavedRun(SavedExplanations, Run):
         self.interrupted = self._manifest["interrupted"]
         self.seconds = float("nan")
         frames = {name: reader.frame(name) for name in reader.frame_names if name != "summary"}
-        # Earlier releases did not save the causes of waits. Their tables are saved as frames, and are taken out here.
+        # The tables with the causes of waits are saved among the frames. Earlier releases did not save them.
         has_causes = self._attributes.get("has_wait_tables", False)
         self.wait_tables = WaitTables(*map(frames.pop, WaitTables._fields)) if has_causes else None
         checks = self._attributes.get("wait_checks")
@@ -196,15 +196,14 @@ class SavedTables(FrameResult):
         frames: Mapping[str, pd.DataFrame] = vars(self).get("frames", {})
         table = "runs" if name == "frame" else name
         if table not in list(frames):
-            # `SavedReplay` inherits this method. It has statistics and plots, so the advice below would be wrong.
-            if isinstance(self, QueueComparison):
-                known = [other for other in (*dir(self), *frames) if not other.startswith("_")]
-                raise AttributeError(f"the saved replay has no attribute {name!r}{suggestion(name, known, MANY_NAMES)}")
-            raise AttributeError(
-                f"{name!r} is not available: this folder opens with only its tables "
-                f"({', '.join(frames)}). For statistics and plots, run the experiment again and save it"
-            )
+            raise AttributeError(self._no_attribute_message(name, frames))
         return frames[table]
+
+    def _no_attribute_message(self, name: str, frames: Mapping[str, pd.DataFrame]) -> str:
+        return (
+            f"{name!r} is not available: this folder opens with only its tables "
+            f"({', '.join(frames)}). For statistics and plots, run the experiment again and save it"
+        )
 
     def manifest(self) -> dict[str, Any]:
         """Return the content of manifest.json."""
@@ -253,8 +252,38 @@ def _rows_of(frame: pd.DataFrame, queue: str) -> pd.DataFrame:
     return frame[frame["queue"] == queue].drop(columns="queue").reset_index(drop=True)
 
 
+def _saved_queue_run(
+    frames: Mapping[str, pd.DataFrame], attributes: Mapping[str, Any], queue: str, until_ns: int, curves: Any
+) -> Any:
+    """Return a stand-in for the `Run` of one queue, with only the attributes that a replay's results read.
+
+    The saved `frames` hold the rows of all queues. `curves` has the fields of the queue's ShareCurves, or is None.
+    """
+    own_frames = {"jobs": _rows_of(frames["jobs"], queue)}
+    for name in ("job_segments", "pod_intervals"):
+        if name in frames:
+            own_frames[name] = _rows_of(frames[name], queue)
+    share_curves = ShareCurves(**curves) if curves else curves
+    run: Any = _SavedQueueRun(
+        frames=SimpleNamespace(**own_frames, share_curves=share_curves),
+        until_ns=until_ns,
+        waiting_kind="job",
+        wait_tables=None,
+        simulation=SimpleNamespace(queue=SimpleNamespace(name=queue)),
+    )
+    has_wait_tables = all(name in frames for name in WaitTables._fields)
+    if has_wait_tables:
+        run.wait_tables = WaitTables(*(_rows_of(frames[name], queue) for name in WaitTables._fields))
+        run.wait_evidence = decode_evidence(attributes.get("wait_evidence", {}).get(queue))
+    return run
+
+
 class SavedReplay(QueueComparison, SavedTables):
     """A loaded replay. It also has the `kind` and `frames` of `SavedTables`, which is how release 0.1.0 loaded it."""
+
+    # Both base classes have these two attributes. The manifest is the saved one, and the text compares the queues.
+    manifest = SavedTables.manifest
+    text = QueueComparison.text
 
     def __init__(self, reader: ResultReader) -> None:
         frames = {name: reader.frame(name) for name in reader.frame_names}
@@ -270,24 +299,13 @@ class SavedReplay(QueueComparison, SavedTables):
         self.kueue_frames = {name: frame for name, frame in frames.items() if name.startswith("kueue_")}
         # The table has a row for each queue and seed. The rows of the first seed come first, in the order of the
         # manifest's queues. Only these runs are restored, so the zip ends before the rows of further seeds.
-        first_runs = self.frame.to_dict("records")
-        for row, queue, curves in zip(first_runs, reader.manifest["queues"], saved["share_curves"], strict=False):
+        rows = self.frame.to_dict("records")
+        for row, queue, curves in zip(rows, reader.manifest["queues"], saved["share_curves"], strict=False):
             name = row["queue"]
-            jobs = self.jobs[self.jobs["queue"] == row["queue"]].drop(columns="queue")
             self.metrics[name] = MetricDict({metric: (row[metric], unit) for metric, unit in saved["units"].items()})
-            queue_frames = SimpleNamespace(
-                jobs=jobs.reset_index(drop=True), share_curves=curves and ShareCurves(**curves)
-            )
-            for key in frames.keys() & {"job_segments", "pod_intervals"}:
-                setattr(queue_frames, key, _rows_of(frames[key], name))
-            run: Any = _SavedQueueRun(
-                frames=queue_frames, until_ns=queue["until_ns"], waiting_kind="job", wait_tables=None
-            )
-            if frames.keys() >= set(WaitTables._fields):
-                run.wait_tables = WaitTables(*(_rows_of(frames[key], name) for key in WaitTables._fields))
-                run.wait_evidence = decode_evidence(saved.get("wait_evidence", {}).get(name))
-            run.simulation = SimpleNamespace(queue=SimpleNamespace(name=name))
-            self.runs[name] = run
+            self.runs[name] = _saved_queue_run(frames, saved, name, queue["until_ns"], curves)
 
-    manifest = SavedTables.manifest
-    text = QueueComparison.text  # `SavedTables` precedes the class that defines it
+    def _no_attribute_message(self, name: str, frames: Mapping[str, pd.DataFrame]) -> str:
+        # A replay has statistics and plots, so the advice of `SavedTables` would be wrong.
+        known = [other for other in (*dir(self), *frames) if not other.startswith("_")]
+        return f"the saved replay has no attribute {name!r}{suggestion(name, known, MANY_NAMES)}"

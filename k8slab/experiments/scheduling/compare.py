@@ -362,20 +362,26 @@ def _mismatch_text(recorded: Mapping[str, Any]) -> str:
 def _has_hash(result: Comparison, sha256: str) -> bool:
     """Return whether the result has this content hash.
 
-    The hash covers the `path` column. Older manifests record "stepwise" for a user's GpuDevices filter, for random
-    ties among GPU nodes, and for all FGD policies if the input has other constraints.
+    The hash covers the column `path`, which names the implementation that made each run. Some policies with the plugin
+    GpuDevices took the path "stepwise" in older releases, so the hash is also tried with that path for them.
     """
     if result.content_hash() == sha256:
         return True
-    # Try the hash with "stepwise" as the path of each set of policies for which an older release recorded that path.
-    by_devices = [policy for policy in result.policies if "GpuDevices" in policy.plugin_names]
-    custom = {policy.name for policy in by_devices} - {*gpu_policy_names()}
-    with_random_ties = {policy.name for policy in by_devices if policy.ties == "random"}
-    for names in (custom, with_random_ties, custom | with_random_ties, {policy.name for policy in by_devices}):
-        paths = result.frame["path"].mask(result.frame["policy"].isin(names), "stepwise")
-        if replace(result, frame=result.frame.assign(path=paths)).content_hash() == sha256:
+    for names in _formerly_stepwise(result.policies):
+        old_paths = result.frame["path"].mask(result.frame["policy"].isin(names), "stepwise")
+        if replace(result, frame=result.frame.assign(path=old_paths)).content_hash() == sha256:
             return True
     return False
+
+
+def _formerly_stepwise(policies: Sequence[Policy]) -> list[set[str]]:
+    """Return each set of policy names for which an older release may have recorded the path "stepwise"."""
+    by_devices = [policy for policy in policies if "GpuDevices" in policy.plugin_names]
+    # All of these policies ran stepwise if the input had other constraints.
+    all_names = {policy.name for policy in by_devices}
+    custom = all_names - {*gpu_policy_names()}
+    with_random_ties = {policy.name for policy in by_devices if policy.ties == "random"}
+    return [custom, with_random_ties, custom | with_random_ties, all_names]
 
 
 def _current_metrics(runner: Runner) -> dict[str, float] | None:

@@ -157,7 +157,8 @@ class Comparison(TrialResult):
         frame = self.frame
         allocated = percent_column(self.dominant, "allocated")
         nodes = self._node_metric
-        only_nodes_differ = not np.ptp(frame[allocated].to_numpy()) and np.ptp(frame[nodes].to_numpy())
+        allocations_differ = bool(np.ptp(frame[allocated].to_numpy()))
+        only_nodes_differ = not allocations_differ and bool(np.ptp(frame[nodes].to_numpy()))
         all_fit = (frame["placed"] == frame["pods"]).all()
         return nodes if all_fit or only_nodes_differ or self.current is not None else allocated
 
@@ -176,8 +177,10 @@ class Comparison(TrialResult):
 
     def _is_seed_independent(self, policy: Policy) -> bool:
         runs = self.frame.loc[self.frame["policy"] == policy.name, self.metrics].to_numpy(float)
-        # A few randomized runs can agree by chance.
-        if len(runs) < (statistics.seeds_needed(1) if uses_seed(policy, self.order, self.node_order) else 1):
+        # A few randomized runs can agree by chance, so they must be as many as a significance test needs.
+        is_randomized = uses_seed(policy, self.order, self.node_order)
+        runs_needed = statistics.seeds_needed(1) if is_randomized else 1
+        if len(runs) < runs_needed:
             return False
         curves = self.curves[self.curves["policy"] == policy.name].drop(columns=["policy", "seed"]).to_numpy(float)
         # One row per seed, with all points of that run's curves.
@@ -431,7 +434,9 @@ class Comparison(TrialResult):
         """Add the files of `save` to an open output folder, and return the paths of the tables and the manifest."""
         baselines = [self.baseline] if self.current is None else [self.baseline, CURRENT]
         tables = [self.differences(name) for name in baselines]
-        differences = pd.concat([table for table in tables if len(table)] or tables[:1], ignore_index=True)
+        with_rows = [table for table in tables if len(table)]
+        # If all tables are empty, the first one supplies the columns.
+        differences = pd.concat(with_rows or tables[:1], ignore_index=True)
         frames = {"runs": self.frame, "curves": self.curves, "summary": self._summary, "differences": differences}
         return write_comparison(self, output, frames, vars(self).get("_examples", {}), vars(self).get("_sensitivity"))
 

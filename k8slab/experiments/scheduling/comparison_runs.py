@@ -92,16 +92,21 @@ class Runner:
         from loky import cpu_count
 
         built_in = {*policy_names(), *gpu_policy_names(), *plugin_policy_names()}
-        # The built-in policies (field 1 of a task) among the first tasks. The list of all tasks can be very long.
-        names = [name for name in dict.fromkeys(task[1].name for task in islice(tasks, 100)) if name in built_in]
-        count = min(min(workers or cpu_count(), len(names)) - 1, _MAX_COMPILING_PROCESSES)
-        if count > 0:
-            # Deal the policies out to the processes from the last one, because this process begins with the first.
-            job = Job(replace(self, metrics={})._run_each, [names[::-1][first::count] for first in range(count)])
-            with suppress(Exception):  # The system cannot start processes. This process then compiles everything.
-                pool = ProcessPool(job, count)
-                cleanup.callback(pool.close)
-                pool.submit(range(count))
+        # The list of all tasks can be very long, so only the first tasks are searched for policies.
+        first_names = dict.fromkeys(Task(*task).policy.name for task in islice(tasks, 100))
+        names = [name for name in first_names if name in built_in]
+        useful_processes = min(workers or cpu_count(), len(names))
+        other_processes = min(useful_processes - 1, _MAX_COMPILING_PROCESSES)
+        if other_processes <= 0:
+            return
+        # This process begins with the first policy, so the other processes take turns from the last policy backward.
+        last_to_first = names[::-1]
+        names_by_process = [last_to_first[process::other_processes] for process in range(other_processes)]
+        job = Job(replace(self, metrics={})._run_each, names_by_process)
+        with suppress(Exception):  # If the system cannot start processes, this process compiles everything.
+            pool = ProcessPool(job, other_processes)
+            cleanup.callback(pool.close)
+            pool.submit(range(other_processes))
 
     def _run_each(self, names: Sequence[str]) -> None:
         with redirect_stderr(StringIO()):  # The caller shows the same notices.

@@ -111,9 +111,11 @@ class Explanation(FrameResult):
         names = placement.cluster.names
         # The node that the pod got when it arrived, or -1. If it was preempted later, only its eviction has that node.
         node = int(placement.node_rows[row]) if eviction is None else eviction.node_row
-        replayed = evaluation.chosen if preemption is None or evaluation.chosen >= 0 else preemption.node_row
+        replayed = evaluation.chosen if preemption is None else preemption.node_row
         assert replayed == node, f"pod row {row} is on node row {node}, but the replay chose {replayed}"
-        policy_title = profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else "")
+        policy_title = profile.name
+        if len(placement.policy.profiles) > 1:
+            policy_title += f" (profile {profile.scheduler_name})"
         return replace(
             explain_evaluation(placement.workload.names[row], policy_title, evaluation, names),
             chosen=names[node] if node >= 0 else None,
@@ -392,10 +394,10 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
     second_node = int(second.node_rows[row])
     for placement, evaluation, node in ((first, first_eval, first_node), (second, second_eval, second_node)):
         # The pod has a node although none was feasible.
-        if evaluation.chosen < 0 <= node:
+        if node >= 0 and evaluation.chosen < 0:
             return None, f"{placement.policy.name} preempted other pods for it"
-    for placement, evaluation, node in ((first, first_eval, second_node), (second, second_eval, first_node)):
-        if node >= 0 and evaluation.looked_at is not None and not evaluation.looked_at[node]:
+    for placement, evaluation, other_node in ((first, first_eval, second_node), (second, second_eval, first_node)):
+        if other_node >= 0 and evaluation.looked_at is not None and not evaluation.looked_at[other_node]:
             return None, f"{placement.policy.name} found enough feasible nodes before it reached the other node"
     if (
         first_node < 0

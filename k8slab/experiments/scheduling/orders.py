@@ -35,7 +35,11 @@ def order_pods(workload: Workload, order: str, seed: int, daemons_first: bool = 
     if order == "given":
         return None
     rows = arrival_order(len(workload), seed)
-    return rows[np.argsort(~is_per_node(workload)[rows], kind="stable")] if daemons_first else rows
+    if not daemons_first:
+        return rows
+    # False sorts first, and the stable sort keeps the shuffled order within both groups.
+    is_ordinary = ~is_per_node(workload)[rows]
+    return rows[np.argsort(is_ordinary, kind="stable")]
 
 
 def is_per_node(pods: Workload) -> npt.NDArray[np.bool_]:

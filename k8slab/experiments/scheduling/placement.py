@@ -116,7 +116,7 @@ class Placement(PlacementOutput):
     devices: Ints | None = None
     starts: Ints | None = None
     departures: Ints | None = None
-    given_up: tuple[int, ...] = ()
+    given_up: tuple[int, ...] = ()  # the released name of `lost_nominations`
     # Placements that were pickled without this field used the pooled model.
     gpu_model: GpuModel = "pooled"
     path_reason: str = ""
@@ -177,12 +177,12 @@ class Placement(PlacementOutput):
             cluster,
             workload,
             policy,
-            0,
-            policy.ties,
-            order,
-            rows,
-            "stepwise",
-            0.0,
+            seed=0,
+            ties=policy.ties,
+            order=order,
+            node_rows=rows,
+            path="stepwise",
+            seconds=0.0,
             gpu_model=gpu_model,
             path_reason=NODES_GIVEN,
         )
@@ -368,25 +368,23 @@ class Placement(PlacementOutput):
         """
         import pandas as pd
 
-        failed, kinds = self._failures()
-        shapes, first, counts = _distinct_rows(kinds)
-        largest = np.sort(np.argsort(-counts, kind="stable")[:limit])
-        shapes = shapes[largest]
-        first = first[largest]
-        counts = counts[largest]
-        rows = failed[first]
+        failed, keys = self._failures()
+        group_keys, first_failures, counts = _distinct_rows(keys)
+        # The largest groups stay in order of arrival, which the replay of their messages needs.
+        shown = np.sort(np.argsort(-counts, kind="stable")[:limit])
+        rows = failed[first_failures[shown]]
         schema = self.schema
-        arrival = self._arrival_of[rows]
+        requests = {
+            column: group_keys[shown, resource_row]
+            for resource_row, column in enumerate(schema.columns)
+            if schema.names[resource_row] != PODS
+        }
         frame = pd.DataFrame(
             {
-                "unplaced": counts,
+                "unplaced": counts[shown],
                 "first_pod": self.workload.names.take(rows).to_array(),
-                "first_arrival": arrival,
-                **{
-                    column: shapes[:, resource_row]
-                    for resource_row, column in enumerate(schema.columns)
-                    if schema.names[resource_row] != PODS
-                },
+                "first_arrival": self._arrival_of[rows],
+                **requests,
                 "message": np.array(list(self._messages(rows)), dtype=object),
             }
         )
@@ -404,38 +402,58 @@ class Placement(PlacementOutput):
             In workload order: the scheduler's message at the pod's arrival, the pod that preempted it, or None if the
             pod was placed.
         """
-        names = self.workload.names
-        reasons = np.full(len(self), None, dtype=object)
-        failed, kinds = self._failures()
-        # With few failures, each pod is a group of its own.
-        kinds = kinds if len(failed) > _MAX_REPLAYED_FAILURES else np.arange(len(failed))[:, None]
-        _, first, group = np.unique(kinds, axis=0, return_index=True, return_inverse=True)
-        replayed = failed[np.sort(first)]
-        with progress_bar("explaining", len(replayed)) as bar:
-            for row, message in zip(replayed.tolist(), self._messages(replayed), strict=True):
-                reasons[row] = message
-                bar.advance()
-        shared = np.array([f"{reasons[row]} (as for {names[row]})" for row in failed[first].tolist()], dtype=object)
-        others = ~np.isin(failed, replayed)
-        reasons[failed[others]] = shared[group.ravel()[others]]
+        reasons = self._unschedulable_reasons()
         for eviction in self.evictions:
             if not eviction.bound:
-                preemptor = names[int(self.arrival[eviction.by])]
+                preemptor = self.workload.names[int(self.arrival[eviction.by])]
                 node = self.cluster.names[eviction.node_row]
                 reasons[eviction.row] = f"Preempted by {preemptor} on node {node}."
         return reasons
 
+    def _unschedulable_reasons(self) -> npt.NDArray[np.object_]:
+        """object[P]: the scheduler's message for each unschedulable pod, and None for the other pods."""
+        names = self.workload.names
+        reasons = np.full(len(self), None, dtype=object)
+        failed, keys = self._failures()
+        if len(failed) <= _MAX_REPLAYED_FAILURES:
+            keys = np.arange(len(failed))[:, None]  # Each pod is a group of its own.
+        _, first_failures, group_of_failure = np.unique(keys, axis=0, return_index=True, return_inverse=True)
+
+        # Replay the first pod of each group, in order of arrival.
+        replayed = failed[np.sort(first_failures)]
+        with progress_bar("explaining", len(replayed)) as bar:
+            for row, message in zip(replayed.tolist(), self._messages(replayed), strict=True):
+                reasons[row] = message
+                bar.advance()
+
+        # The other pods of a group refer to its first pod.
+        row_by_group = failed[first_failures].tolist()
+        message_by_group = np.array([f"{reasons[row]} (as for {names[row]})" for row in row_by_group], dtype=object)
+        is_other = ~np.isin(failed, replayed)
+        other_groups = group_of_failure.ravel()[is_other]
+        reasons[failed[is_other]] = message_by_group[other_groups]
+        return reasons
+
     def _failures(self) -> tuple[Ints, Ints]:
-        """Return the unschedulable pods in arrival order, and their requests followed by codes of their constraints."""
+        """Return the workload rows of the unschedulable pods in arrival order, and a key for each of these pods.
+
+        A key is a row of integers: the pod's R requests, followed by codes of its constraints. Pods with equal keys
+        form a group.
+        """
         preempted = [eviction.row for eviction in self.evictions if not eviction.bound]
-        failed = np.setdiff1d(self.arrival[self.node_rows[self.arrival] < 0], preempted)
-        failed = failed[np.argsort(self._arrival_of[failed])]
+        without_node = self.arrival[self.node_rows[self.arrival] < 0]
+        unschedulable = np.setdiff1d(without_node, preempted)
+        failed = unschedulable[np.argsort(self._arrival_of[unschedulable])]
         pods = self._pods
         # Pods with equal requests but different constraints can fail for different reasons.
-        kinds: list[npt.NDArray[Any]] = [pods.specs.codes[failed], pods.tolerations.codes[failed]]
-        kinds += [self.policy.profile_indices(pods)[failed]]
-        kinds += [model_codes(pods)[failed]] if self.gpu_model == "devices" else []
-        return failed, np.column_stack([pods.requests[failed], *kinds])
+        constraint_codes: list[npt.NDArray[Any]] = [
+            pods.specs.codes[failed],
+            pods.tolerations.codes[failed],
+            self.policy.profile_indices(pods)[failed],
+        ]
+        if self.gpu_model == "devices":
+            constraint_codes.append(model_codes(pods)[failed])
+        return failed, np.column_stack([pods.requests[failed], *constraint_codes])
 
     def _messages(self, rows: Ints) -> Iterator[str]:
         """Yield the scheduler's message for each of some pods, which are in arrival order."""
@@ -640,19 +658,20 @@ class Placement(PlacementOutput):
         """
         schema = self.schema
         state = with_host_names_if_needed(self.cluster, self.workload).new_state(schema)
-        # Nominated pods are already pending in the state.
-        rows = np.array([state.pod_row(name) for name in self.workload.names], dtype=np.int64)
-        rows[rows < 0] = self.workload.take(rows < 0).add_to(state)
+        # By workload row, the pod's row in the state. Only nominated pods are in the state already, as pending pods.
+        state_rows = np.array([state.pod_row(name) for name in self.workload.names], dtype=np.int64)
+        is_absent = state_rows < 0
+        state_rows[is_absent] = self.workload.take(is_absent).add_to(state)
         preempted = [eviction.row for eviction in self.evictions if eviction.bound]
         if preempted:
             # Controllers recreate preempted pods, so they become pending.
             state.unbind(np.array(preempted))
         departed = np.flatnonzero(self.rows_at_end != self.node_rows)
         if len(departed):
-            state.remove_pods(rows[departed])
+            state.remove_pods(state_rows[departed])
         placed = self.arrival[self.rows_at_end[self.arrival] >= 0]
         devices = None if self.devices is None else self.devices[placed]
-        state.bind(rows[placed], self.node_rows[placed], devices=devices, force=self.policy.may_overfill)
+        state.bind(state_rows[placed], self.node_rows[placed], devices=devices, force=self.policy.may_overfill)
         return state
 
     # -- display -----------------------------------------------------------------

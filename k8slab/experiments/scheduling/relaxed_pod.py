@@ -93,10 +93,9 @@ class RelaxedPod:
         custom = self.constraints.of_kind("filter")
         if not custom or not len(rows):
             return
-        # The reductions by resource and node. The pod limit belongs to the node, so it reduces no request.
-        reductions = np.where(
-            np.array([name == PODS for name in self.nodes.schema.names])[:, None], 0, self.reductions[:, rows]
-        )
+        # The pod limit belongs to the node, so it reduces no request.
+        is_pod_limit = np.array([name == PODS for name in self.nodes.schema.names])
+        reductions = np.where(is_pod_limit[:, None], 0, self.reductions[:, rows])
         # Nodes that need equal reductions share one variant of the pod. `variant_of` has the variant of each of `rows`.
         distinct, variant_of = np.unique(reductions, axis=1, return_inverse=True)
         copies = self._copies(distinct.shape[1])
@@ -194,9 +193,13 @@ class RelaxedPod:
     def fits_node(self, relaxation: Relaxation, node_row: int) -> bool:
         """Return whether all built-in filters accept a node under a relaxation, with minimally reduced requests."""
         names = self.nodes.schema.names
-        # Reduce each relaxed request by what this node lacks. A relaxed pod limit is modeled as a request for no pod.
-        reduction = np.array([name in _resources(relaxation) for name in names]) * self.reductions[:, node_row]
-        reduction[names.index(PODS)] = self.pods.requests[0, names.index(PODS)] if PODS in _resources(relaxation) else 0
+        resources = _resources(relaxation)
+        # Reduce each relaxed request by what this node lacks.
+        is_relaxed = np.array([name in resources for name in names])
+        reduction = is_relaxed * self.reductions[:, node_row]
+        if PODS in resources:
+            # A relaxed pod limit is modeled as a request for no pod.
+            reduction[names.index(PODS)] = self.pods.requests[0, names.index(PODS)]
         (feasible,) = self._run_filters([relaxation], self.pods.requests - reduction, BUILTIN_FILTERS)
         return bool(feasible[node_row])
 
@@ -299,7 +302,8 @@ def _free_capacity(snapshot: SchedulingSnapshot) -> Ints:
             if unit:
                 free[row] = np.minimum(free[row], snapshot.devices.max_request(0) // unit)
                 # Multi-GPU requests take whole devices, even if unattributed usage leaves a fraction of one free.
-                free[row] -= np.where(free[row] > MILLI_PER_GPU // unit, free[row] % (MILLI_PER_GPU // unit), 0)
+                whole_gpu = MILLI_PER_GPU // unit
+                free[row] -= np.where(free[row] > whole_gpu, free[row] % whole_gpu, 0)
             elif snapshot.nodes.schema.names[row] == GPU_MEMORY:
                 free[row] = np.minimum(free[row], snapshot.devices.max_request(0))
     return np.asarray(free)
@@ -334,36 +338,43 @@ def _pods_without_terms(placed: PlacedPods, terms: set[PodTerm]) -> PlacedPods:
 # -- columns ---------------------------------------------------------------------------
 
 
+def _placed_pods(snapshot: SchedulingSnapshot, requested: Ints) -> PlacedPods:
+    """Return the pods on a snapshot's nodes: first those that were bound from the start, and then those placed since.
+
+    Also subtracts the adjustments to their requests from `requested`, int64[R, N], because a new snapshot adds the
+    adjustments again.
+    """
+    residents = [(pod_ref, node) for node in range(len(snapshot.nodes)) for pod_ref in snapshot.residents(node)]
+    device_table = snapshot.devices  # None if GPU devices are not tracked
+    parts = []
+    for pod_set in (snapshot.bound, snapshot.incoming):
+        pairs = [(pod_ref.row, node) for pod_ref, node in residents if pod_ref.pod_set is pod_set]
+        rows, node_rows = np.array(pairs, dtype=np.int64).reshape(-1, 2).T
+        adjustments = pod_set.extras(rows)[0]  # by pod and resource
+        for resource, amounts in enumerate(adjustments.T):
+            np.subtract.at(requested[resource], node_rows, amounts)
+        held = None if device_table is None else device_table.held_by(pod_set, rows)
+        parts.append(PlacedPods(pod_set.pods.take(rows), node_rows, held))
+    return _concat_placed(parts[0], parts[1])
+
+
+def _concat_placed(first: PlacedPods, second: PlacedPods) -> PlacedPods:
+    """Join two sets of placed pods. Either both have GPU device allocations, or neither has."""
+    devices = None
+    if first.devices is not None and second.devices is not None:
+        field_pairs = zip(first.devices, second.devices, strict=True)
+        devices = DeviceAllocations(*(np.concatenate(pair) for pair in field_pairs))
+    node_rows = np.concatenate([first.node_rows, second.node_rows])
+    return PlacedPods(concat_pods(first.pods, second.pods), node_rows, devices)
+
+
 def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
     """Return a snapshot's nodes with their bound and assumed pods, as input for a new snapshot.
 
     Only the nominated pods that take precedence over the snapshot's pod in row `pod` are kept.
     """
-    # Collect the pods on the nodes: first those that were bound from the start, and then those placed since.
-    node_pods = [(pod_ref, node) for node in range(len(snapshot.nodes)) for pod_ref in snapshot.residents(node)]
-    parts = []
     requested = snapshot.nodes.requested.copy()
-    device_table = snapshot.devices
-    for pod_set in (snapshot.bound, snapshot.incoming):
-        pairs = [(pod_ref.row, node) for pod_ref, node in node_pods if pod_ref.pod_set is pod_set]
-        rows, node_rows = np.array(pairs, dtype=np.int64).reshape(-1, 2).T
-        # Subtract each pod's adjustments to its request, because the new snapshot adds them again.
-        for row, extra in enumerate(pod_set.extras(rows)[0].T):
-            np.subtract.at(requested[row], node_rows, extra)
-        parts.append(
-            PlacedPods(pod_set.pods.take(rows), node_rows, device_table and device_table.held_by(pod_set, rows))
-        )
-
-    # Join the two parts. `device_table` is None if GPU devices are not tracked, and the allocations are then None too.
-    placed = PlacedPods(
-        concat_pods(parts[0].pods, parts[1].pods),
-        np.concatenate([part.node_rows for part in parts]),
-        device_table
-        and DeviceAllocations(
-            *(np.concatenate(columns) for columns in zip(*(part.devices for part in parts), strict=True))
-        ),
-    )
-
+    placed = _placed_pods(snapshot, requested)
     nominees = [(row, node) for node in snapshot.nominating_nodes(pod) for row in snapshot.nominated_to(node, pod)]
     rows, node_rows = np.array(nominees, dtype=np.int64).reshape(-1, 2).T
     ledger = None if snapshot.claims is None else snapshot.claims.ledger

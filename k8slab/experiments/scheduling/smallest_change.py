@@ -314,8 +314,9 @@ class _RelaxationSearch:
     def _find_extras(self) -> list[Constraint]:
         """Return the constraints whose relaxation can make nodes feasible that they do not reject themselves.
 
-        When a spread constraint counts more nodes, the minimum per domain can rise only through nodes with matching
-        pods, whereas any node can add a domain.
+        These are the inter-pod constraints, and the labels and taints that hide a node from a spread constraint.
+        Counting a hidden node can help in two ways. Its matching pods can raise the minimum count per domain, or the
+        node can add a domain that `minDomains` requires.
         """
         spread_inputs = self._coupled.difference(self._inter_pod)
         rows = self._relaxed.spread_relevant_rows.tolist() if spread_inputs else []
@@ -346,21 +347,29 @@ class _RelaxationSearch:
 
     def _sets(self, size: int) -> Iterator[Relaxation]:
         """Yield each set of `size` constraints that consists of the blockers of some node, plus extras."""
+
         # The budget may end the search early. So the sets that need no extras come first, and then the largest groups.
-        for required in sorted(
-            self._groups, key=lambda required: (len(required) != size, -len(self._groups[required]))
-        ):
+        def search_order(blockers: Relaxation) -> tuple[bool, int]:
+            needs_extras = len(blockers) != size
+            return needs_extras, -len(self._groups[blockers])
+
+        for required in sorted(self._groups, key=search_order):
             if len(required) <= size:
                 others = [item for item in self._extras if item not in required]
                 yield from (required.union(extra) for extra in combinations(others, size - len(required)))
 
     def _key(self, relaxation: Relaxation) -> Relaxation:
-        """Return the relaxation to evaluate for a set. Sets that differ only in independent constraints share it."""
+        """Return the relaxation to evaluate for a set: its coupled constraints, and all independent constraints.
+
+        The blockers already tell which nodes the independent constraints reject. Sets that differ only in independent
+        constraints can therefore share one evaluation.
+        """
         return self._independent | (relaxation & self._coupled)
 
     def _feasible_rows(self, relaxation: Relaxation) -> Ints:
         """Return the rows of the nodes that a relaxation makes feasible."""
         # A node can become feasible only if its blockers are a subset of the relaxation.
-        parts = (frozenset(part) for size in range(len(relaxation) + 1) for part in combinations(relaxation, size))
-        rows = np.array(sorted(row for part in parts for row in self._groups.get(part, ())), dtype=np.int64)
-        return np.asarray(rows[self._relaxed.feasible_nodes(self._key(relaxation))[rows]])
+        subsets = (frozenset(part) for size in range(len(relaxation) + 1) for part in combinations(relaxation, size))
+        unblocked = np.array(sorted(row for subset in subsets for row in self._groups.get(subset, ())), dtype=np.int64)
+        passes_coupled_filters = self._relaxed.feasible_nodes(self._key(relaxation))
+        return np.asarray(unblocked[passes_coupled_filters[unblocked]])

@@ -215,9 +215,11 @@ class SuiteComparison(TrialResult):
         complete = [name for name in self.frame if name not in _NOT_METRICS and self.frame[name].notna().all()]
         metrics = list(dict.fromkeys([self.metric, *complete]))
         # A failed run has no value of the suite's metric. A mean that lacks any input is NaN.
-        runs = self.frame.assign(**{self.metric: self.frame[self.metric].mask(self.frame["failed"])})
+        unless_failed = self.frame[self.metric].mask(self.frame["failed"])
+        runs = self.frame.assign(**{self.metric: unless_failed})
         groups = runs.groupby(["seed", "policy"], sort=False)[metrics]
-        means = groups.mean().where(groups.count() == len(self.inputs)).reset_index()
+        has_all_inputs = groups.count() == len(self.inputs)
+        means = groups.mean().where(has_all_inputs).reset_index()
         trials = Trials.by_name(means, "policy", self.policies, metrics, self._exact.all(axis=1).tolist())
         return replace(trials, seeds=self.seeds, failed=self._cube("failed").any(axis=1))
 
@@ -269,9 +271,9 @@ class SuiteComparison(TrialResult):
         if self._longest_waits is None:
             return []
         # A failed run leaves out the jobs that would have waited longest.
-        longest_s = dict(
-            zip(self.policies, np.where(np.isfinite(self._means), self._longest_waits, np.nan), strict=True)
-        )
+        has_no_failed_run = np.isfinite(self._means)
+        known_waits_s = np.where(has_no_failed_run, self._longest_waits, np.nan)
+        longest_s = dict(zip(self.policies, known_waits_s, strict=True))
         leaders = dict.fromkeys([self.ranked()[0], self._normalized_leader])
         notices = (waits.starvation_notice(longest_s, leader, self._plan["baseline"]) for leader in leaders)
         return [notice for notice in notices if notice is not None]
@@ -353,8 +355,19 @@ class SuiteComparison(TrialResult):
             for number, policy in enumerate(self.policies):
                 duel = aggregates.duel(sign * values, number, self._exact[:, column])
                 ratio = max(self._ratio(means[number], means[duel.rival]), 1.0)
-                rival = self.policies[duel.rival], means[duel.rival]
-                rows.append((name, policy, means[number], ratio, *rival, *astuple(duel.lead), duel.outcome))
+                row = {
+                    "input": name,
+                    "policy": policy,
+                    "mean": means[number],
+                    "ratio": ratio,
+                    "best_other": self.policies[duel.rival],
+                    "best_other_mean": means[duel.rival],
+                    "lead": duel.lead.mean,
+                    "low": duel.lead.low,
+                    "high": duel.lead.high,
+                    "outcome": duel.outcome,
+                }
+                rows.append(row)
         return pd.DataFrame(rows, columns=list(_BY_INPUT_COLUMNS))
 
     @cached_property

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -249,34 +250,46 @@ def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, 
 def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[str]:
     """List each sentence once. A sentence that holds for all windows of a log names the log instead of the windows."""
     log_of = {name: item.log or name for name, item in suite.inputs.items()}
-    by_input = _with_summed_jobs(by_input, log_of)
+    summed = _with_summed_jobs(by_input, log_of)
     # By log, the sentences that all its windows share. An input that is no window counts as its own log.
     by_log: dict[str, list[str]] = {}
-    for name, sentences in by_input.items():
-        shared = by_log.get(log_of[name], sentences)
-        by_log[log_of[name]] = [sentence for sentence in shared if sentence in sentences]
+    for name, sentences in summed.items():
+        log = log_of[name]
+        shared_so_far = by_log.get(log, sentences)
+        by_log[log] = [sentence for sentence in shared_so_far if sentence in sentences]
     by_window = {}
-    for name, sentences in by_input.items():
-        by_window[name] = [sentence for sentence in sentences if sentence not in by_log[log_of[name]]]
+    for name, sentences in summed.items():
+        shared = by_log[log_of[name]]
+        by_window[name] = [sentence for sentence in sentences if sentence not in shared]
     return [*merged_sentences(by_log, "On"), *merged_sentences(by_window, "On")]
 
 
 def _with_summed_jobs(by_input: Mapping[str, Sequence[str]], log_of: Mapping[str, str]) -> dict[str, list[str]]:
-    """Add up the jobs without estimates over the windows of a log, so that one sentence covers them."""
-    # By log and sentence without its numbers: the jobs without estimates, and all jobs.
-    totals: dict[tuple[str, str], list[int]] = {}
+    """Replace the job counts in the sentences of each window by the totals of its log.
+
+    For example, "true run times for 1 of 10 jobs" and "true run times for 2 of 20 jobs" both become "true run times
+    for 3 of 30 jobs". The two sentences are then equal, and can be merged.
+    """
+
+    def key_of(name: str, sentence: str) -> tuple[str, str]:
+        """Return the input's log, and the sentence without its job counts."""
+        return log_of[name], _JOB_SHARE.sub("", sentence)
+
+    without_estimate: Counter[tuple[str, str]] = Counter()
+    all_jobs: Counter[tuple[str, str]] = Counter()
     for name, sentences in by_input.items():
         for sentence in sentences:
             if found := _JOB_SHARE.search(sentence):
-                total = totals.setdefault((log_of[name], _JOB_SHARE.sub("", sentence)), [0, 0])
-                total[0] += int(found[1].replace(",", ""))
-                total[1] += int(found[2].replace(",", ""))
+                without_estimate[key_of(name, sentence)] += int(found[1].replace(",", ""))
+                all_jobs[key_of(name, sentence)] += int(found[2].replace(",", ""))
 
-    def summed(name: str, sentence: str) -> str:
-        total = totals.get((log_of[name], _JOB_SHARE.sub("", sentence)))
-        return sentence if total is None else _JOB_SHARE.sub(f"{total[0]:,} of {total[1]:,} jobs", sentence)
+    def with_totals(name: str, sentence: str) -> str:
+        key = key_of(name, sentence)
+        if key not in all_jobs:
+            return sentence
+        return _JOB_SHARE.sub(f"{without_estimate[key]:,} of {all_jobs[key]:,} jobs", sentence)
 
-    return {name: [summed(name, sentence) for sentence in sentences] for name, sentences in by_input.items()}
+    return {name: [with_totals(name, sentence) for sentence in sentences] for name, sentences in by_input.items()}
 
 
 def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:

@@ -43,7 +43,11 @@ def starvation_notice(longest_s: Mapping[str, Floats], leader: str, baseline: st
 
 
 def _starving_inputs(own_s: Floats, other_s: Floats) -> int:
-    """Count the inputs on which the longest wait is doubled. Return 0 unless doubling is frequent or the average."""
+    """Count the inputs on which a policy's longest wait is at least twice that of another policy.
+
+    The count is returned only if this happens often, or if it also holds for the sums over all inputs. Otherwise the
+    result is 0.
+    """
     has_waits = own_s + other_s > 0
     own_s = own_s[has_waits]
     other_s = other_s[has_waits]

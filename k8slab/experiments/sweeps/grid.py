@@ -102,7 +102,10 @@ def _labeled_values(name: str, values: Any) -> dict[Label, Any]:
     if not listed:
         raise InputError(f"the parameter {name!r} has no values; list at least one")
     labels = _distinct_labels(name, listed)
-    return dict(zip(labels, values.values() if isinstance(values, Mapping) else listed, strict=True))
+    if isinstance(values, Mapping):
+        # `listed` holds the keys, which label the mapping's values.
+        return dict(zip(labels, values.values(), strict=True))
+    return dict(zip(labels, listed, strict=True))
 
 
 def _distinct_labels(name: str, values: Sequence[Any]) -> list[Label]:

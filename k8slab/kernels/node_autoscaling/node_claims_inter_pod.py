@@ -8,6 +8,9 @@ The resident tables are `kernels.trials.tables.Tables`. Each of their counters c
 with one slot for each value of a topology key. The counter's layout gives each host's slot, or 0 if the host has none.
 The arrays and the letters of their sizes are described in `node_claims_columns`.
 
+A claim is a NodeClaim: a node that Karpenter plans to launch, with the launch options that still suit all its pods.
+A step is one level of relaxation of a pod's preferences. A pod's target is a node, or M plus the number of a claim.
+
 All changes are undone on return, so the caller must leave enough space in the tables' undo log. Each pod and relaxation
 step costs at most one pass over the nodes and the hosts of the claims.
 """
@@ -163,9 +166,11 @@ def _count_on_claim(c: int, hosts: Ints, sign: int, tables: _Constraints) -> Non
         amount = sign * inter_pod.rows[j, AMOUNT]
         is_open = _is_open(tables.hosts.value[layout], hosts)
         for domain in range(hosts.shape[0]):
-            if hosts[domain] == _NO_HOST or inter_pod.layout[layout, hosts[domain]] == 0:
+            host = hosts[domain]
+            if host == _NO_HOST or inter_pod.layout[layout, host] == 0:
                 continue
-            index = inter_pod.counter[counter, FIRST_SLOT] + inter_pod.layout[layout, hosts[domain]]
+            slot = inter_pod.layout[layout, host]
+            index = inter_pod.counter[counter, FIRST_SLOT] + slot
             if is_open:
                 tables.possible.counts[index] += amount
                 continue
@@ -235,7 +240,8 @@ def _narrow(
     if not is_allowed_somewhere:
         return False
     for g in range(before.shape[0]):
-        matches = before[g] and claims.allowed[tables.hosts.domain[g]] and steps.on_option[steps.requirement[step], g]
+        in_allowed_domain = before[g] and claims.allowed[tables.hosts.domain[g]]
+        matches = in_allowed_domain and steps.on_option[steps.requirement[step], g]
         claims.kept[g] = matches and fits_option(pods.pod_class[pod], g, used, pods, options)
     for variant in range(steps.first_variant[step], steps.first_variant[step + 1]):
         _fix_topology_keys(steps.variant_class[variant], hosts, tables, claims.kept)
@@ -330,7 +336,8 @@ def _find_target(
     steps = tables.steps
     c = pods.pod_class[pod]
     count = nodes.row.shape[0]
-    for step in range(steps.first_step[steps.kind[pod]], steps.first_step[steps.kind[pod] + 1]):
+    kind = steps.kind[pod]
+    for step in range(steps.first_step[kind], steps.first_step[kind + 1]):
         for variant in range(steps.first_variant[step], steps.first_variant[step + 1]):
             count_domains(tables.resident, steps.variant_class[variant])
         for node in range(nodes.start[c], count):
@@ -377,20 +384,26 @@ def _place_pods(
     # `ring` is a circular queue of `queued` pods that starts at `head`. A pod that may fit later goes to its end again.
     # `failures` counts such pods since the last placement, so the loop ends when every queued pod has failed in a row.
     # `opened` is the number of claims.
-    queued = size = ring.shape[0]
-    head = failures = opened = 0
+    size = ring.shape[0]
+    queued = size
+    head = 0
+    failures = 0
+    opened = 0
+    node_count = nodes.row.shape[0]
     while failures < queued:
         pod = ring[head]
         head = (head + 1) % size
         queued -= 1
         found = _find_target(pod, opened, pods, nodes, options, tables, claims)
-        if strict and pods.role[pod] == MOVING and nodes.ready <= found < nodes.row.shape[0]:
+        is_upcoming_node = nodes.ready <= found < node_count
+        if strict and pods.role[pod] == MOVING and is_upcoming_node:
             return UPCOMING
         if found >= 0:
             if not _add_to_target(pod, found, pods, nodes, tables, claims):
                 return TOO_FEW_HOSTS
             target[pod] = found
-            opened = max(opened, found - nodes.row.shape[0] + 1)
+            claim = found - node_count  # negative if the target is a node
+            opened = max(opened, claim + 1)
             failures = 0
         elif found != UNSCHEDULABLE:
             return int(found)

@@ -135,6 +135,7 @@ def walk_to_drain(
     limits : the drain must cost more than the first, and at most the second
     """
     drain, other = drains
+    floor, ceiling = limits
     # The blame of `drain`. Each round changes a copy, and keeps the copy unless its blame is much higher.
     current = np.inf
     is_first = True
@@ -144,7 +145,8 @@ def walk_to_drain(
         if not is_first:
             _change(packing, other)
         is_first = False
-        if limits[0] < _resize(packing, other, cost, limits[0]) <= limits[1]:
+        other_cost = _resize(packing, other, cost, floor)
+        if floor < other_cost <= ceiling:
             limit = current * (1 + _LENIENCE * uniform(packing))
             total = estimate(model, packing, scoring, orders, other, limit)
             if total <= limit:
@@ -245,7 +247,7 @@ def _place(
         if not orders.is_simultaneous[number]:
             move(model, packing, pod, -1)
         feasible = _find_feasible(model, packing, scoring, pod_class, row)
-        fails = feasible == 0
+        fails = feasible == 0  # `feasible` is the number of nodes
         if feasible > 0:
             _count_replicas(packing, scoring, scoring.workload_of[pod], 1)
             node = _best(model, packing, scoring, pod_class, feasible, draw01(orders.seeds[number], row))
@@ -269,7 +271,11 @@ def _takes_headroom(model: Model, packing: Packing, scoring: Scoring, pod_class:
 
 @kernel
 def _sort_by_arrival(orders: Orders, workload_of: Ints, pods: Ints) -> None:
-    """Sort evicted pods by the round in which they are replaced, by priority, and after the first round by workload."""
+    """Sort evicted pods into the order in which their replacements reach the scheduler.
+
+    Pods are sorted by the round of evictions in which they are replaced, and then by priority. In each round but the
+    first, pods of equal priority are also sorted by workload.
+    """
     # The three criteria are packed into one key, as digits in base P. `evictions` counts each budget's pods so far.
     base = len(workload_of)
     evictions = np.zeros_like(orders.allowed)
@@ -279,9 +285,12 @@ def _sort_by_arrival(orders: Orders, workload_of: Ints, pods: Ints) -> None:
         budget = orders.budget_of[pod]
         if budget >= 0:
             # A budget lets `allowed` pods go at a time, and each group waits for the previous group's replacements.
-            rounds += evictions[budget] // orders.allowed[budget] * max(rounds, 1)
+            earlier_groups = evictions[budget] // orders.allowed[budget]
+            rounds_per_group = max(rounds, 1)
+            rounds += earlier_groups * rounds_per_group
             evictions[budget] += 1
-        keys[index] = (rounds * base + orders.rank_of[pod]) * base + (workload_of[pod] if rounds else 0)
+        workload_digit = workload_of[pod] if rounds else 0
+        keys[index] = (rounds * base + orders.rank_of[pod]) * base + workload_digit
     if keys.any():
         for index, pod in enumerate(pods[np.argsort(keys, kind="mergesort")]):
             pods[index] = pod

@@ -164,16 +164,18 @@ def anneal(model: Model, packing: Packing, fleet: Fleet, search: Search, tempera
         opening = min(int(uniform(packing) * (_MAX_OPENED + 1)), total - opened)
         change = 0.0
         for index in range(closing + opening):
-            # A partial shuffle of each part of `choices` draws distinct nodes.
-            # The nodes to close come from `choices[:opened]`, and the nodes to open from `choices[opened:total]`.
-            first = index if index < closing else opened + index - closing
-            last = opened if index < closing else total
-            drawn = first + int(uniform(packing) * (last - first))
+            # Draw distinct nodes as in a Fisher-Yates shuffle: each drawn node is swapped to the front of its range,
+            # and the next draw starts behind it. The nodes to close come first, from the open nodes `choices[:opened]`.
+            # The nodes to open follow, from the closed nodes `choices[opened:total]`.
+            is_closing = index < closing
+            first_undrawn = index if is_closing else opened + (index - closing)
+            range_end = opened if is_closing else total
+            drawn = first_undrawn + int(uniform(packing) * (range_end - first_undrawn))
             node = search.choices[drawn]
-            search.choices[drawn] = search.choices[first]
-            search.choices[first] = node
+            search.choices[drawn] = search.choices[first_undrawn]
+            search.choices[first_undrawn] = node
             search.toggled[index] = node
-            change += -fleet.guide[node] if index < closing else fleet.guide[node]
+            change += -fleet.guide[node] if is_closing else fleet.guide[node]
         if change > -temperature * math.log(1.0 - uniform(packing)):
             continue
         count = closing + opening
@@ -185,21 +187,23 @@ def anneal(model: Model, packing: Packing, fleet: Fleet, search: Search, tempera
 def first_stranded(model: Model, packing: Packing, fleet: Fleet, search: Search, first_domain: int, spare: Ints) -> int:
     """Lose each failure domain in turn, from `first_domain`, and return the first pod that finds no other node, or -1.
 
-    Other pods do not move. This writes `search.fallback` for the pods of the domains that were tried.
+    Other pods do not move. This writes `search.fallback` for the pods of the domains that were tried, and overwrites
+    `search.choices`.
 
     spare : if there are any, these nodes are opened as needed, and a pod that none of them admits becomes exempt
     """
+    lost_nodes = search.choices  # used as scratch space
     for domain in range(first_domain, fleet.domains):
-        # Close the domain's open nodes for the trial. `search.choices` is borrowed to list them.
+        # Close the domain's open nodes for the trial.
         closed = 0
         for node in range(len(packing.is_open)):
             if fleet.failure_domain[node] == domain and packing.is_open[node]:
-                search.choices[closed] = node
+                lost_nodes[closed] = node
                 packing.is_open[node] = False
                 closed += 1
         packing.totals[EFFORT] += len(packing.is_open)
         stranded = _rehouse(model, packing, fleet, search, domain, spare) if closed else -1
-        for node in search.choices[:closed]:
+        for node in lost_nodes[:closed]:
             packing.is_open[node] = True
         if stranded >= 0:
             return stranded
@@ -209,18 +213,21 @@ def first_stranded(model: Model, packing: Packing, fleet: Fleet, search: Search,
 @no_refcount_kernel
 def _rehouse(model: Model, packing: Packing, fleet: Fleet, search: Search, domain: int, spare: Ints) -> int:
     """Find other nodes for the pods on closed nodes, and put them back. Return the first that has none, or -1."""
-    # Here `members` lists the displaced pods, and `victims` holds the node to which each must return.
+    # Two scratch arrays list the displaced pods, and the node to which each must return.
+    displaced = search.members
+    return_to = search.victims
     count = 0
     for pod in range(len(packing.node_of)):
         node = packing.node_of[pod]
         if node >= 0 and not packing.is_open[node]:
-            search.members[count] = pod
-            search.victims[count] = node
+            displaced[count] = pod
+            return_to[count] = node
             count += 1
             move(model, packing, pod, -1)
     packing.totals[EFFORT] += len(packing.node_of)
     stranded = -1
-    for pod in search.members[:count]:
+    for pod in displaced[:count]:
+        # An exempt pod may be lost, so it gets no node.
         node = -1 if fleet.is_exempt[pod] else best_node(model, packing, pod)
         if node < 0 and len(spare) and not fleet.is_exempt[pod]:
             node = open_node_for(model, packing, fleet, search, pod, spare, domain)
@@ -231,7 +238,7 @@ def _rehouse(model: Model, packing: Packing, fleet: Fleet, search: Search, domai
             break
         move(model, packing, pod, node)
     for index in range(count):
-        move(model, packing, search.members[index], search.victims[index])
+        move(model, packing, displaced[index], return_to[index])
     return stranded
 
 
@@ -289,9 +296,10 @@ def _step(model: Model, packing: Packing, fleet: Fleet, search: Search, count: i
             _to_pool(model, packing, search, packing.head[node])
     succeeds = succeeds and _empty_pool(model, packing, search, ejections)
     if succeeds and fleet.domains > 0:
-        # The solution must survive the loss of each domain without spare nodes. This test overwrites `choices`.
-        succeeds = first_stranded(model, packing, fleet, search, 0, search.toggled[:0]) < 0
-        _list_choices(packing, fleet, search)
+        # The solution must survive the loss of each domain.
+        no_spare_nodes = search.toggled[:0]  # an empty array, without an allocation
+        succeeds = first_stranded(model, packing, fleet, search, 0, no_spare_nodes) < 0
+        _list_choices(packing, fleet, search)  # `first_stranded` has overwritten them
     # Clear the records of this step. If it has failed, also return each moved pod to its origin.
     for pod in search.journal[: search.sizes[JOURNAL]]:
         if not succeeds:
@@ -418,7 +426,7 @@ def _eject_for(model: Model, packing: Packing, search: Search, pod: int) -> int:
     node = int(uniform(packing) * count)
     best = -1
     best_weight = np.inf
-    victims = 0
+    victim_count = 0
     tried = 0
     for _ in range(count):
         node = next_node(node, count)
@@ -428,13 +436,14 @@ def _eject_for(model: Model, packing: Packing, search: Search, pod: int) -> int:
         if weight < best_weight:
             best = node
             best_weight = weight
-            victims = ejected
+            # The next attempt overwrites `members`, so keep a copy of the best attempt's victims.
+            victim_count = ejected
             for index in range(ejected):
                 search.victims[index] = search.members[index]
-        tried += weight < np.inf
+        tried += weight < np.inf  # Only the nodes on which the pod can fit count.
         if tried == _EJECTION_NODES:
             break
-    for victim in search.victims[:victims]:
+    for victim in search.victims[:victim_count]:
         _to_pool(model, packing, search, victim)
     return best
 

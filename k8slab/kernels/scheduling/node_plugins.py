@@ -69,9 +69,11 @@ def apply_filters(plugins: NodePlugins, node: int, pod: int, count: int) -> None
     for k in range(plugins.filters):
         _call(plugins, k, node, pod, count)
         for i in range(count):
-            rejected = -np.inf if part[i] == 0.0 else np.nan
+            total_if_not_accepted = -np.inf if part[i] == 0.0 else np.nan
+            not_accepted = part[i] != 1.0
             # A pair that is already rejected (-inf) or has failed (NaN) keeps its total.
-            total[i] = rejected if (part[i] != 1.0) & (total[i] > -np.inf) else total[i]
+            was_feasible = total[i] > -np.inf
+            total[i] = total_if_not_accepted if not_accepted & was_feasible else total[i]
 
 
 @no_refcount_kernel
@@ -90,9 +92,11 @@ def add_scores(plugins: NodePlugins, node: int, pod: int, count: int) -> None:
 
 @no_refcount_kernel
 def report_binding(plugins: NodePlugins, gpus: Gpus | None, node: int, pod: int, column: int, c: int) -> bool:
-    """Tell the callbacks that a pod of class `c` was charged to a node, and move its share to the GPU that one returns.
+    """Tell the callbacks that a pod of class `c` was charged to a node.
 
-    Returns False if that GPU cannot hold the share. Call this before the node's inputs are read again.
+    Each callback answers with the index of a GPU, or with -1 for no choice. If the pod needs a fraction of one GPU, its
+    share moves to the chosen GPU. Returns False if that GPU cannot hold the share. Call this before the node's inputs
+    are read again.
 
     column : the pod's column in `plugins.pods`
     """
@@ -166,7 +170,8 @@ def select_total(total: Floats, count: int, draw: float) -> int:
         return FAILED if best == FAILED_KEY else -1
     # `draw`, from [0, 1), selects one of the tied nodes. With a negative draw, `ties` stays 0 and the first node wins.
     ties = 0
-    for i in range(count if draw >= 0.0 else 0):
+    nodes_to_check = count if draw >= 0.0 else 0
+    for i in range(nodes_to_check):
         ties += sort_key(total[i]) == best
     skip = int(draw * ties)
     for i in range(count):
@@ -187,11 +192,12 @@ def filter_scanned(plugins: NodePlugins, pod: int, requested: Floats, gpus: Gpus
     total = plugins.total
     failed = False
     for r in range(resources):
-        row = plugins.nodes[resources + r]
+        row = plugins.nodes[resources + r]  # The rows of requested amounts follow those of allocatable amounts.
         unit = plugins.units[r]
         for i in range(nodes):
             row[i] = requested[r, i] * unit
-    for i in range(nodes if plugins.gpus.shape[1] else 0):
+    nodes_to_read = nodes if plugins.gpus.shape[1] else 0  # There are no GPU columns if no plugin reads them.
+    for i in range(nodes_to_read):
         read_gpus(plugins, gpus, i)
     if plugins.filters:
         for i in range(nodes):

@@ -46,6 +46,8 @@ BY_SKEW, BY_MISSING_KEY, BY_AFFINITY, BY_ANTI_AFFINITY = 16, 32, 64, 128
 DRAINED, OVER_BUDGET = -1, -2
 # The number of search starts of a shape: one for all nodes, and one for each slot of a topology key with few domains.
 STARTS = 16
+# The two copies of the search starts in `DrainArrays.start`.
+_CURRENT, _BACKUP = 0, 1
 
 
 # -- filters -----------------------------------------------------------------------------
@@ -82,7 +84,8 @@ def _count_at(tables: Tables, row: int, node: int) -> int:
     """Return the count that a row of the inter-pod tables reads on a node, or -1 if the node has no domain."""
     inter_pod = tables.inter_pod
     counter = inter_pod.rows[row, COUNTER]
-    slot = inter_pod.layout[inter_pod.rows[row, LAYOUT], node]
+    layout = inter_pod.rows[row, LAYOUT]
+    slot = inter_pod.layout[layout, node]
     return tables.counts[inter_pod.counter[counter, FIRST_SLOT] + slot] if slot > 0 else NO_DOMAIN
 
 
@@ -170,43 +173,49 @@ def refusals(tables: Tables, c: int, node: int) -> int:
 
 
 @inlined_kernel
-def _skip_full_nodes(tables: Tables, c: int, nodes: Ints, start: Ints) -> int:
-    """Advance the search starts of a class's shape, and return an index before which no node is feasible.
+def _skip_full_nodes(tables: Tables, c: int, nodes: Ints, shape_start: Ints) -> int:
+    """Advance the search starts of a class's shape, and return a position in `nodes` before which none is feasible.
 
-    start : int64[STARTS]  positions in `nodes`. No node before start[0] has room. For a slot from 1 on, no node of that
-            slot's topology domain before start[slot] has room
+    shape_start : int64[STARTS]  positions in `nodes`. No node before shape_start[0] has room. The other entries are by
+                  slot, which numbers the topology domains from 1. No node of a domain before its entry has room
     """
-    while start[0] < nodes.shape[0] and not has_room(tables, c, nodes[start[0]]):
-        start[0] += 1
+    while shape_start[0] < nodes.shape[0] and not has_room(tables, c, nodes[shape_start[0]]):
+        shape_start[0] += 1
+
+    # Without the starts of the domains, each pod would pass all nodes of the zones that it may not use. These starts
+    # exist only if the class has a hard spread constraint, and the first such constraint has few domains.
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, c]
     row = inter_pod.start[HARD_SPREAD, key]
-    # The domains have no starts if the class has no hard spread constraint, or if its first one has too many domains.
-    if row == inter_pod.start[HARD_SPREAD, key + 1]:
-        return int(start[0])
-    counter = inter_pod.counter[inter_pod.rows[row, COUNTER]]
-    if counter[DOMAINS] >= STARTS:
-        return int(start[0])
-    # The first hard spread constraint has few domains. Without their starts, each pod would pass all nodes of the
-    # zones that it may not use.
-    slots = inter_pod.layout[inter_pod.rows[row, LAYOUT]]
-    first = nodes.shape[0]
+    has_spread = row != inter_pod.start[HARD_SPREAD, key + 1]
+    if not has_spread:
+        return int(shape_start[0])
+    counter = inter_pod.rows[row, COUNTER]
+    domains = inter_pod.counter[counter, DOMAINS]
+    if domains >= STARTS:
+        return int(shape_start[0])
+
     # Among the domains whose count allows another pod, find the earliest node with room.
-    for slot in range(1, 1 + counter[DOMAINS]):
-        if tables.counts[counter[FIRST_SLOT] + slot] <= inter_pod.rows[row, MAX_COUNT]:
-            i = max(start[slot], start[0])
-            while i < first and not (slots[nodes[i]] == slot and has_room(tables, c, nodes[i])):
+    first_slot = inter_pod.counter[counter, FIRST_SLOT]
+    slot_of_node = inter_pod.layout[inter_pod.rows[row, LAYOUT]]
+    earliest = nodes.shape[0]
+    for slot in range(1, 1 + domains):
+        if tables.counts[first_slot + slot] <= inter_pod.rows[row, MAX_COUNT]:
+            i = max(shape_start[slot], shape_start[0])
+            while i < earliest and not (slot_of_node[nodes[i]] == slot and has_room(tables, c, nodes[i])):
                 i += 1
-            start[slot] = i
-            first = min(first, i)
-    return int(first)
+            shape_start[slot] = i
+            earliest = min(earliest, i)
+    return int(earliest)
 
 
 @no_refcount_kernel
 def _first_fit(tables: Tables, c: int, nodes: Ints, start: Ints) -> int:
-    """Return the first feasible one of `nodes`, or -1. start : int64[shapes, STARTS]"""
+    """Return the first feasible one of `nodes`, or -1. `start`, int64[shapes, STARTS], has the search starts."""
     count_domains(tables, c)
-    for i in range(_skip_full_nodes(tables, c, nodes, start[tables.shape[c]]), nodes.shape[0]):
+    shape_start = start[tables.shape[c]]
+    begin = _skip_full_nodes(tables, c, nodes, shape_start)
+    for i in range(begin, nodes.shape[0]):
         if passes_inter_pod(tables, c, nodes[i]) and has_room(tables, c, nodes[i]):
             return int(nodes[i])
     return -1
@@ -236,7 +245,7 @@ class DrainArrays(NamedTuple):
 
     first_entry : the size of the log before the first drain
     queue       : int64[n]          scratch: the pods of one drain
-    start       : int64[2, shapes, STARTS]  the search starts, and those after the last successful drain; 0 at first
+    start       : int64[2, shapes, STARTS]  the current search starts, and their backup; 0 at first
     outcomes    : int64[K]          output: DRAINED, OVER_BUDGET, or the index of the pod that does not fit
     """
 
@@ -285,10 +294,11 @@ def _drain(tables: Tables, drains: DrainArrays, k: int, count: int, nodes: Ints)
     change_node(tables, drains.nodes[k], np.int64(-1))
     for i in range(count):
         pod = drains.queue[i]
-        target = _first_fit(tables, drains.classes[pod], nodes, drains.start[0])
+        target = _first_fit(tables, drains.classes[pod], nodes, drains.start[_CURRENT])
         if target < 0:
             return int(pod)
-        tables.log.entries[add_pod(tables, drains.classes[pod], target), POD] = pod
+        entry = add_pod(tables, drains.classes[pod], target)
+        tables.log.entries[entry, POD] = pod
     return DRAINED
 
 
@@ -308,15 +318,17 @@ def drain_in_order(tables: Tables, drains: DrainArrays, first: int, nodes: Ints)
         is_drained = drains.outcomes[k] == DRAINED
         if not is_drained:
             undo(tables, size)
-        # start[0] holds the current search starts, and start[1] a backup. A success updates the backup. A failure has
-        # freed capacity again, so it restores the backup. A success also uses up the budgets of the moved pods.
-        source = 0 if is_drained else 1
+        # After a success, back up the search starts. Undoing a failure has freed capacity on nodes that the starts may
+        # have passed, so then restore the backup.
+        source = _CURRENT if is_drained else _BACKUP
+        destination = _BACKUP if is_drained else _CURRENT
         for i in range(count):
             pod = drains.queue[i]
             shape = tables.shape[drains.classes[pod]]
             for slot in range(STARTS):
-                drains.start[1 - source, shape, slot] = drains.start[source, shape, slot]
+                drains.start[destination, shape, slot] = drains.start[source, shape, slot]
             if is_drained:
+                # The moved pod uses up one eviction of each budget that protects it.
                 for budget in range(drains.allowed.shape[0]):
                     drains.allowed[budget] -= drains.protected[budget, pod]
     return int(drains.nodes.shape[0])

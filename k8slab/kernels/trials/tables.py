@@ -4,9 +4,15 @@ The tables are a copy of the cluster state in the form that the scheduling kerne
 date. A trial adds and removes pods and nodes in the copy only. Each such change goes into a log, which `undo` reverts.
 
 Inter-pod constraints read counters. A counter counts the pods that match a selector, with one slot for each topology
-domain. Its layout gives the slot of each node, where slot 0 means that the node is in no domain. The rows of
-`inter_pod.rows` from `start[kind, key]` to `start[kind, key + 1]` are the constraints of one kind for a pod class `c`
-with that selector key. The rows of the kind INCREMENTS say what a pod of the class adds to which counters.
+domain. Its layout gives the slot of each node, where slot 0 means that the node is in no domain. A counter's count in
+a slot is `counts[first_slot + slot]`, where `first_slot` is in its row of `inter_pod.counter`.
+
+Each pod class `c` has a selector key. The rows of `inter_pod.rows` from `start[kind, key]` to `start[kind, key + 1]`
+belong to the classes with that key. Every row names a counter, and its other columns depend on the kind:
+
+    INCREMENTS    COUNTER, AMOUNT       a pod of the class adds this amount to the counter
+    HARD_SPREAD   COUNTER, LAYOUT, MAX_SKEW, MIN_DOMAINS, ELIGIBLE_DOMAINS, MAX_COUNT
+    AFFINITY      COUNTER, LAYOUT, MAY_BE_FIRST
 
 W node rows including spare ones, R resources, C pod classes, P pod rows, L layouts, E entries of the undo log.
 """
@@ -108,10 +114,13 @@ def _count_pod(tables: Tables, c: int, node: int, sign: int, first_counter: int)
     key = tables.classes.key[SELECTOR_KEY, c]
     for j in range(inter_pod.start[INCREMENTS, key], inter_pod.start[INCREMENTS, key + 1]):
         counter = inter_pod.rows[j, COUNTER]
-        slot = inter_pod.layout[inter_pod.counter[counter, COUNTER_LAYOUT], node]
+        layout = inter_pod.counter[counter, COUNTER_LAYOUT]
+        slot = inter_pod.layout[layout, node]
         if slot > 0 and counter >= first_counter:
-            tables.counts[inter_pod.counter[counter, FIRST_SLOT] + slot] += sign * inter_pod.rows[j, AMOUNT]
-            tables.totals[counter] += sign * inter_pod.rows[j, AMOUNT]
+            first_slot = inter_pod.counter[counter, FIRST_SLOT]
+            amount = sign * inter_pod.rows[j, AMOUNT]
+            tables.counts[first_slot + slot] += amount
+            tables.totals[counter] += amount
 
 
 @no_refcount_kernel
@@ -160,20 +169,27 @@ def set_present(tables: Tables, nodes: Ints, sign: int) -> None:
 
 @no_refcount_kernel
 def count_domains(tables: Tables, c: int) -> None:
-    """Update `seen`, ELIGIBLE_DOMAINS and MAX_COUNT for the hard spread constraints of a class."""
+    """Prepare the hard spread constraints of a class for filtering.
+
+    A domain is eligible if it has a present node. This marks the eligible domains in `inter_pod.seen`, and fills the
+    columns ELIGIBLE_DOMAINS and MAX_COUNT of each constraint.
+    """
     inter_pod = tables.inter_pod
     rows = inter_pod.rows
     key = tables.classes.key[SELECTOR_KEY, c]
     for j in range(inter_pod.start[HARD_SPREAD, key], inter_pod.start[HARD_SPREAD, key + 1]):
-        layout = inter_pod.counter[rows[j, COUNTER], COUNTER_LAYOUT]
-        first = inter_pod.counter[rows[j, COUNTER], FIRST_SLOT]
+        counter = rows[j, COUNTER]
+        layout = inter_pod.counter[counter, COUNTER_LAYOUT]
+        first_slot = inter_pod.counter[counter, FIRST_SLOT]
+        domains = inter_pod.counter[counter, DOMAINS]
         eligible = 0
         min_count = 2**31 - 1
-        for slot in range(1, 1 + inter_pod.counter[rows[j, COUNTER], DOMAINS]):
-            inter_pod.seen[first + slot] = tables.members[layout, slot] > 0
-            if inter_pod.seen[first + slot]:
+        for slot in range(1, 1 + domains):
+            is_eligible = tables.members[layout, slot] > 0
+            inter_pod.seen[first_slot + slot] = is_eligible
+            if is_eligible:
                 eligible += 1
-                min_count = min(min_count, tables.counts[first + slot])
+                min_count = min(min_count, tables.counts[first_slot + slot])
         rows[j, ELIGIBLE_DOMAINS] = eligible
         # The highest count at which a domain accepts the pod. With fewer than minDomains domains, the minimum is 0.
         rows[j, MAX_COUNT] = rows[j, MAX_SKEW] + (min_count if eligible >= rows[j, MIN_DOMAINS] else 0)
@@ -322,7 +338,11 @@ def move_share(gpus: Gpus, entry: int, node: int, device: int) -> None:
 
 @no_refcount_kernel
 def remove_pods(tables: Tables, pods: Ints) -> None:
-    """Remove bound pods from their nodes. The next rows of `gpus.held` must have the devices that they hold."""
+    """Remove bound pods from their nodes.
+
+    Each pod gets the next entry of the log, and `gpus.held` has one row for each entry. So the caller must first write
+    the GPU units that pods[i] holds to `gpus.held[log.size[0] + i]`.
+    """
     for pod in pods:
         c = tables.pod_class[pod]
         node = tables.bound.node[pod]

@@ -6,7 +6,7 @@ adds that label in a namespace with a LocalQueue named "default". Source: pkg/co
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from functools import cached_property
 from typing import Any, Final
@@ -116,7 +116,8 @@ def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: S
     labels = job.inside("metadata", "labels")
     is_labeled = bool(labels.get(QUEUE_LABEL))
     # Without a queue label, admission is simulated only for a Job or CronJob in a namespace with a default queue.
-    if not is_labeled and (integration != _JOB_INTEGRATION or not scope.has_default_queue(namespace)):
+    is_in_queue = is_labeled or (integration == _JOB_INTEGRATION and scope.has_default_queue(namespace))
+    if not is_in_queue:
         return ", ".join(_kueue_keys(obj.content)) or scope.why_unlabeled_wait(namespace)
 
     # Any of Kueue's keys that the simulation does not read is a reason. The queue and priority labels count as read if
@@ -173,7 +174,11 @@ def admitted_controllers(before: Dump, dump: Dump, *, loses_nodes: bool) -> set[
     for obj in (*dump.of("Job"), *dump.of("Deployment")):
         # The simulated admission sets this field. It is an empty list if the pods get no node selectors of their own.
         assigned = obj.spec.get(ASSIGNED_NODES)
-        if assigned is not None and obj is not before.get(obj.kind, obj.full_name) and not (assigned and loses_nodes):
+        if assigned is None:
+            continue
+        is_changed = obj is not before.get(obj.kind, obj.full_name)
+        may_be_reassigned = bool(assigned) and loses_nodes
+        if is_changed and not may_be_reassigned:
             titles.add(obj.title)
     return titles
 
@@ -189,26 +194,33 @@ def report_gated_pods(
     scope = Scope(dump)
     with_workload = {owner for workload in dump.kueue_objects("Workload") for owner in owners_of(workload)}
     reasons: dict[str, str] = {}
-    # By workload, so that its template is searched once for all of its pods.
-    controllers: dict[str, list[ApiObject]] = {}
-    for name, workload in pods:
-        # Pairs of an owner to report, and a pod or pod template in which to look for Kueue's keys.
-        sources = []
-        if workload not in controllers:
-            controllers[workload] = [obj for kind in CONTROLLER_KINDS if (obj := dump.get(kind, workload))]
-            sources = [(obj, template_pod(obj)) for obj in controllers[workload]]
-        pod = dump.get("Pod", name)
-        if pod is not None and controllers[workload]:
-            sources.append((controllers[workload][0], pod))  # A webhook may have labeled the pod, and not its template.
-        elif pod is not None and owner_of(pod):
-            sources.append((pod, pod))
-        for owner, example in sources:
-            if not reasons.get(owner.title) and owner.title not in admitted:
-                is_job = owner.kind == "Job" and (QUEUE_LABEL in owner.labels or owner.title in with_workload)
-                reasons[owner.title] = _why_pod_is_gated(owner, example, scope, is_in_queued_job=is_job)
+    for owner, example in _owners_with_examples(pods, dump):
+        if reasons.get(owner.title) or owner.title in admitted:
+            continue
+        is_job = owner.kind == "Job" and (QUEUE_LABEL in owner.labels or owner.title in with_workload)
+        reasons[owner.title] = _why_pod_is_gated(owner, example, scope, is_in_queued_job=is_job)
     for title, reason in reasons.items():
         if reason:
             report.add("kueue-gated", f"{title} ({reason})")
+
+
+def _owners_with_examples(pods: Iterable[tuple[str, str]], dump: Dump) -> Iterator[tuple[ApiObject, ApiObject]]:
+    """Yield pairs of an object to report, and a pod or pod template in which to look for Kueue's keys.
+
+    The template of each workload is yielded only once. A pod whose owner is not in the dump is itself reported.
+    """
+    controllers: dict[str, list[ApiObject]] = {}  # by workload
+    for name, workload in pods:
+        if workload not in controllers:
+            controllers[workload] = [obj for kind in CONTROLLER_KINDS if (obj := dump.get(kind, workload))]
+            yield from [(obj, template_pod(obj)) for obj in controllers[workload]]
+        pod = dump.get("Pod", name)
+        if pod is None:
+            continue
+        if controllers[workload]:
+            yield controllers[workload][0], pod  # A webhook may have labeled the pod, and not its template.
+        elif owner_of(pod):
+            yield pod, pod
 
 
 def _why_pod_is_gated(owner: ApiObject, pod: ApiObject, scope: Scope, *, is_in_queued_job: bool) -> str:

@@ -49,23 +49,21 @@ def resume(controller: ApiObject, admitted: Sequence[Admitted], dump: Dump) -> N
     """Let a controller create the admitted pods, with the tolerations and node labels that Kueue gives them."""
     spec = controller.spec.inside("template", "spec")
     tolerations = spec.items("tolerations")
-    # Each entry of `admitted` gets its own copy of the template's node selector.
+    # By entry of `admitted`: the template's node selector, with the node labels of the entry's flavors added.
     selectors = [spec.pairs("nodeSelector") or {} for _ in admitted]
     for flavor in dump.kueue_objects("ResourceFlavor"):
-        # These are the dicts in `selectors`, not copies, so the update below adds the labels there.
-        flavor_selectors = [
-            selector for selector, pods in zip(selectors, admitted, strict=True) if flavor.name in pods.flavors
-        ]
-        for selector in flavor_selectors:
-            selector.update(flavor.spec.pairs("nodeLabels") or {})
-        if flavor_selectors:
+        users = [number for number, pods in enumerate(admitted) if flavor.name in pods.flavors]
+        for number in users:
+            selectors[number].update(flavor.spec.pairs("nodeLabels") or {})
+        if users:
             tolerations += flavor.spec.items("tolerations")
+    # The template holds the labels that all pods share. If the pods differ, each also gets a selector of its own.
     shared_labels = {
         key: value for key, value in selectors[0].items() if all(other.get(key) == value for other in selectors)
     }
-    # The template holds the labels that all pods share. If the pods differ, each also gets a selector of its own.
+    pods_differ = any(pods.leaves for pods in admitted) or any(selector != shared_labels for selector in selectors)
     assigned = []
-    if any(pods.leaves for pods in admitted) or any(selector != shared_labels for selector in selectors):
+    if pods_differ:
         for selector, pods in zip(selectors, admitted, strict=True):
             # Without a topology assignment, each pod has an empty leaf, which adds no labels.
             leaves = pods.leaves or [()] * pods.size

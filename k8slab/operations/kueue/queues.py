@@ -61,13 +61,7 @@ class DumpQueues:
             queue = "" if self.why_blocked(obj) else self.cluster_queue_of(obj)
         if queue not in self.scheduler.queues:
             return None
-        counts = pod_counts(obj)
-        pod_sets = []
-        for fields in obj.spec.items("podSets"):
-            name = fields.text("name") or "main"
-            content = {"metadata": obj.metadata.content, "spec": fields.inside("template", "spec").content}
-            pod = replace(obj, kind="Pod", content=content)
-            pod_sets.append(self.pod_set(name, counts[name], pod, workload_request(fields)))
+        pod_sets = self._pod_sets_of(obj)
         if reason := why_invalid(pod_sets):
             if not is_admitted:
                 self._report.add("kueue-gated", f"{job_title(obj)} ({reason})")
@@ -85,6 +79,17 @@ class DumpQueues:
             placement = held_nodes(obj, workload, self.scheduler.config, nodes) if nodes else None
             self.scheduler.admit(workload, _held_usage(workload, admission), {}, admitted_ns, placement)
         return workload
+
+    def _pod_sets_of(self, obj: ApiObject) -> list[PodSet]:
+        """Return the pod sets of a Workload. Each pod template is read as a pod with the Workload's metadata."""
+        counts = pod_counts(obj)
+        pod_sets = []
+        for fields in obj.spec.items("podSets"):
+            name = fields.text("name") or "main"
+            content = {"metadata": obj.metadata.content, "spec": fields.inside("template", "spec").content}
+            pod = replace(obj, kind="Pod", content=content)
+            pod_sets.append(self.pod_set(name, counts[name], pod, workload_request(fields)))
+        return pod_sets
 
     def submit(
         self, obj: ApiObject, title: str, queue: str, level: int, created_ns: int, pod_sets: Sequence[PodSet]

@@ -38,6 +38,9 @@ MAX_WHOLE_NODES: Final = 50
 # The share of a cost by which a bound may exceed it. HiGHS accepts errors of 1e-6 in its constraints.
 _ROUNDING_ERROR: Final = 1e-5
 _OPTIMAL: Final = 0  # the status of a solved problem in SciPy's result
+# SciPy's values for the integrality of the variables.
+_FRACTIONS: Final = 0
+_INTEGERS: Final = 1
 _STDOUT: Final = 1  # the file descriptor
 # If two threads silenced stdout at once, the second would restore the silenced one.
 _STDOUT_LOCK: Final = threading.Lock()
@@ -78,11 +81,12 @@ def demands(problem: Problem, pods: Mask, usable: Mask | bool = True) -> list[De
 
     # The first kind of demand: a set of nodes must have the resources for all pods that can run only within that set.
     # The sets are all allowed nodes, and then the masks with the most pods.
-    popular = np.argsort(-np.bincount(mask_of[pods], minlength=len(model.allowed)), kind="stable")[:_MAX_SETS]
+    pods_by_mask = np.bincount(mask_of[pods], minlength=len(model.allowed))
+    popular = np.argsort(-pods_by_mask, kind="stable")[:_MAX_SETS]
     found = []
     for nodes in (model.allowed.any(axis=0), *model.allowed[popular]):
-        # The pods whose mask has no node outside the set.
-        inside = pods & ~np.asarray((model.allowed & ~nodes).any(axis=1))[mask_of]
+        mask_reaches_outside = np.asarray((model.allowed & ~nodes).any(axis=1))
+        inside = pods & ~mask_reaches_outside[mask_of]
         for resource in problem.exact.tolist():
             amounts = np.where(inside, model.request[model.class_of, resource], 0).astype(np.float64)
             if total := amounts.sum():
@@ -116,17 +120,16 @@ def cheapest_cover(
     if not supply.shape[1]:
         return Cover(float(cost @ fewest), fewest)
     constraints = [LinearConstraint(sparse.csr_array(supply.T), lb=1 - 1e-9), *limits]
-    # The last argument of `solve` is 0 to allow fractions of nodes, and 1 for whole nodes.
-    relaxed = solve(cost, constraints, Bounds(fewest, most), 0)
+    relaxed = solve(cost, constraints, Bounds(fewest, most), _FRACTIONS)
     if relaxed.status != _OPTIMAL:
         return Cover(float(cost @ fewest), fewest)
     if relaxed.x[most > 1].sum() > MAX_WHOLE_NODES:
         # Only choose whether to round each count up or down. The bound remains that of the fractional solution.
-        rounded = solve(cost, constraints, Bounds(np.floor(relaxed.x + 1e-9), np.ceil(relaxed.x - 1e-9)), 1)
+        rounded = solve(cost, constraints, Bounds(np.floor(relaxed.x + 1e-9), np.ceil(relaxed.x - 1e-9)), _INTEGERS)
         if rounded.x is not None:
             return Cover(float(relaxed.fun), rounded.x)
     elif np.count_nonzero(fewest < most) <= _MAX_INTEGERS:
-        whole = solve(cost, constraints, Bounds(fewest, most), 1)
+        whole = solve(cost, constraints, Bounds(fewest, most), _INTEGERS)
         if whole.x is not None:
             return Cover(max(float(whole.mip_dual_bound), float(relaxed.fun)), whole.x)
     return Cover(float(relaxed.fun), relaxed.x)
@@ -145,36 +148,47 @@ def exact_removal(problem: Problem, cost: Floats, is_optional: Mask) -> tuple[fl
     np.add.at(at_home, (model.class_of, model.home), 1)
     most = np.array([_further_pods(problem, number, spare, at_home[number]) for number in range(classes)])
 
-    # The variables are whether each node stays, and then by class and node the number of pods that arrive.
-    # The first constraint places all pods of each class: those on the nodes that stay, plus those that arrive.
-    # The second lets pods arrive only on nodes that stay: arrivals - most * stays <= 0.
-    each_node = sparse.identity(nodes)
-    arriving = sparse.hstack([at_home, sparse.kron(sparse.identity(classes), np.ones((1, nodes)))])
-    only_open = sparse.vstack([sparse.diags(-row.astype(np.float64)) for row in most])
-    constraints = [
-        LinearConstraint(arriving, at_home.sum(axis=1), at_home.sum(axis=1)),
-        LinearConstraint(sparse.hstack([only_open, sparse.identity(nodes * classes)]), ub=0),
-    ]
-    for resource in problem.exact.tolist():
-        # The arrivals on each node must fit its spare capacity. Dividing by `unit` keeps the coefficients small.
-        unit = max(int(spare[:, resource].max()), 1)
-        used = sparse.kron(model.request[None, :, resource] / unit, each_node)
-        constraints.append(LinearConstraint(sparse.hstack([sparse.diags(-spare[:, resource] / unit), used]), ub=0))
+    # The first N variables say whether each node stays. The others are by class and node: the pods that arrive.
     # A node that is not optional has the lower bound 1, so it stays.
+    variable_cost = np.append(cost, np.zeros(most.size))
     lowest = np.append(~is_optional, np.zeros(most.size))
-    result = solve(
-        np.append(cost, np.zeros(most.size)), constraints, Bounds(lowest, np.append(np.ones(nodes), most)), 1
-    )
+    highest = np.append(np.ones(nodes), most)
+    constraints = _removal_constraints(problem, spare, at_home, most)
+    result = solve(variable_cost, constraints, Bounds(lowest, highest), _INTEGERS)
     if result.x is None:
         return 0.0, None
 
     # Hand out the arrivals of each class to its pods whose home node goes. Arrivals [2, 0, 1] give the nodes 0, 0, 2.
     values = np.round(result.x).astype(np.int64)
     is_open = values[:nodes] > 0
+    arrivals_by_class = values[nodes:].reshape(classes, nodes)
+    must_move = ~is_open[model.home]
     node_of = model.home.copy()
-    for number, arrivals in enumerate(values[nodes:].reshape(classes, nodes)):
-        node_of[(model.class_of == number) & ~is_open[model.home]] = np.repeat(np.arange(nodes), arrivals)
+    for pod_class, arrivals in enumerate(arrivals_by_class):
+        node_of[must_move & (model.class_of == pod_class)] = np.repeat(np.arange(nodes), arrivals)
     return float(result.mip_dual_bound), Solution(node_of, is_open)
+
+
+def _removal_constraints(problem: Problem, spare: Ints, at_home: Floats, most: Ints) -> list[LinearConstraint]:
+    """Return the constraints of `exact_removal`. Each matrix has columns for the stays, and then for the arrivals."""
+    classes, nodes = at_home.shape
+
+    # For each class: the pods on the nodes that stay, plus the pods that arrive, are all its pods.
+    class_sizes = at_home.sum(axis=1)
+    sum_over_nodes = sparse.kron(sparse.identity(classes), np.ones((1, nodes)))
+    constraints = [LinearConstraint(sparse.hstack([at_home, sum_over_nodes]), class_sizes, class_sizes)]
+
+    # For each class and node: pods arrive only if the node stays, so -most * stays + arrivals <= 0.
+    minus_most = sparse.vstack([sparse.diags(-row.astype(np.float64)) for row in most])
+    constraints.append(LinearConstraint(sparse.hstack([minus_most, sparse.identity(nodes * classes)]), ub=0))
+
+    # For each resource and node: -spare * stays + the requests of the arrivals <= 0.
+    for resource in problem.exact.tolist():
+        unit = max(int(spare[:, resource].max()), 1)  # Dividing by this keeps the coefficients small.
+        minus_spare = sparse.diags(-spare[:, resource] / unit)
+        requests = sparse.kron(problem.model.request[None, :, resource] / unit, sparse.identity(nodes))
+        constraints.append(LinearConstraint(sparse.hstack([minus_spare, requests]), ub=0))
+    return constraints
 
 
 def checked_bound(bound: float, cost: float) -> float:

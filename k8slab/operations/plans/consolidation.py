@@ -18,7 +18,7 @@ import math
 from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -71,6 +71,13 @@ _VIRTUAL: Final = Cause("it is a virtual node")
 _NEEDED_BY_CRON_JOB: Final = "the next run of this CronJob needs the node"
 _NOT_DRAINABLE: Final = Cause("it could go with chosen destinations, but no drain of it was verified")
 _NEEDED_IN_REPLAY: Final = Cause("the replay of the new requests needs it")
+
+
+class _Verified(NamedTuple):
+    """A solution that passes the filters, and its moved pods in an order in which each passes them."""
+
+    solution: Solution
+    moved: Ints
 
 
 def consolidate(
@@ -128,9 +135,7 @@ class Consolidation:
         # A node that must stay costs 0, because it is the same in every solution.
         self._cost = np.where(self._is_optional, 1.0 if prices is None else self._prices(prices), 0.0)
         # The model has the pods that may have to move. All other pods only reduce the capacity of their nodes.
-        rows = cluster.relocating[self._is_optional[cluster.state.pod_node[cluster.relocating]]]
-        if reserves.survive:  # The nodes that must stay can be lost too.
-            rows = cluster.relocating[[bool(cluster.pods[row].workload) for row in cluster.relocating.tolist()]]
+        rows = self._movable_rows()
         home = cluster.state.pod_node[rows].astype(np.int64)
         self._problem = read_problem(cluster.policy, self._without(rows), cluster.state.pod_columns(rows), home)
         self._rows = rows[self._problem.order]
@@ -139,16 +144,27 @@ class Consolidation:
         # By node, why a verification has kept it. `_verified` and its helpers write this, and `_causes` reads it.
         self._rejections: dict[int, Cause] = {}
 
+    def _movable_rows(self) -> Ints:
+        """Return the state rows of the pods that may have to move."""
+        cluster = self._cluster
+        rows = cluster.relocating
+        if self._reserves.survive:
+            # The nodes that must stay can be lost too, so every pod of a workload may have to move.
+            has_workload = [bool(cluster.pods[row].workload) for row in rows.tolist()]
+            return np.asarray(rows[has_workload])
+        nodes = cluster.state.pod_node[rows]
+        return np.asarray(rows[self._is_optional[nodes]])
+
     def plan(self) -> ConsolidationPlan:
         """Search, verify the result, and find the nodes that a plain drain empties."""
         cluster = self._cluster
         found, lowest_cost = self._search()
         best, moved = self._best_verified(found)
-        closed = cluster.nodes.alive & ~best.is_open
         reserves = self._reserves
         search = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort, reserves)
-        drain = search.run(closed)
-        best, moved = self._as_drained(drain, best) or (best, moved)
+        drain = search.run(closed=cluster.nodes.alive & ~best.is_open)
+        if (drained := self._as_drained(drain, best)) is not None:
+            best, moved = drained
         closed = cluster.nodes.alive & ~best.is_open
         end = None if drain.rehearsal is None else drain.rehearsal.end
         stranded = reserves.stranded(end)
@@ -188,21 +204,22 @@ class Consolidation:
             given_up=() if end is None else self._given_up(end),
         )
 
-    def _best_verified(self, found: Solution) -> tuple[Solution, Ints]:
+    def _best_verified(self, found: Solution) -> _Verified:
         """Return the result of `_verified` for a solution, or for a later search if that keeps fewer nodes."""
         results = [self._verified(found)]
-        for _ in range(_SEARCHES_WITH_CRON_JOBS if self._reserves.cron_jobs.needed else 1):
+        further_searches = _SEARCHES_WITH_CRON_JOBS if self._reserves.cron_jobs.needed else 1
+        for _ in range(further_searches):
             # The nodes that the last search closed, but that its verification had to keep.
-            rejected = results[-1][0].is_open & ~found.is_open
+            rejected = results[-1].solution.is_open & ~found.is_open
             if not rejected.any() or self._effort.interrupted:
                 break
             # A rule that the search does not know keeps these nodes. Other nodes may be able to go in their place.
             self._fleet = self._fleet._replace(is_optional=self._fleet.is_optional & ~rejected)
-            found = self._search()[0]
+            found, _lowest = self._search()
             results.append(self._verified(found))
-        return min(results, key=lambda item: self._cost[item[0].is_open].sum())
+        return min(results, key=lambda item: self._cost[item.solution.is_open].sum())
 
-    def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> tuple[Solution, Ints] | None:
+    def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> _Verified | None:
         """Return the result of `_verified` for the nodes that the drain leaves, if they should replace `best`.
 
         They should if they differ from the nodes of `best`, cost no more, and pass the verification unchanged.
@@ -211,8 +228,8 @@ class Consolidation:
         saves_less = self._cost[after.is_open].sum() > self._cost[best.is_open].sum() + TOLERANCE
         if drain.answer is None or saves_less or (after.is_open == best.is_open).all():
             return None
-        solution, moved = self._verified(after)
-        return (solution, moved) if (solution.is_open == after.is_open).all() else None
+        verified = self._verified(after)
+        return verified if (verified.solution.is_open == after.is_open).all() else None
 
     def _after(self, drain: ConfirmedDrain) -> Solution:
         """Return the nodes that a drain leaves, with the pods where the scheduler puts them."""
@@ -285,7 +302,8 @@ class Consolidation:
         packing = problem.packing(model.home, alive, self._effort.seed)
         search = new_search(fleet, packing)
         if fleet.domains:
-            # With a spare node that is open already, this exempts the pods that cannot survive a loss now either.
+            # Exempt the pods that cannot survive a loss now either. `first_stranded` exempts pods only if it is given
+            # spare nodes, so it gets one that is open already, which adds no capacity.
             first_stranded(model, packing, fleet, search, 0, np.flatnonzero(alive)[:1])
         lowest = 0.0
         with self._effort.interruptible():
@@ -308,7 +326,7 @@ class Consolidation:
                 bound, exact = exact_removal(problem, fleet.cost, fleet.is_optional)
                 lowest = max(lowest, self._rounded(bound))
                 if exact is not None and not fleet.domains:
-                    exact = self._verified(exact._replace(is_open=exact.is_open & alive))[0]
+                    exact = self._verified(exact._replace(is_open=exact.is_open & alive)).solution
                     best = min(best, exact, key=lambda item: fleet.cost[item.is_open].sum())
         return best, lowest
 
@@ -316,12 +334,14 @@ class Consolidation:
         """Round a lower bound up if it counts nodes."""
         return bound if self._has_prices else math.ceil(bound - TOLERANCE)
 
-    def _verified(self, solution: Solution) -> tuple[Solution, Ints]:
-        """Return a solution that passes the filters and has room for the CronJobs, and its moved pods in order."""
+    def _verified(self, solution: Solution) -> _Verified:
+        """Return a solution that passes the filters and has room for the CronJobs.
+
+        While a CronJob lacks room, each round sets more capacity aside for it, which the moved pods may not use. If
+        there is no more to set aside, the round keeps more nodes instead. It then verifies the moves again.
+        """
         cron_jobs = self._reserves.cron_jobs
-        # By resource and node, the capacity that is set aside for CronJobs. While a CronJob lacks room, each round sets
-        # more aside, or else keeps more nodes, and verifies the moves again.
-        held = np.zeros_like(self._cluster.nodes.allocatable)
+        held = np.zeros_like(self._cluster.nodes.allocatable)  # by resource and node, the capacity that is set aside
         solution, moved = self._filtered(solution, held)
         while cron_jobs.needed and not solution.is_open[self._is_optional].all():
             after = self._cluster.after_moves(self._rows[moved], solution.node_of[moved])
@@ -329,18 +349,18 @@ class Consolidation:
             if not missing:
                 break
             name, pods = missing.most_common(1)[0]
-            is_open = solution.is_open.copy()
-            more = np.maximum(held, cron_jobs.held_on(solution.is_open, missing))
-            if (more == held).all():  # Moving pods away from the open nodes does not help.
-                solution.is_open[self._more_for_cron_job(name, pods, is_open)] = True
-            held = more
+            was_open = solution.is_open.copy()
+            now_held = np.maximum(held, cron_jobs.held_on(solution.is_open, missing))
+            if (now_held == held).all():
+                solution.is_open[self._more_for_cron_job(name, pods, was_open)] = True
+            held = now_held
             solution, moved = self._filtered(solution, held)
-            kept = np.flatnonzero(solution.is_open & ~is_open).tolist()
-            self._rejections |= dict.fromkeys(kept, Cause(_NEEDED_BY_CRON_JOB, name))
-        return solution, moved
+            newly_kept = np.flatnonzero(solution.is_open & ~was_open).tolist()
+            self._rejections |= dict.fromkeys(newly_kept, Cause(_NEEDED_BY_CRON_JOB, name))
+        return _Verified(solution, moved)
 
-    def _filtered(self, solution: Solution, held: Ints) -> tuple[Solution, Ints]:
-        """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node.
+    def _filtered(self, solution: Solution, held: Ints) -> _Verified:
+        """Return a solution that passes the filters. Each round tries all moves, and keeps more nodes if some fail.
 
         held : int64[R, N]  the resources that the moved pods may not use
         """
@@ -348,28 +368,33 @@ class Consolidation:
         home = self._problem.model.home
         is_open = self._with_total_headroom(solution.is_open)
         while True:
-            # Each round tries all moves, and keeps more nodes if some fail. `moved` holds pods of the model, and
-            # `rejected` and the keys of `reasons` are positions in `moved`.
+            # `rows` and `homes` are by position in `moved`. `rejected` and the keys of `reasons` are such positions.
             moved = np.flatnonzero(~is_open[home])
             rows = self._rows[moved]
+            homes = home[moved]
             if rejected := cluster.beyond_retries(rows):
                 reasons = dict.fromkeys(rejected, WORDING[BlockCause.JOB_FAILS].text)
             else:
-                nodes = self._without(rows)
-                nodes = replace(nodes, allocatable=nodes.allocatable - held)
-                verifier = Verifier(cluster.policy, nodes, cluster.state.pod_columns(rows))
+                verifier = self._verifier(rows, held)
                 rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
                 if not rejected:
                     node_of = home.copy()
                     node_of[moved] = verifier.node_of
-                    return Solution(node_of, is_open), moved[verifier.sequence]
+                    return _Verified(Solution(node_of, is_open), moved[verifier.sequence])
                 reasons = {pod: verifier.obstacle(pod, is_open) for pod in rejected[:_MAX_EXPLAINED]}
-            for pod, reason in reasons.items():
-                self._rejections[int(home[moved[pod]])] = Cause(reason, cluster.subject(int(rows[pod])))
+            for position, reason in reasons.items():
+                self._rejections[int(homes[position])] = Cause(reason, cluster.subject(int(rows[position])))
             # Keep only a share of the rejected pods' nodes, because each can also take rejected pods from the others.
-            homes = np.unique(home[moved[rejected]])
+            rejected_homes = np.unique(homes[rejected])
             share = _KEPT_SHARE_FOR_CRON_JOBS if held.any() else _KEPT_SHARE
-            is_open[homes[: math.ceil(len(homes) * share)]] = True
+            kept_count = math.ceil(len(rejected_homes) * share)
+            is_open[rejected_homes[:kept_count]] = True
+
+    def _verifier(self, rows: Ints, held: Ints) -> Verifier:
+        """Return a verifier for the moves of the pods in `rows`, on nodes that lack the resources `held`."""
+        nodes = self._without(rows)
+        reduced = replace(nodes, allocatable=nodes.allocatable - held)
+        return Verifier(self._cluster.policy, reduced, self._cluster.state.pod_columns(rows))
 
     def _more_for_cron_job(self, name: str, pods: int, is_open: Mask) -> Ints:
         """Return further nodes to keep, at least one, that together have room for `pods` pods of a CronJob."""

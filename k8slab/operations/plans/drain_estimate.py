@@ -53,6 +53,7 @@ class DrainEstimate:
         self._random = np.random.default_rng(seed)
         self._packing = problem.packing(problem.model.home, cluster.nodes.alive, seed)
         self._scoring = _scoring(cluster, problem, rows, headroom)
+        # The scheduler does not know the headroom, so the estimate counts it as free.
         self._packing.free[:, self._scoring.resources] += self._scoring.headroom
         self.simulated = _simulated_orders(cluster, rows, problem.model.home, self._scoring.workload_of)
 
@@ -132,6 +133,7 @@ def _simulated_orders(cluster: Settled, rows: Ints, home: Ints, workload_of: Int
     for number, pods in evictor.budgets.group_by_budget(rows).items():
         budget_of[pods] = len(allowed)
         allowed.append(max(evictor.budgets.status(number, world.clock.now()).disruptions_allowed, 1))
+    _, priority_rank = np.unique(-state.pod_columns(rows).priority.astype(np.int64), return_inverse=True)
     return Orders(
         pods=np.array([backward if number % 2 else forward for number in numbers]),
         node_start=np.append(0, np.cumsum(np.bincount(home, minlength=len(cluster.nodes)))),
@@ -139,7 +141,8 @@ def _simulated_orders(cluster: Settled, rows: Ints, home: Ints, workload_of: Int
         first_row=len(state.pod_node),
         counts=counts,
         is_simultaneous=np.ones(len(numbers), dtype=np.bool_),
-        rank_of=np.unique(-state.pod_columns(rows).priority.astype(np.int64), return_inverse=True)[1],
+        rank_of=priority_rank,
+        # A StatefulSet replaces a pod only once it is gone, which takes its grace period.
         wait_of=np.where(is_stateful, evictor.grace_periods_ns(rows) // RETRY_NS, 0),
         budget_of=budget_of,
         allowed=np.array(allowed, dtype=np.int64),
@@ -151,7 +154,9 @@ def _scoring(cluster: Settled, problem: Problem, rows: Ints, headroom: Ints) -> 
     state = cluster.state
     zones, zone_of = np.unique(cluster.label(ZONE), return_inverse=True)
     staying = np.setdiff1d(cluster.relocating, rows)
-    workload_of = np.unique(state.pod_owner[np.append(rows, staying)], return_inverse=True)[1]
+    # Number the workloads from 0. `workload_of` has the pods of the model first, and then the pods that stay.
+    owners = state.pod_owner[np.append(rows, staying)]
+    _, workload_of = np.unique(owners, return_inverse=True)
     # One entry for each pod: a pod of the model by its number, and a pod that stays as ~node, which is negative.
     # `Scoring` gets these entries sorted by workload, and `workload_start` says where each workload begins.
     replicas = np.append(np.arange(len(rows)), ~state.pod_node[staying].astype(np.int64))

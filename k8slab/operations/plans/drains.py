@@ -172,27 +172,39 @@ class DrainSearch:
                 self._exclude_unevaluated(self._is_optional)
                 continue
             failures += 1
-            # The estimate misses a rule about the pods of a node that fails twice.
-            failed = nodes[blame > 0]
-            self._is_optional[failed[has_failed[failed]]] = False
-            has_failed[failed] = True
-            excess = failures - self._careful_simulations
-            # Give up at least one node. Beyond the careful simulations, give up at least 1, 2, 4, ... nodes.
-            dropped = max(2 ** max(excess - 1, 0), len(failed) // _RELIEF)
-            nodes = self._reduced(nodes, blame, dropped)
-            if failures > 1 and harms and all(harm.cron_job for harm in harms):
+            blamed = nodes[blame > 0]
+            # If a node fails twice, the estimate misses a rule about its pods, so the node must stay.
+            blamed_again = blamed[has_failed[blamed]]
+            self._is_optional[blamed_again] = False
+            has_failed[blamed] = True
+            nodes = self._reduced(nodes, blame, self._nodes_to_give_up(failures, len(blamed)))
+            harms_only_cron_jobs = bool(harms) and all(harm.cron_job for harm in harms)
+            if failures > 1 and harms_only_cron_jobs:
                 # The estimate does not keep room for CronJobs, so a walk would fill the nodes again.
                 ceiling = float(self._cost[nodes].sum())
-            walks = _LATER_WALKS if excess <= 0 else 0
-            if walks:
+            if failures <= self._careful_simulations:
+                walks = _LATER_WALKS
                 self._orders = self._estimate.with_shuffled(self._orders, failures, by_node=False)
+            else:
+                walks = 0
+
+    def _nodes_to_give_up(self, failures: int, blamed_count: int) -> int:
+        """Return how many nodes a drain loses after a failed simulation.
+
+        The least number is 1. After the careful simulations, it is 1, 2, 4 and so on for each further failure.
+        """
+        doublings = max(failures - self._careful_simulations - 1, 0)
+        return max(1 << doublings, blamed_count // _RELIEF)
 
     def _gentlest(self, nodes: Ints, *, is_doubtful: bool) -> tuple[Ints, _Simulated]:
         """Return a confirmed drain of the same cost that disturbs less, or else this one, and its simulation.
 
+        An exchange replaces some nodes of the drain by others. The nodes that it brings in have "joined" the drain.
+
         is_doubtful : whether to simulate `nodes` before any exchange. This costs an extra simulation if `nodes` is
                       harmless, and saves one otherwise
         """
+        # `nodes` is simulated at most once, and only when the result is needed.
         simulate_given = cache(lambda: self._effort.verify(partial(self._simulate, nodes)))
         if is_doubtful and not simulate_given().is_harmless:
             return nodes, simulate_given()
@@ -244,7 +256,9 @@ class DrainSearch:
         cluster = self._cluster
         is_open = cluster.nodes.alive.copy()
         is_open[nodes] = False
-        if cluster.beyond_retries(self._fragile[~is_open[cluster.state.pod_node[self._fragile]]]):
+        fragile_nodes = cluster.state.pod_node[self._fragile]
+        evicted_fragile = self._fragile[~is_open[fragile_nodes]]
+        if cluster.beyond_retries(evicted_fragile):
             return False
         return self._reserves.is_kept_in_total(is_open) and self._reserves.cron_jobs.may_fit(is_open)
 
@@ -268,13 +282,16 @@ class DrainSearch:
     def _protect_jobs(self, closed: Mask) -> None:
         """Of a Job that cannot lose all its pods, evict only those that the verified plan moves."""
         owners = self._cluster.state.pod_owner[self._rows]
-        homes = self._home[np.isin(owners, owners[self._cluster.beyond_retries(self._rows)])]
+        fragile_jobs = owners[self._cluster.beyond_retries(self._rows)]
+        homes = self._home[np.isin(owners, fragile_jobs)]
         self._is_optional[homes] &= closed[homes]
 
     def _protect_cron_jobs(self, closed: Mask) -> None:
         """Keep the walks away from enough of the verified plan's nodes to hold each CronJob."""
         cron_jobs = self._reserves.cron_jobs
-        self._is_optional &= ~cron_jobs.held_on(self._cluster.nodes.alive & ~closed, cron_jobs.needed).any(axis=0)
+        staying = self._cluster.nodes.alive & ~closed
+        held = cron_jobs.held_on(staying, cron_jobs.needed)  # by resource and node
+        self._is_optional &= ~held.any(axis=0)
 
     def _largest_pods_first(self, nodes: Ints) -> Ints:
         """Sort nodes by their largest pod. The model numbers its pods from the largest down."""
@@ -363,11 +380,12 @@ class DrainSearch:
 
     def _exclude_unevaluated(self, may_go: Mask) -> None:
         """Keep the nodes of the workloads whose new pods cannot be evaluated. Halving finds those workloads."""
-        subjects = np.unique([self._cluster.subject(row) for row in self._rows.tolist()], return_inverse=True)[1]
-        groups = [np.unique(subjects)]
+        names = [self._cluster.subject(row) for row in self._rows.tolist()]
+        _, workload_of_pod = np.unique(names, return_inverse=True)
+        groups = [np.unique(workload_of_pod)]
         while groups:
             group = groups.pop()
-            pods = np.isin(subjects, group)
+            pods = np.isin(workload_of_pod, group)
             if not may_go[self._home[pods]].any() or not self._cluster.unevaluated(self._rows[pods]):
                 continue
             if len(group) == 1:
