@@ -264,6 +264,7 @@ class KubernetesOrchestrator:
                 return self.scheduler.schedule_pod(pod)
             defaulted = self._services.admitted_pods.admit(pod)
             placed = self.scheduler.schedule_pod(defaulted)
+            # The caller's pod gets the defaults of a limit range only if it was stored, either bound or pending.
             if defaulted is not pod and (placed or self.pods.get_pod(pod.pod_id) is not None):
                 update(pod, defaulted)
             return placed
@@ -496,7 +497,8 @@ class KubernetesOrchestrator:
         """
         given = {"max_surge": max_surge, "max_unavailable": max_unavailable}
         limits: dict[str, Any] = {key: value for key, value in given.items() if value is not None}
-        if template is None and replicas is None and not limits and not isinstance(name, Pod):
+        has_one_argument = template is None and replicas is None and not limits
+        if has_one_argument and not isinstance(name, Pod):
             manifests = self._services.read(name)
             with self._changing():
                 return self._services.apply(manifests)

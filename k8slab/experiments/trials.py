@@ -52,7 +52,9 @@ class Omissions:
     def ranked(self) -> Mask:
         """bool[variants]: the means that can be ranked. A seed that all variants lost favors none of them."""
         lost_by_all = (self.lost | ~self.runs).all(axis=0)
-        ranked: Mask = self.used.any(axis=1) & ~self.understated & ~(self.lost & ~lost_by_all).any(axis=1)
+        lost_another_seed = (self.lost & ~lost_by_all).any(axis=1)
+        has_value = self.used.any(axis=1)
+        ranked: Mask = has_value & ~self.understated & ~lost_another_seed
         return ranked
 
     def differ(self, baselines: Ints) -> Mask:
@@ -197,8 +199,8 @@ class Trials:
         if metric not in self._intervals:
             values = self.values(metric)
             rows = []
-            # Each sample holds the values of one variant that its mean uses.
-            for sample in map(np.compress, self.omissions(metric).used, values):
+            for variant_values, is_used in zip(values, self.omissions(metric).used, strict=True):
+                sample = variant_values[is_used]
                 interval = astuple(statistics.mean_interval(sample, self.blocks)) if len(sample) else (np.nan,) * 3
                 rows.append((metric, *interval, len(sample)))
             frame = pd.DataFrame(rows, columns=list(_SUMMARY_COLUMNS))
@@ -234,42 +236,47 @@ class Trials:
 
     def differences(self, baselines: Ints, describe: Callable[[int], str], metric: str | None) -> pd.DataFrame:
         """Return each variant's paired difference from the variant with the number in `baselines`, by metric."""
-        # The columns of the seeds to use: all if `pairwise`, and otherwise those that all variants finished.
-        ascending = np.argsort(self.seeds)
-        seeds: Any = slice(None) if self.pairwise else ascending[self.finished[:, ascending].all(axis=0)]
+        seeds = self._paired_seeds()
         rows = []
-        numbers = []  # the variant of each row
+        row_variants = []
         self.warn(metric)
         for name in self.select(metric):
             values = self.values(name)[:, seeds]
-            # By variant, the seeds for which both it and its baseline have a value. `others` are the variants to
-            # compare: those with such a pair that are not their own baseline. `exact` and `gaps` follow `others`.
+            # By variant, the number of seeds for which both it and its baseline have a value.
             pairs = np.isfinite(values - values[baselines]).sum(axis=1)
-            others = np.flatnonzero((baselines != np.arange(len(baselines))) & (pairs > 0))
-            exact = self.seed_independent[others] & self.seed_independent[baselines[others]]
-            gaps = statistics.paired_differences(
-                values[others], values[baselines[others]], exact=exact, blocks=self.blocks
-            )
-            omissions = self.omissions(name)
-            understated = (omissions.understated | omissions.understated[baselines])[others]
-            is_unequal = np.array([gap.verdict != "equal" for gap in gaps], dtype=np.bool_)
-            # The remaining values cannot decide, because the omitted values could reverse the difference.
-            for position in np.flatnonzero(omissions.differ(baselines)[others] | (understated & is_unequal)).tolist():
-                gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
-            numbers += others.tolist()
-            rows += [
-                (
-                    describe(baselines[other]),
-                    name,
-                    *astuple(gap.interval),
-                    gap.p_value,
-                    gap.distinguishable,
-                    gap.verdict,
-                    pairs[other],
-                )
-                for other, gap in zip(others, gaps, strict=True)
-            ]
-        return self._with_keys(pd.DataFrame(rows, columns=list(_DIFFERENCE_COLUMNS), index=numbers))
+            has_other_baseline = baselines != np.arange(len(baselines))
+            compared = np.flatnonzero(has_other_baseline & (pairs > 0))
+            gaps = self._gaps(name, values, compared, baselines)
+            for variant, gap in zip(compared.tolist(), gaps, strict=True):
+                baseline = describe(baselines[variant])
+                test = (gap.p_value, gap.distinguishable, gap.verdict)
+                rows.append((baseline, name, *astuple(gap.interval), *test, pairs[variant]))
+                row_variants.append(variant)
+        return self._with_keys(pd.DataFrame(rows, columns=list(_DIFFERENCE_COLUMNS), index=row_variants))
+
+    def _paired_seeds(self) -> Any:
+        """Return an index of the seeds to compare: all if `pairwise`, and else those that all variants finished."""
+        if self.pairwise:
+            return slice(None)
+        ascending = np.argsort(self.seeds)
+        finished_by_all = self.finished[:, ascending].all(axis=0)
+        return ascending[finished_by_all]
+
+    def _gaps(self, metric: str, values: Floats, compared: Ints, baselines: Ints) -> list[statistics.Difference]:
+        """Return the difference of each variant in `compared` from its baseline. `values` is by variant and seed."""
+        their_baselines = baselines[compared]
+        exact = self.seed_independent[compared] & self.seed_independent[their_baselines]
+        gaps = statistics.paired_differences(values[compared], values[their_baselines], exact=exact, blocks=self.blocks)
+
+        # A difference is undecided if the values that the two means omit could reverse it.
+        omissions = self.omissions(metric)
+        omit_other_runs = omissions.differ(baselines)[compared]
+        is_understated = omissions.understated[compared] | omissions.understated[their_baselines]
+        is_unequal = np.array([gap.verdict != "equal" for gap in gaps], dtype=np.bool_)
+        is_undecided = omit_other_runs | (is_understated & is_unequal)
+        for position in np.flatnonzero(is_undecided).tolist():
+            gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
+        return gaps
 
     def differences_from(self, baseline: str | None, metric: str | None) -> pd.DataFrame:
         """Return `differences` from the variant with this name, by default the first."""

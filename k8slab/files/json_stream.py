@@ -117,7 +117,8 @@ class _Buffer:
         """Consume one complete value."""
         self.peek()
         # Read ahead if little text is left and much has been consumed, so that the value is rarely cut off.
-        if len(self._text) - self._position < _LOOKAHEAD < self._position:
+        unconsumed = len(self._text) - self._position
+        if unconsumed < _LOOKAHEAD and self._position > _LOOKAHEAD:
             self._grow()
         while True:
             try:
@@ -150,8 +151,10 @@ class _Buffer:
     def _location(self) -> tuple[int, int]:
         """Return the line and the column of the current position in the whole input, both from 1."""
         lines = _count_lines(self._text[: self._position])
-        column = self._position - self._text.rfind("\n", 0, self._position) if lines else self._column + self._position
-        return self._line + lines, column
+        if lines == 0:
+            return self._line, self._column + self._position
+        last_line_break = self._text.rfind("\n", 0, self._position)
+        return self._line + lines, self._position - last_line_break
 
     def _grow(self) -> bool:
         """At least double the unconsumed text, so that a long value is parsed few times. Return False at the end."""

@@ -218,8 +218,8 @@ class AppendLog:
 
     def _ends_with_newline(self) -> bool:
         with _reporting(_writing(self._path)), self._path.open("rb") as file:
-            # The inner call returns the size of the file. Read only the last byte.
-            file.seek(max(file.seek(0, os.SEEK_END) - 1, 0))
+            size = file.seek(0, os.SEEK_END)
+            file.seek(max(size - 1, 0))
             return file.read() in (b"", b"\n")
 
     def append(self, line: str) -> None:

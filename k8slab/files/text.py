@@ -166,7 +166,8 @@ def decode_chunks(chunks: Iterator[bytes], name: str) -> Iterator[str]:
                 break
             except UnicodeDecodeError:
                 # Retry with the next encoding, including the bytes that the failed decoder had buffered.
-                chunk = decoders.pop(0).getstate()[0] + chunk
+                buffered, _ = decoders.pop(0).getstate()
+                chunk = buffered + chunk
                 if not decoders:
                     raise _not_text(name, encodings[0]) from None
         yield text if number else text.lstrip("\ufeff")

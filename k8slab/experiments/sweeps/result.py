@@ -103,7 +103,8 @@ class Sweep(TrialResult):
         combinations = self._combinations[succeeded]
         # By combination and seed. A run that is missing after an interruption has not failed.
         failed = np.zeros((len(numbers), len(self.seeds)), dtype=np.bool_)
-        failed[self._combinations, pd.Index(self.seeds).get_indexer(self.frame["seed"])] = ~succeeded
+        seed_positions = pd.Index(self.seeds).get_indexer(self.frame["seed"])
+        failed[self._combinations, seed_positions] = ~succeeded
         # This many identical runs show that the seed does not affect a combination.
         exact = statistics.seeds_needed(1)
         return Trials(keys, self.seeds, self.metrics, runs, combinations, exact, pairwise=True, failed=failed)
@@ -180,12 +181,7 @@ class Sweep(TrialResult):
             baseline = first if self.queue_parameter is None else {self.queue_parameter: first[self.queue_parameter]}
         if not isinstance(baseline, Mapping):
             raise InputError(f"baseline is {baseline!r}; expected parameter values, such as {first}")
-        numbers = np.arange(math.prod(self._shape)).reshape(self._shape)
-        # Reduce the axis of each baseline parameter to the baseline's value. Broadcasting then repeats that value.
-        for name, value in baseline.items():
-            numbers = numbers.take([self.position(name, value)], axis=list(self.grid).index(name))
-        baselines = np.broadcast_to(numbers, self._shape).ravel()
-        return self.trials.differences(baselines, self.describe, self._checked(metric))
+        return self.trials.differences(self._baselines(baseline), self.describe, self._checked(metric))
 
     def position(self, parameter: str, value: Label) -> int:
         """Return the index of a value in `grid`.
@@ -262,10 +258,13 @@ class Sweep(TrialResult):
         failed = np.flatnonzero(self.frame[ERROR].notna())
         if not len(failed):
             return ""
-        run = self.describe(self._combinations[failed[0]]), f"seed={self.frame['seed'].iloc[failed[0]]}"
+        first = failed[0]
+        parameters = self.describe(self._combinations[first])  # "" if the grid has no parameters
+        seed = f"seed={self.frame['seed'].iloc[first]}"
+        settings = f"{parameters}, {seed}" if parameters else seed
         return (
             f"{len(failed):,} of {counted(len(self.frame), 'run')} failed. "
-            f"The first, with {', '.join(filter(None, run))}: {self.frame[ERROR].iloc[failed[0]]}"
+            f"The first, with {settings}: {self.frame[ERROR].iloc[first]}"
         )
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
@@ -380,6 +379,18 @@ class Sweep(TrialResult):
         for name, labels in self.grid.items():
             combinations = combinations * len(labels) + pd.Index(list(labels)).get_indexer(self.frame[name])
         return combinations
+
+    def _baselines(self, baseline: Mapping[str, Label]) -> Ints:
+        """Return for each combination the number of the combination that has the values of `baseline` instead.
+
+        A 2 x 3 grid has the numbers [[0, 1, 2], [3, 4, 5]]. If `baseline` has the first value of the second parameter,
+        only the column [[0], [3]] is kept. Repeating it across the grid gives the result [0, 0, 0, 3, 3, 3].
+        """
+        numbers = np.arange(math.prod(self._shape)).reshape(self._shape)
+        for name, value in baseline.items():
+            position = self.position(name, value)
+            numbers = numbers.take([position], axis=list(self.grid).index(name))
+        return np.broadcast_to(numbers, self._shape).ravel()
 
     def _checked(self, metric: str | None) -> str | None:
         """Return the argument. If the sweep has no metrics at all, raise UnknownName with the failures as the hint."""

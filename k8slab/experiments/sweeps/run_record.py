@@ -36,11 +36,13 @@ class SweepRecord:
         """Record a run. A failed run has no sentences."""
         if outcome.error:
             return
-        setup = outcome.setup_sentences if self._shared_setup is None else self._shared_setup
-        self._shared_setup = [sentence for sentence in setup if sentence in outcome.setup_sentences]
+        shared_so_far = outcome.setup_sentences if self._shared_setup is None else self._shared_setup
+        self._shared_setup = [sentence for sentence in shared_so_far if sentence in outcome.setup_sentences]
         combination = run // self._seeds
-        self._varies_by_seed |= self._sentences.get(combination, outcome.input_sentences) != outcome.input_sentences
-        if run <= self._first_run.get(combination, run):
+        is_new = combination not in self._first_run
+        if not is_new and self._sentences[combination] != outcome.input_sentences:
+            self._varies_by_seed = True
+        if is_new or run <= self._first_run[combination]:
             self._first_run[combination] = run
             self._sentences[combination] = outcome.input_sentences
         for caution in outcome.cautions:

@@ -100,8 +100,12 @@ def _sharing_datasets(scenario: Scenario, known: dict[str, Any]) -> Scenario:
 
 
 def _assign(table: dict[str, Any], key: str, value: Any) -> None:
-    """Set a dotted key. Missing tables are created; the scenario reader rejects a misspelled one."""
-    steps = key.split(".")
+    """Set a dotted key. Missing tables are created; the scenario reader rejects a misspelled one.
+
+    In an array of tables, one part of the key selects a table. For example, "deployment.web.replicas" sets `replicas`
+    in the table of the array `deployment` whose name is "web".
+    """
+    steps = key.split(".")  # the parts of the key that remain
     node: Any = table
     while True:
         if isinstance(node, list):

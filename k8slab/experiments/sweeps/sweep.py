@@ -110,8 +110,7 @@ def sweep(
     values = checked_grid(grid, len(all_seeds))
     _check_function(function, list(values), metrics or {})
     plan = Plan(
-        # A `functools.partial` has the name of its `func`, and "<lambda>" loses its brackets.
-        name=getattr(getattr(function, "func", function), "__name__", type(function).__name__).strip("<>"),
+        name=_function_name(function),
         function=function,
         grid={name: tuple(labeled) for name, labeled in values.items()},
         argument_names=tuple(values),
@@ -125,6 +124,13 @@ def sweep(
         if output is not None:
             replace_earlier_result(output, result.report)
         return result
+
+
+def _function_name(function: Callable[..., Any]) -> str:
+    """Return the name of a function, or the class name of another callable. "<lambda>" loses its brackets."""
+    named = getattr(function, "func", function)  # A `functools.partial` has the name of its `func`.
+    name: str = getattr(named, "__name__", type(function).__name__)
+    return name.strip("<>")
 
 
 def _check_function(function: Any, parameters: Sequence[str], metrics: CustomMetrics) -> None:
@@ -223,7 +229,8 @@ class _Runs:
         plan = self._plan
         finished = self.table.finished
         # Seed by seed, so that an interrupted sweep has paired runs, and the remaining time is a fair estimate.
-        by_seed = np.arange(len(finished)).reshape(-1, len(plan.seeds)).T.ravel()
+        by_combination_and_seed = np.arange(len(finished)).reshape(-1, len(plan.seeds))
+        by_seed = by_combination_and_seed.T.ravel()
         missing: Any = by_seed[~finished[by_seed]]
         label = f"resuming after {counted(int(finished.sum()), 'run')}" if finished.any() else "sweeping"
         try:

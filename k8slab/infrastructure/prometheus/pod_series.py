@@ -102,28 +102,42 @@ def _merged(group: list[LabeledSeries], name: str, origin: str) -> tuple[Floats,
     for item in group:
         devices[_values(item, _DEVICE_LABELS)].append(item)
 
-    # By device and time, the highest value of any series of that device, or NaN if none has a sample then.
-    highest = np.full((len(devices), len(seconds)), np.nan)
-    for row, copies in zip(highest, devices.values(), strict=True):
-        # The series are copies if each has its own values of the copy labels, and all have the same source. Other
-        # series may be combined only if they agree wherever they overlap.
-        are_copies = len({_values(item, _COPY_LABELS) for item in copies}) == len(copies)
-        are_copies &= len({_values(item, _SOURCE_LABELS) for item in copies}) == 1
-        for item in copies:
-            positions = np.searchsorted(seconds, item.seconds)
-            # A time without an earlier value holds NaN, for which the comparison is False.
-            if not are_copies and (np.abs(row[positions] - item.values) > 0).any():
-                # Name the labels whose values are not the same in all these series.
-                pairs = [{(key, str(value)) for key, value in copy.labels.items()} for copy in copies]
-                keys = {key for key, _ in set.union(*pairs) - set.intersection(*pairs)}
-                raise InputError(
-                    f"{origin}: {name!r} has different values at the same time, in series that differ in "
-                    f"{', '.join(sorted(keys))}. Select one of them in the query."
-                )
-            row[positions] = np.fmax(row[positions], item.values)
-
+    # By device and time.
+    highest = np.array([_highest(copies, seconds, name, origin) for copies in devices.values()])
     # A time without a value on any device stays NaN, for which `nansum` alone would give 0.
     return seconds, np.where(np.isnan(highest).all(axis=0), np.nan, np.nansum(highest, axis=0))
+
+
+def _highest(group: list[LabeledSeries], seconds: Floats, name: str, origin: str) -> Floats:
+    """Return the highest value of the series of one device at each of `seconds`, or NaN where none has a sample.
+
+    Only copies may have different values at the same time. For other series, that raises InputError.
+    """
+    are_copies = _are_copies(group)
+    highest = np.full(len(seconds), np.nan)
+    for item in group:
+        positions = np.searchsorted(seconds, item.seconds)
+        # A time without an earlier value holds NaN, for which the comparison is False.
+        if not are_copies and (np.abs(highest[positions] - item.values) > 0).any():
+            raise InputError(
+                f"{origin}: {name!r} has different values at the same time, in series that differ in "
+                f"{', '.join(_differing_labels(group))}. Select one of them in the query."
+            )
+        highest[positions] = np.fmax(highest[positions], item.values)
+    return highest
+
+
+def _are_copies(group: list[LabeledSeries]) -> bool:
+    """Return whether all series have the same source, and each has its own values of the copy labels."""
+    sources = {_values(item, _SOURCE_LABELS) for item in group}
+    copies = {_values(item, _COPY_LABELS) for item in group}
+    return len(sources) == 1 and len(copies) == len(group)
+
+
+def _differing_labels(group: list[LabeledSeries]) -> list[str]:
+    """Return the sorted keys of the labels whose values are not the same in all series."""
+    pairs = [{(key, str(value)) for key, value in item.labels.items()} for item in group]
+    return sorted({key for key, _ in set.union(*pairs) - set.intersection(*pairs)})
 
 
 def _values(series: LabeledSeries, keys: Iterable[str]) -> tuple[str, ...]:

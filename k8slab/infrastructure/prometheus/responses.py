@@ -102,8 +102,11 @@ def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]
                 parts.setdefault(json.dumps(dict(labels), sort_keys=True, default=str), []).append(samples)
     if not parts:
         raise InputError(f"{origin}: {_EMPTY}")
-    # The two columns of the joined samples are the times and the values. `pop` frees each series' parts once joined.
-    return [LabeledSeries(json.loads(labels), *np.concatenate(parts.pop(labels)).T) for labels in list(parts)]
+    found = []
+    for key in list(parts):
+        seconds, values = np.concatenate(parts.pop(key)).T  # `pop` frees the parts once they are joined.
+        found.append(LabeledSeries(json.loads(key), seconds, values))
+    return found
 
 
 def listed_series(responses: Iterable[Any], origin: str) -> list[Mapping[str, Any]]:
@@ -120,20 +123,16 @@ def parse_compactly(content: bytes) -> Any:
     As Python objects, 6 million samples take 1 GB, and three times as long to parse.
     """
     arrays: list[Floats] = []
-    # Each array of samples is cut out of the text, and replaced with its index under `_ARRAY_KEY`.
-    rest = []
-    position = 0
+    # Each array of samples is cut out of the text, and replaced with its index in `arrays` under `_ARRAY_KEY`.
+    pieces = []
+    position = 0  # the start of the text that is not yet in `pieces`
     for match in _SAMPLES_START.finditer(content):
         end = content.find(b"]]", match.end())
-        # For example, the text [[60,"1.5"],[120,"2"]] gives the CSV rows b"60,1.5" and b"120,2".
-        rows = content[match.end() : max(end, 0)].translate(None, b'" ').split(b"],[")
-        # Any other content is left to the JSON parser, and to the checks of `labeled_series`.
-        with suppress(ValueError):
-            array = np.loadtxt(rows, delimiter=",", comments=None, ndmin=2) if all(rows) else np.zeros((0, 0))
-            if array.shape == (len(rows), 2) and (np.abs(array[:, 0]) < _MAX_TIME_S).all():
-                rest += [content[position : match.start()], f'"{_ARRAY_KEY}":{len(arrays)}'.encode()]
-                arrays.append(array)
-                position = end + 2
+        array = None if end < 0 else _text_as_samples(content[match.end() : end])
+        if array is not None:
+            pieces += [content[position : match.start()], f'"{_ARRAY_KEY}":{len(arrays)}'.encode()]
+            arrays.append(array)
+            position = end + len(b"]]")
 
     def with_array(item: dict[str, Any]) -> dict[str, Any]:
         """Give a parsed series its array of samples. The JSON parser calls this for every object."""
@@ -144,7 +143,23 @@ def parse_compactly(content: bytes) -> Any:
                 item["values"] = _sample_array(item["values"], "")
         return item
 
-    return json.loads(b"".join([*rest, content[position:]]), object_hook=with_array)
+    return json.loads(b"".join([*pieces, content[position:]]), object_hook=with_array)
+
+
+def _text_as_samples(text: bytes) -> Floats | None:
+    """Parse text such as `60,"1.5"],[120,"2"` into float64[n, 2].
+
+    Returns None for any other content, which is left to the JSON parser and to the checks of `labeled_series`.
+    """
+    csv_rows = text.translate(None, b'" ').split(b"],[")
+    if not all(csv_rows):
+        return None
+    try:
+        array: Floats = np.loadtxt(csv_rows, delimiter=",", comments=None, ndmin=2)
+    except ValueError:
+        return None
+    is_valid = array.shape == (len(csv_rows), 2) and (np.abs(array[:, 0]) < _MAX_TIME_S).all()
+    return array if is_valid else None
 
 
 def _sample_array(samples: Any, origin: str) -> Floats:

@@ -165,7 +165,9 @@ class SqlCache:
         4. The block has raised an error without changing anything. Nothing needs to be done.
         """
         # KeyboardInterrupt and SystemExit are not Exceptions, and may have stopped a mutation halfway.
-        if error is not None and not isinstance(error, Exception) and (mode is not Mode.READ or self._must_list):
+        is_interrupt = error is not None and not isinstance(error, Exception)
+        may_have_mutated = mode is not Mode.READ or self._must_list  # A READ mutates the state only while it loads.
+        if is_interrupt and may_have_mutated:
             self._must_list = self._must_rebuild = self._was_interrupted = True
         if self._must_undo or self._must_list:  # interrupted, or `_begin` has failed
             self._store.unlock()
@@ -283,15 +285,9 @@ class SqlCache:
         since = self._head.revision
         entities = self._entities
         entities.collect_changes()
-        # All objects are read if the store no longer has every change since the cached revision.
-        lists_all = self._must_list or not head.pruned <= since <= head.revision
-        rows: Sequence[Row] = ()
-        if not lists_all:
-            rows = self._rows_to_load(since)
-            # Another process may have pruned the history while these rows were read.
-            lists_all = self._store.head().pruned > since
-        if lists_all:
-            rows = self._store.changes(0)
+        changed_rows = self._changed_rows(head)
+        lists_all = changed_rows is None
+        rows: Sequence[Row] = self._store.changes(0) if changed_rows is None else changed_rows
         by_kind: dict[str, list[Row]] = defaultdict(list)
         for row in sorted(rows, key=itemgetter(CREATED)):
             by_kind[row[KIND]].append(row)
@@ -305,6 +301,17 @@ class SqlCache:
         entities.mark_clean()
         self._must_list = self._must_undo = self._must_rebuild = False
         return head._replace(revision=max(head.revision, max(map(itemgetter(VERSION), rows), default=0)))
+
+    def _changed_rows(self, head: Head) -> list[Row] | None:
+        """Return the rows that bring the cache up to date, or None if all objects must be read instead."""
+        since = self._head.revision
+        has_all_changes = head.pruned <= since <= head.revision
+        if self._must_list or not has_all_changes:
+            return None
+        rows = self._rows_to_load(since)
+        # Another process may have pruned the history while these rows were read.
+        was_pruned = self._store.head().pruned > since
+        return None if was_pruned else rows
 
     def _rows_to_load(self, since: int) -> list[Row]:
         """Return the rows of the objects whose change this process did not commit, or that other processes changed."""
@@ -335,13 +342,18 @@ class SqlCache:
         for part in self._parts:
             # A part may depend on the earlier parts, so it is loaded whenever one of them was.
             if loaded or self._must_undo or lists or rows[part.kind]:
-                known = set(self._versions[part.kind]) if lists else set()
-                found = self._decode(part.kind, part.value_type, rows[part.kind], known)
-                kept = {name: value for name, value in self._stored[part.kind].items() if name not in found.gone}
-                part.restore(({} if lists else kept) | dict(zip(found.names, found.values, strict=True)))
+                self._load_part(part, rows[part.kind], lists)
                 loaded.append(part)
         self._on_loaded(version, self._must_rebuild)
         self._stored.update({part.kind: part.export() for part in loaded})
+
+    def _load_part(self, part: StoredPartPort, rows: Sequence[Row], lists: bool) -> None:
+        """Restore a part from `rows` alone if `lists`, and otherwise from its stored objects updated with `rows`."""
+        expected = set(self._versions[part.kind]) if lists else set()
+        found = self._decode(part.kind, part.value_type, rows, expected)
+        stored = self._stored[part.kind]
+        kept = {} if lists else {name: value for name, value in stored.items() if name not in found.gone}
+        part.restore(kept | dict(zip(found.names, found.values, strict=True)))
 
     def _decode(self, kind: str, value_type: type, rows: Sequence[Row], expected: set[str]) -> Loaded[Any]:
         """Parse the rows of one kind, and record their versions."""

@@ -145,9 +145,11 @@ def _is_identical(needs: PodNeeds, pod: int, other: int) -> bool:
 @no_refcount_kernel
 def _pack(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: Ints) -> tuple[int, int]:
     """Charge up to `needed` of the pods first fit on these nodes. Return how many were placed, and how many tried."""
-    # `position` indexes `nodes`. The loop ends when enough pods are placed, or when too few untried pods remain.
-    placed = tried = position = 0
-    while placed < needed <= placed + pods.shape[0] - tried:
+    placed = 0
+    tried = 0
+    position = 0  # in `nodes`
+    # Go on while more pods are needed, and enough untried pods remain.
+    while placed < needed and needed - placed <= pods.shape[0] - tried:
         pod = pods[tried]
         # An identical pod cannot fit a node that the previous one skipped.
         if tried > 0 and not _is_identical(needs, pod, pods[tried - 1]):
@@ -271,15 +273,19 @@ def spare_nodes(
             out[front] = node
             front += 1
     _, tried = _pack(future, needs, head, needed, out[: domain.shape[0]])
-    # With the head charged in `future`, keep the nodes that fit the pod both now and then. They overwrite `out`.
+
+    # The candidates are all nodes. But if the domain has all nodes, then `out[back:]` already lists the only candidates
+    # that fit the pod now. That list is in descending order, so reverse it.
+    has_all_nodes = domain.shape[0] == out.shape[0]
+    swaps = (out.shape[0] - back) // 2 if has_all_nodes else 0
+    for i in range(swaps):
+        out[back + i], out[-1 - i] = out[-1 - i], out[back + i]
+    first_candidate = back if has_all_nodes else 0
+
+    # With the head charged in `future`, keep the candidates that fit the pod both now and then. They overwrite `out`.
     count = 0
     fits_others = False
-    has_all_nodes = domain.shape[0] == out.shape[0]
-    # If the domain has all nodes, then `out[back:]` already lists the nodes that fit the pod now, in descending order.
-    # The first loop reverses that list, and the second visits only that list. Otherwise, the second visits all nodes.
-    for i in range((out.shape[0] - back) // 2 if has_all_nodes else 0):
-        out[back + i], out[-1 - i] = out[-1 - i], out[back + i]
-    for i in range(back if has_all_nodes else 0, out.shape[0]):
+    for i in range(first_candidate, out.shape[0]):
         node = out[i] if has_all_nodes else i
         if not _pod_fits(free, needs, pod, node):
             continue

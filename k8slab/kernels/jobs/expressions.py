@@ -48,7 +48,8 @@ def _rare(operation: int, a: float, b: float) -> float:
     """Apply one of the operations for which `_apply` has no loop of its own. Unary operations ignore `b`."""
     if operation in (MINIMUM, MAXIMUM):
         # As in NumPy, the result is NaN if either operand is. `a != a` tests for NaN.
-        return a if a != a or (a < b if operation == MINIMUM else a > b) else b
+        is_a_chosen = a < b if operation == MINIMUM else a > b
+        return a if a != a or is_a_chosen else b
     if operation == FLOOR_DIVIDE:
         return float(np.floor_divide(a, b))
     return float(np.floor(a) if operation == FLOOR else abs(a) if operation == ABSOLUTE else np.sqrt(a))

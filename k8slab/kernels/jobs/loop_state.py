@@ -305,8 +305,9 @@ def fits_now(loop: Loop, job: int) -> bool:
     shape = loop.jobs.shape[job]
     if not covers(loop.free.total, jobs.total[job]):
         return False
-    # `seen` is the number of completions at the shape's last failure, or -1. Only the nodes of later completions,
-    # `released[seen:count]`, have gained capacity. Look at them first, unless they outnumber the cluster's nodes.
+    # `released` lists the node of each completion so far. `seen` is its length at the shape's last failure, or -1 if
+    # the shape has not failed. Since then, only the nodes `released[seen:count]` have gained capacity. If none of them
+    # fits even the smallest pod, the shape still fails. This shortcut is skipped if they outnumber the cluster's nodes.
     seen = state.failed_at[shape] - 1
     count = state.counts[RELEASED]
     if seen >= 0 and count - seen < loop.nodes.shape[0]:
@@ -428,12 +429,13 @@ def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
     if loop.jobs.topology[job] < 0:
         return bool(_place_pods(loop, placing, pods, nodes))
     _mark_fitting_domains(loop, job, placing.domain_of)
-    # Splitting off the mark -1 leaves the nodes of the fitting domains in `outside[:left]`. Each round then moves the
-    # nodes of one domain from there to `inside`, and tries the job on them.
+    # `outside[:left]` holds the nodes that are still to be tried. First drop those whose domain does not fit, which are
+    # marked -1. Each round then moves the nodes of one domain to `inside`, and tries the job on them.
     _, left = _split_nodes(placing, nodes, -1)
     while left > 0:
         preferred = _choose_node(placing, pods[0], placing.outside[:left])
-        domain = placing.domain_of[preferred if preferred >= 0 else placing.outside[0]]
+        node_of_domain = preferred if preferred >= 0 else placing.outside[0]
+        domain = placing.domain_of[node_of_domain]
         count, left = _split_nodes(placing, placing.outside[:left], domain)
         if _place_pods(loop, placing, pods, placing.inside[:count]):
             return True

@@ -178,7 +178,9 @@ def _stop(work: Work, job: int, now_ns: int) -> None:
     work.attained_ns[job] += now_ns - since_ns
     work.attained_gpu_s[job] += (now_ns - since_ns) / 1e9 * work.gpus[job]
     # The job pays its start cost during the `cost_ns` before `resume_ns`. Count the part of that interval that it ran.
-    work.overhead_ns[job] += max(min(now_ns, resume_ns) - max(since_ns, resume_ns - work.cost_ns[job]), 0)
+    paid_from_ns = max(since_ns, resume_ns - work.cost_ns[job])
+    paid_until_ns = min(now_ns, resume_ns)
+    work.overhead_ns[job] += max(paid_until_ns - paid_from_ns, 0)
     # The job makes progress from `resume_ns` on, and saves its work every `interval_ns` after that time.
     begin_ns = max(since_ns, resume_ns)
     if now_ns > begin_ns:
@@ -317,7 +319,11 @@ def _count_safe(backlog: Backlog, work: Work, jobs: Ints) -> int:
 
 @no_refcount_kernel
 def _mark_within_capacity(loop: Loop, queue: Queue, work: Work, jobs: Ints, safe: int) -> None:
-    """Set `reachable` to the capacity with only the safe jobs, and fill a copy of it with the other jobs in order."""
+    """Compute `queue.reachable` and `queue.within_capacity` for a pass.
+
+    The first `safe` jobs run and cannot be preempted. `reachable` is the total capacity that would be free if all other
+    jobs stopped. The other jobs then take their requests from a copy of it, in order, as far as they fit.
+    """
     backlog = queue.backlog
     reachable = queue.reachable
     for r in range(reachable.shape[0]):
@@ -388,8 +394,9 @@ def _end_pass(loop: Loop, queue: Queue, work: Work) -> float:
     kept = 0
     for at in range(loop.state.counts[QUEUED]):
         job = jobs[at]
-        # The job's place in the backlog, which has gained `at - kept` jobs in this loop.
-        index = backlog.before[at] + at - kept
+        # The jobs before this one are `index` jobs in the backlog, and `kept` jobs outside it.
+        moved_to_backlog = at - kept
+        index = backlog.before[at] + moved_to_backlog
         work.position[job] = kept + index
         delay_s = np.inf
         for result in timer.results:
@@ -430,7 +437,8 @@ def _finish_due(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: 
     """End the due jobs, with their pods in the order of the rows."""
     counts = loop.state.counts
     pods = queue.pods
-    kept = count = 0
+    kept = 0  # the jobs that stay in the queue
+    count = 0  # the pods that end
     for job in loop.state.queue[: counts[QUEUED]]:
         if work.end_ns[job] != now_ns:
             loop.state.queue[kept] = job

@@ -201,7 +201,8 @@ def _reorder(loop: Loop, sort: Sort) -> None:
         job = state.queue[position]
         remove(state.waiting, position)
         if not state.started[job]:
-            state.queue[count] = jobs.scan_order[count] = job
+            state.queue[count] = job
+            jobs.scan_order[count] = job
             count += 1
             any_fits = any_fits or fits_now(loop, job)
     counts[QUEUED] = count
@@ -353,7 +354,8 @@ def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: i
 @inlined_kernel
 def _without_shape(shapes: int, loop: Loop, job: int) -> int:
     """Clear the bit of a job's shape in a set of shapes. SHARED_BIT stays set, as it stands for other shapes too."""
-    return int(shapes & ~loop.jobs.shape_bit[loop.jobs.shape[job]] | SHARED_BIT)
+    bit = loop.jobs.shape_bit[loop.jobs.shape[job]]
+    return int((shapes & ~bit) | SHARED_BIT)
 
 
 @no_refcount_kernel
@@ -448,7 +450,8 @@ def _may_preempt(loop: Loop, head: int) -> bool:
         job = jobs.job_of[preemptor]
         shape = jobs.shape[job]
         # Skip a shape if none of its jobs waits, or if they wait behind a head of another shape.
-        if state.waiting_count[shape] == 0 or (head >= 0 and _can_block(loop, job) and shape != jobs.shape[head]):
+        waits_behind_head = head >= 0 and _can_block(loop, job) and shape != jobs.shape[head]
+        if state.waiting_count[shape] == 0 or waits_behind_head:
             continue
         if released_below == -NEVER:
             _reset_future(loop)

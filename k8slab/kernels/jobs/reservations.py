@@ -69,9 +69,10 @@ def with_reservations(events: Ints, dropped_job: int, spans: Ints, pods: Ints, n
 def _gather(events: Ints, dropped_job: int, spans: Ints, pods: Ints, nodes: Ints, units: Ints, out: Ints) -> int:
     """Write the events of `with_reservations` to `out`, and return their number.
 
-    The new returns come first and the new takes last, so that a stable sort by time suffices.
+    `out` gets three blocks: the new returns, the old events, and the new takes. A stable sort by time then puts returns
+    before the takes of the same time.
     """
-    count = pods.shape[0]
+    count = pods.shape[0]  # The first rows are left for the new returns, one for each pod.
     for event in range(events.shape[0]):
         if events[event, JOB] != dropped_job:
             _copy_event(events, event, out, count)
@@ -81,7 +82,8 @@ def _gather(events: Ints, dropped_job: int, spans: Ints, pods: Ints, nodes: Ints
         job = spans[span, 0]
         start_ns = spans[span, 1]
         end_ns = spans[span, 2]
-        for _ in range(spans[span, 3]):
+        pod_count = spans[span, 3]
+        for _ in range(pod_count):
             _write(out[i], end_ns, 1, job, pods[i], nodes[i], units[i])
             _write(out[count + i], start_ns, -1, job, pods[i], nodes[i], units[i])
             i += 1

@@ -74,8 +74,9 @@ def charge(c, node, pods, nodes, sign):
 def _release(queue, length, pods, nodes, target):
     """Release the capacity that the placed pods took on existing and upcoming nodes."""
     for i in range(length):
-        if 0 <= target[queue[i]] < nodes.row.shape[0]:
-            charge(pods.pod_class[queue[i]], target[queue[i]], pods, nodes, -1)
+        pod = queue[i]
+        if 0 <= target[pod] < nodes.row.shape[0]:
+            charge(pods.pod_class[pod], target[pod], pods, nodes, -1)
 
 
 @no_refcount_kernel
@@ -404,7 +405,8 @@ def merge_pods(first, second, low, high, sort_key, out):
 def _summarize_base(base, pods, nodes, target, fits_until, taken):
     """Summarize the placement of the base pods by `_run`, and release their capacity.
 
-    fits_until : int64[C]  -1 on entry; output: most base pods after which an upcoming node still fits the class
+    fits_until : int64[C]  -1 on entry. Output: k if an upcoming node still fits the class after the first k base pods
+                 are placed, but not after more of them. It stays -1 if no upcoming node fits the class at all
     taken      : bool[M]   output: nodes that received a base pod
 
     Returns the number of base pods that were tried, which is all of them unless the simulation failed.
@@ -572,7 +574,8 @@ def find_consolidatable(
                 movers, low, high, base, tried, failed, pods, nodes, starts, fits_until, taken, target
             )
             for i in range(low, high):
-                starts[pods.pod_class[movers[i]]] = nodes.start[pods.pod_class[movers[i]]]
+                mover_class = pods.pod_class[movers[i]]
+                starts[mover_class] = nodes.start[mover_class]
             if outcome[n] != UNTRIED:
                 nodes.is_open[node] = was_open
                 continue
@@ -591,7 +594,8 @@ def find_consolidatable(
         nodes.is_open[node] = was_open
         _release(queue, length, pods, nodes, target)
         for i in range(length):
-            starts[pods.pod_class[queue[i]]] = nodes.start[pods.pod_class[queue[i]]]
+            queued_class = pods.pod_class[queue[i]]
+            starts[queued_class] = nodes.start[queued_class]
         outcome[n] = candidate_outcome(claims, claim_options, options.price, price[n])
         if outcome[n] == DELETE or outcome[n] == REPLACE:
             return n

@@ -43,10 +43,12 @@ def list_nodes(
     rows = np.empty(count + upcoming.shape[0], dtype=np.int64)
     is_open = np.empty(rows.shape[0], dtype=np.bool_)
     for index in range(count):
-        node = rows[index] = existing[index]
+        node = existing[index]
+        rows[index] = node
         # A node that has become schedulable or has gained capacity may fit pod classes whose search starts after it.
         has_gained = not was_open[node]
-        is_open[index] = was_open[node] = alive[node] and node_state[node] == ready and not marked[node]
+        is_open[index] = alive[node] and node_state[node] == ready and not marked[node]
+        was_open[node] = is_open[index]
         if not is_open[index]:
             continue
         for r in range(free.shape[1]):
@@ -56,7 +58,8 @@ def list_nodes(
         if has_gained:
             lower_starts(index, free[node], request, start)
     for index in range(upcoming.shape[0]):
-        node = rows[count + index] = alive.shape[0] + index
+        node = alive.shape[0] + index
+        rows[count + index] = node
         is_open[count + index] = True
         for r in range(free.shape[1]):
             free[node, r] = available[upcoming[index], r]

@@ -90,19 +90,17 @@ def share_loads(curve, spans, samples, load_of, rows, owners, ready_ns, terminat
     ready_ns, terminating_ns : see `pod_usage`
     pod_load : int64[owners]  output in mCPU; -1 for a workload without a load
     """
-    for owner in range(pod_load.shape[0]):
-        # `pod_load` first counts the serving pods of each workload with a load. The last loop turns that into a usage.
-        pod_load[owner] = -1 if load_of[owner] < 0 else 0
+    # Count the serving pods of each workload with a load. The output array holds these counts until the last loop.
+    serving = pod_load
+    for owner in range(serving.shape[0]):
+        serving[owner] = -1 if load_of[owner] < 0 else 0
     for i in range(rows.shape[0]):
         owner = owners[i]
-        if (
-            owner < pod_load.shape[0]
-            and pod_load[owner] >= 0
-            and _is_serving(rows[i], ready_ns, terminating_ns, now_ns)
-        ):
-            pod_load[owner] += 1
+        has_load = owner < serving.shape[0] and serving[owner] >= 0
+        if has_load and _is_serving(rows[i], ready_ns, terminating_ns, now_ns):
+            serving[owner] += 1
     for owner in range(pod_load.shape[0]):
-        if pod_load[owner] >= 0:
+        if serving[owner] >= 0:
             start = spans[0, load_of[owner]]
             stop = spans[1, load_of[owner]]
             if start < stop:
@@ -111,7 +109,7 @@ def share_loads(curve, spans, samples, load_of, rows, owners, ready_ns, terminat
                 mean, swing, peak, period = curve[:, load_of[owner]]
                 angle = 2 * np.pi * ((now_ns - peak) % period) / period
                 demand = np.int64(np.rint(mean * (1 + swing * math.cos(angle))))
-            pod_load[owner] = demand // max(pod_load[owner], 1)
+            pod_load[owner] = demand // max(serving[owner], 1)
 
 
 @no_refcount_kernel

@@ -279,7 +279,8 @@ def _unsettle(number: int, pods: IntervalPods, buffers: LoopBuffers, queue: np.n
     for i in range(count[PENDING] - 1, count[SETTLED_AT] - 1, -1):
         queue[i + number] = queue[i]
     for i in range(number):
-        pod_index = queue[count[SETTLED_AT] + i] = buffers.settled[count[SETTLED] - 1 - i]
+        pod_index = buffers.settled[count[SETTLED] - 1 - i]
+        queue[count[SETTLED_AT] + i] = pod_index
         pods.failures[pod_index] += count[RETRIES]
         pods.since_ns[pod_index] = count[SETTLED_NS]
         pods.sequence[pod_index] = count[SETTLED_SEQUENCE] + i
@@ -305,9 +306,11 @@ def _add_retries(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, 
         _set_backoff_windows(now_ns, queue[: count[PENDING]], pods, interval.rules, window)
         _copy(queue[: count[PENDING]], batch[count[BATCH] :])
         number = 0
-        for i in range(count[BATCH] + count[PENDING] if count[SETTLED] else 0):
-            first = _queue_key(queue[count[SETTLED_AT] - 1], window, pods.priority, pods.sequence)
-            if first < _queue_key(batch[i], window, pods.priority, pods.sequence):
+        pods_to_compare = count[BATCH] + count[PENDING] if count[SETTLED] else 0
+        for i in range(pods_to_compare):
+            representative = queue[count[SETTLED_AT] - 1]
+            settled_key = _queue_key(representative, window, pods.priority, pods.sequence)
+            if settled_key < _queue_key(batch[i], window, pods.priority, pods.sequence):
                 number = count[SETTLED]
         if number == 0:
             count[BATCH] += count[PENDING]
@@ -762,10 +765,12 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
         count[ATTEMPTS] += count[BATCH]
         _set_timers(now_ns, first_event, interval, buffers, events)
         # After a retry, the batch held the whole queue, so its failures replace the queue. Otherwise they are appended.
-        _requeue(now_ns, 0 if count[FREED] else count[PENDING], failures, interval, buffers, queue, failed_ns, failed)
+        requeue_from = 0 if count[FREED] else count[PENDING]
+        _requeue(now_ns, requeue_from, failures, interval, buffers, queue, failed_ns, failed)
         if count[FREED]:
             _settle(now_ns, interval, buffers, queue)
-        # In both cases, every pending pod has last failed now, so the next periodic retry is counted from now.
+        # After a retry, or if no pod was pending before, every pending pod has just failed. The next periodic retry is
+        # then counted from now.
         if count[FREED] or pending == 0:
             flush_ns = _flush_ns(now_ns, interval.rules) if failures + count[SETTLED] > 0 else MAX
     _unsettle(count[SETTLED], interval.pods, buffers, queue)

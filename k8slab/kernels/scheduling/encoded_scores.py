@@ -240,9 +240,10 @@ def _score_lanes(
         while len(totals) > 1:
             totals = [one.concatenate(two) for one, two in zip(totals[::2], totals[1::2], strict=True)]
         encoded = totals[0].value
-        output_type = ir.VectorType(tables[3].element_type, LANES)
+        best_rows = tables[3]
+        output_type = ir.VectorType(best_rows.element_type, LANES)
         encoded = encoded if encoded.type == output_type else builder.trunc(encoded, output_type)
-        tables[3].store(strip, ir.Constant(start.type, 0), encoded)
+        best_rows.store(strip, ir.Constant(start.type, 0), encoded)
 
         # Join the sign bits of the pieces into one 64-bit mask.
         bits = (builder.zext(ambiguity.sign_mask(), start.type) for ambiguity in ambiguities)
@@ -348,20 +349,23 @@ def _score_eight(
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
         # The array arguments: free_table, scale_table, bias_diff and encoded.
-        tables = [RowAccessor(context, builder, signature.args[position], args[position]) for position in (0, 1, 2, 6)]
-        requests, (factor0, factor1, allocation_weight, balance_weight, bonus) = (
-            cgutils.unpack_tuple(builder, args[k]) for k in (4, 5)
+        free_rows, scale_rows, bias_rows, encoded_rows = (
+            RowAccessor(context, builder, signature.args[position], args[position]) for position in (0, 1, 2, 6)
         )
         slot = args[3]
-        rows = [ir.Constant(args[3].type, row) for row in (0, 1)]  # one row for each resource
-        free, scales = ([table.load(row, slot, _VECTOR_WIDTH) for row in rows] for table in tables[:2])
-        x, y = (((free[k] - requests[k]).maximum(-1.0) * scales[k]).to_int32() for k in (0, 1))
+        requests = cgutils.unpack_tuple(builder, args[4])
+        factor0, factor1, allocation_weight, balance_weight, bonus = cgutils.unpack_tuple(builder, args[5])
+        rows = [ir.Constant(slot.type, row) for row in (0, 1)]  # one row for each resource
+        free = [free_rows.load(row, slot, _VECTOR_WIDTH) for row in rows]
+        scales = [scale_rows.load(row, slot, _VECTOR_WIDTH) for row in rows]
+        x = ((free[0] - requests[0]).maximum(-1.0) * scales[0]).to_int32()
+        y = ((free[1] - requests[1]).maximum(-1.0) * scales[1]).to_int32()
         # LeastAllocated needs neither the complement nor its offsets, so only the bias difference is set.
-        offsets = (0, 0, 0, tables[2].load(rows[0], slot, _VECTOR_WIDTH))
+        offsets = (0, 0, 0, bias_rows.load(rows[0], slot, _VECTOR_WIDTH))
         total, margin = _emit_from_remainders(
             x, y, offsets, (factor0, factor1, allocation_weight, bonus), balance_weight
         )
-        tables[3].store(rows[0], args[7], total.value)
+        encoded_rows.store(rows[0], args[7], total.value)
         return margin.any_negative()
 
     tuple_types = (types.UniTuple(types.float64, 2), types.UniTuple(types.int32, 5))

@@ -54,29 +54,28 @@ def recompute_parent(
         table = RowAccessor(context, builder, rows_type, args[0], LANES)
         siblings = _load_siblings(builder, table, child)
         maximum = _tree_reduce(siblings, lambda a, b: builder.select(builder.icmp_unsigned(">", a, b), a, b))
-        before, changed = _replace(builder, table, row, maximum)
+        previous_best, changed = _replace(builder, table, row, maximum)
         if isinstance(counts_type, types.NoneType):
             return _any(builder, changed)
 
         # A child contributes its tie count in the lanes in which it has the maximum, and 0 in the other lanes.
         count_rows = RowAccessor(context, builder, counts_type, args[5], LANES)
         wide = ir.VectorType(count_rows.element_type, LANES)
-        tie_counts = [builder.icmp_unsigned("==", each, maximum) for each in siblings]
+        has_maximum = [builder.icmp_unsigned("==", each, maximum) for each in siblings]
         if isinstance(child_counts_type, types.NoneType):
-            tie_counts = [builder.zext(tie_count, wide) for tie_count in tie_counts]
+            contributions = [builder.zext(lanes, wide) for lanes in has_maximum]
         else:
-            values = _load_siblings(builder, RowAccessor(context, builder, child_counts_type, args[3], LANES), below)
-            pairs = zip(tie_counts, values, strict=True)
-            tie_counts = [builder.and_(builder.sext(tie_count, count.type), count) for tie_count, count in pairs]
-            tie_counts = [
-                tie_count if tie_count.type == wide else builder.zext(tie_count, wide) for tie_count in tie_counts
-            ]
-        count, counts_changed = _replace(builder, count_rows, above, _tree_reduce(tie_counts, builder.add))
+            child_count_rows = RowAccessor(context, builder, child_counts_type, args[3], LANES)
+            pairs = zip(has_maximum, _load_siblings(builder, child_count_rows, below), strict=True)
+            masked = [builder.and_(builder.sext(lanes, count.type), count) for lanes, count in pairs]
+            contributions = [count if count.type == wide else builder.zext(count, wide) for count in masked]
+        parent_counts = _tree_reduce(contributions, builder.add)
+        previous_counts, counts_changed = _replace(builder, count_rows, above, parent_counts)
 
-        # Arguments 7 and 8 are `old_best` and `old_counts`. `before` and `count` are the parent's previous values.
+        # Arguments 7 and 8 are the outputs `old_best` and `old_counts`.
         if not isinstance(signature.args[7], types.NoneType):
             zero = ir.Constant(row.type, 0)
-            for position, old in ((7, before), (8, count)):
+            for position, old in ((7, previous_best), (8, previous_counts)):
                 RowAccessor(context, builder, signature.args[position], args[position], LANES).store(zero, zero, old)
         return _any(builder, builder.or_(changed, counts_changed))
 
@@ -129,7 +128,9 @@ def update_parent(
         recorded = table(9)  # old_parent_counts
 
         # Load the child's old and new values and the parent's maxima, and then the tie counts of all three.
-        old, new, maximum = (at.load(r, zero, LANES).value for at, r in ((before, zero), (best, child), (best, row)))
+        old = before.load(zero, zero, LANES).value
+        new = best.load(child, zero, LANES).value
+        maximum = best.load(row, zero, LANES).value
         wide = ir.VectorType(count_rows.element_type, LANES)
         old_child_count = table(6).load(zero, zero, LANES).value  # from old_counts
         child_count = table(4).load(below, zero, LANES).value  # from child_counts
@@ -191,7 +192,7 @@ def pick_first(typing: Any, rows: Any, first: Any, c: Any, best: Any) -> Any:
         )
         bits = builder.zext(builder.bitcast(is_best, ir.IntType(FANOUT)), args[1].type)
         # Set the last bit, so that the result is in range even if no row matches.
-        guarded = builder.or_(bits, ir.Constant(bits.type, 1 << FANOUT - 1))
+        guarded = builder.or_(bits, ir.Constant(bits.type, 1 << (FANOUT - 1)))
         # The number of trailing zeros is the index of the lowest set bit.
         return builder.cttz(guarded, ir.Constant(ir.IntType(1), 1))
 
