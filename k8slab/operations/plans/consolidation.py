@@ -162,7 +162,8 @@ class Consolidation:
         best, moved = self._best_verified(found)
         reserves = self._reserves
         search = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort, reserves)
-        drain = search.run(closed=cluster.nodes.alive & ~best.is_open)
+        closed_by_search = cluster.nodes.alive & ~best.is_open
+        drain = search.run(closed_by_search)
         if (drained := self._as_drained(drain, best)) is not None:
             best, moved = drained
         closed = cluster.nodes.alive & ~best.is_open
