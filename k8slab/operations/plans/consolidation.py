@@ -211,14 +211,16 @@ class Consolidation:
         further_searches = _SEARCHES_WITH_CRON_JOBS if self._reserves.cron_jobs.needed else 1
         for _ in range(further_searches):
             # The nodes that the last search closed, but that its verification had to keep.
-            rejected = results[-1].solution.is_open & ~found.is_open
+            verified, _moved = results[-1]
+            rejected = verified.is_open & ~found.is_open
             if not rejected.any() or self._effort.interrupted:
                 break
             # A rule that the search does not know keeps these nodes. Other nodes may be able to go in their place.
             self._fleet = self._fleet._replace(is_optional=self._fleet.is_optional & ~rejected)
             found, _lowest = self._search()
             results.append(self._verified(found))
-        return min(results, key=lambda item: self._cost[item.solution.is_open].sum())
+        costs = [self._cost[solution.is_open].sum() for solution, _moved in results]
+        return results[costs.index(min(costs))]
 
     def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> _Verified | None:
         """Return the result of `_verified` for the nodes that the drain leaves, if they should replace `best`.
