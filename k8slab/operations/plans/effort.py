@@ -30,7 +30,8 @@ _FIRST_EJECTIONS: Final = 20
 # The temperature falls from this share of a typical node's cost to 0, several times.
 _TEMPERATURE: Final = 0.08
 _ROUNDS_PER_COOLING: Final = 20
-# Beyond this many nodes the temperature is lower, because each of them would otherwise drift upward.
+# Annealing accepts some steps that raise the cost, and with many nodes these steps add up. So beyond this many nodes,
+# the temperature falls in proportion: it is half as high with twice as many nodes.
 _NODES_AT_FULL_HEAT: Final = 20
 
 
@@ -69,24 +70,31 @@ class Effort:
                 return simulate()
 
     def improve(self, model: Model, packing: Packing, fleet: Fleet, search: Search, first: Ints, bound: float) -> None:
-        """Try to close the nodes `first` in turn, and then anneal until the best cost reaches a lower bound."""
+        """Try to close (empty) the nodes `first` in turn, and then anneal until the best cost reaches a lower bound."""
         if self.interrupted or not fleet.is_optional.any():
             return
         per_round = self.limit(len(model.home)) // _ROUNDS + 1
         with self.interruptible(), progress_bar("searching for a plan (%)", _ROUNDS, show=self.progress) as bar:
-            # Closing nodes may displace other pods only until it has used half of the effort limit.
-            end = packing.totals[EFFORT] + per_round * _ROUNDS // 2
+            # An ejection displaces a pod to make room for another. Ejections may use half of the effort limit.
+            end_of_ejections = packing.totals[EFFORT] + per_round * _ROUNDS // 2
+            must_survive_loss = fleet.domains != 0
             for start in range(0, len(first), _NODES_PER_CALL):
-                ejections = _FIRST_EJECTIONS if packing.totals[EFFORT] < end else 0
-                if not ejections and fleet.domains:
-                    break  # Even without ejections, each step would try the loss of every node or zone.
+                if packing.totals[EFFORT] < end_of_ejections:
+                    ejections = _FIRST_EJECTIONS
+                elif must_survive_loss:
+                    # To close a node, such a plan checks that the pods still fit after the failure of each node or
+                    # zone. These checks are slow even without ejections.
+                    break
+                else:
+                    ejections = 0
                 close_in_turn(model, packing, fleet, search, first[start : start + _NODES_PER_CALL], ejections)
                 bar.tick()
-            typical = float(np.median(fleet.cost[fleet.is_optional]))
+
+            typical_cost = float(np.median(fleet.cost[fleet.is_optional]))
             for number in range(_ROUNDS):
                 if search.best_cost[0] <= bound + TOLERANCE:
                     break
                 cooling = 1 - (number % _ROUNDS_PER_COOLING + 1) / _ROUNDS_PER_COOLING
                 heat = cooling * min(1, _NODES_AT_FULL_HEAT / max(len(first), 1))
-                anneal(model, packing, fleet, search, _TEMPERATURE * typical * heat, per_round)
+                anneal(model, packing, fleet, search, _TEMPERATURE * typical_cost * heat, per_round)
                 bar.advance()

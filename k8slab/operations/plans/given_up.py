@@ -91,12 +91,13 @@ def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask
     if loses_on_demand(cluster.workers):
         return [_ONLY_SPOT]
     model = problem.model
-    is_affected = np.array([loses_on_demand(allowed) for allowed in model.allowed], dtype=np.bool_)
-    # `is_affected` is by set of allowed nodes. Each pod has a class, and each class has one such set.
-    affected = rows[is_affected[model.mask_of[model.class_of]]]
+    # The model puts each pod in a class. Each class has a mask, which is the set of nodes that its pods may use.
+    is_mask_affected = np.array([loses_on_demand(allowed) for allowed in model.allowed], dtype=np.bool_)
+    mask_of_pod = model.mask_of[model.class_of]
+    limited_to_spot = rows[is_mask_affected[mask_of_pod]]
     # A pod that runs on a spot node already, or on no node, loses nothing.
-    nodes = cluster.state.pod_node[affected]
-    affected = affected[(nodes >= 0) & ~is_spot[nodes]]
+    nodes = cluster.state.pod_node[limited_to_spot]
+    affected = limited_to_spot[(nodes >= 0) & ~is_spot[nodes]]
     if not len(affected):
         return []
     message = f"It leaves only spot nodes for {cluster.listed(affected.tolist())}."

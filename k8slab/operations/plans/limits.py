@@ -34,19 +34,13 @@ def why_open(problem: Problem, packing: Packing, fleet: Fleet, subject: Callable
     subject : returns the workload of a pod of the model
     """
     model = problem.model
-    causes: dict[int, Cause] = {}
-    placed = packing.node_of >= 0
-    counts = np.bincount(model.class_of[placed], minlength=len(model.request))
-    # First cause: a class has at least as many pods as open nodes, and no two of its pods may share a node. If several
-    # such classes use a node, the largest class comes last and is named.
-    for pod_class in sorted(np.flatnonzero(problem.is_apart & (counts > 1)).tolist(), key=lambda item: counts[item]):
-        if counts[pod_class] >= np.count_nonzero(model.allowed[model.mask_of[pod_class]] & packing.is_open):
-            pods = np.flatnonzero(placed & (model.class_of == pod_class))
-            causes |= dict.fromkeys(packing.node_of[pods].tolist(), Cause(_APART, subject(int(pods[0]))))
-    is_unexplained = packing.is_open & fleet.is_optional
-    causes = {node: cause for node, cause in causes.items() if is_unexplained[node]}
+    could_close = packing.is_open & fleet.is_optional
+    apart = _nodes_of_pods_kept_apart(problem, packing, subject)
+    causes = {node: cause for node, cause in apart.items() if could_close[node]}
+    is_unexplained = could_close.copy()
     is_unexplained[list(causes)] = False
-    # For the remaining nodes, make each node a failure domain, and find a pod that its loss leaves without a node.
+    # A failure domain is a set of nodes whose loss the search simulates. Make each unexplained node such a domain, and
+    # find a pod that its loss leaves without a node. At first, blame the rules between pods.
     each_alone = fleet._replace(
         failure_domain=np.where(is_unexplained, np.arange(len(is_unexplained)), -1),
         domains=len(is_unexplained),
@@ -70,28 +64,47 @@ def limits_frame(causes: Mapping[int, Cause], names: Sequence[str]) -> pd.DataFr
     return frame.astype({"nodes": np.int64}).sort_values("nodes", ascending=False, kind="stable", ignore_index=True)
 
 
+def _nodes_of_pods_kept_apart(problem: Problem, packing: Packing, subject: Callable[[int], str]) -> dict[int, Cause]:
+    """Return the cause for the nodes of each class whose pods need a node each, and have no spare node to move to."""
+    model = problem.model
+    is_placed = packing.node_of >= 0
+    pods_by_class = np.bincount(model.class_of[is_placed], minlength=len(model.request))
+    classes = np.flatnonzero(problem.is_apart & (pods_by_class > 1)).tolist()
+    causes: dict[int, Cause] = {}
+    # If several classes use a node, the largest class comes last and replaces the causes of the others.
+    for pod_class in sorted(classes, key=lambda item: pods_by_class[item]):
+        allowed = model.allowed[model.mask_of[pod_class]]
+        if pods_by_class[pod_class] >= np.count_nonzero(allowed & packing.is_open):
+            pods = np.flatnonzero(is_placed & (model.class_of == pod_class))
+            causes |= dict.fromkeys(packing.node_of[pods].tolist(), Cause(_APART, subject(int(pods[0]))))
+    return causes
+
+
 def _stranded(model: Model, packing: Packing, fleet: Fleet) -> dict[int, int]:
     """Return by node the first pod that finds no other node. Each node of the fleet is a failure domain."""
     search = new_search(fleet, packing)
     found: dict[int, int] = {}
-    node = -1
+    no_spare_nodes = np.zeros(0, dtype=np.int64)
+    first_domain = 0
     while True:
-        pod = first_stranded(model, packing, fleet, search, node + 1, np.zeros(0, dtype=np.int64))
+        pod = first_stranded(model, packing, fleet, search, first_domain, no_spare_nodes)
         if pod < 0:
             return found
         node = int(packing.node_of[pod])
         found[node] = pod
+        first_domain = node + 1
 
 
 def _why_no_room(problem: Problem, packing: Packing, pod: int, workload: str) -> Cause:
     if packing.is_open.sum() == 1:
         return Cause("the pods need at least one node")
     model = problem.model
-    others = packing.is_open & model.allowed[model.mask_of[model.class_of[pod]]]
+    pod_class = model.class_of[pod]
+    others = packing.is_open & model.allowed[model.mask_of[pod_class]]
     others[packing.node_of[pod]] = False
     if not others.any():
         return Cause(_TIED, workload)
-    request = model.request[model.class_of[pod]]
+    request = model.request[pod_class]
     lacking = (request > 0) & (request > packing.free[others])
     # Name the resource that the most nodes lack, or else the resource of which the pod needs the largest share.
     scarcest = lacking.sum(axis=0) if lacking.any() else request / np.maximum(packing.free[others].sum(axis=0), 1)

@@ -160,16 +160,12 @@ def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
     gang_of = {}
     for index, row in enumerate(rows.tolist()):
         pod = cluster.pods[row]
-        gang = (gangs and gangs[index]) or ""
-        gang_of[row] = gang and f"{pod.name.partition('/')[0]}/{gang.rpartition('/')[2]}"
+        gang = gangs[index] if gangs else None
+        pod_namespace = pod.name.partition("/")[0]
+        gang_of[row] = f"{pod_namespace}/{gang.rpartition('/')[2]}" if gang else ""
         for key in {pod.name, pod.workload, gang_of[row]} - {""}:
             groups.setdefault(key, []).append(row)
-    bare = name.rpartition("/")[2]
-    matches = [key for key in groups if key == name]
-    # Without an exact match, accept NAME, KIND/NAME and KIND/NAMESPACE/NAME.
-    if not matches and (name == bare or name.partition("/")[0].lower() in _KINDS):
-        scope = name.split("/")[1] if name.count("/") == 2 else namespace
-        matches = [key for key in groups if key.partition("/")[2] == bare and scope in (None, key.partition("/")[0])]
+    matches = _matching_names(list(groups), name, namespace)
     if len(matches) > 1:
         raise InputError(f"several pending workloads are named {name!r}; use one of {', '.join(sorted(matches))}")
     if not groups:
@@ -180,6 +176,22 @@ def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
     # A member of a gang cannot start alone.
     members = [row for gang in {gang_of[row] for row in chosen} - {""} for row in groups[gang]]
     return _Request(matches[0], cluster, np.unique([*chosen, *members]), [])
+
+
+def _matching_names(known: list[str], name: str, namespace: str | None) -> list[str]:
+    """Return the known NAMESPACE/NAMEs that a name means. It may also be NAME, KIND/NAME or KIND/NAMESPACE/NAME."""
+    if name in known:
+        return [name]
+    parts = name.split("/")
+    if len(parts) > 1 and parts[0].lower() not in _KINDS:
+        return []
+    wanted_namespace = parts[1] if len(parts) == 3 else namespace
+    matches = []
+    for key in known:
+        key_namespace, _, key_name = key.partition("/")
+        if key_name == parts[-1] and wanted_namespace in (None, key_namespace):
+            matches.append(key)
+    return matches
 
 
 def _applied(
@@ -215,6 +227,28 @@ def _not_running(cluster: Settled) -> Ints:
     return np.array(
         [row for row, pod in cluster.pods.items() if pod.name not in running or not pod.node], dtype=np.int64
     )
+
+
+def _move_one_at_a_time(verifier: Verifier, moves: list[Move], index_of: dict[int, int]) -> list[Move] | None:
+    """Make the moves, and return them in an order that passes the filters, or None if some never pass.
+
+    index_of : the verifier's number for each pod of the model
+    """
+    done: list[Move] = []
+    waiting = moves
+    # Rejected moves are tried again, because one move may free the room for another.
+    while waiting:
+        rejected = []
+        for item in waiting:
+            has_moved = verifier.relocate(index_of[item.pod], item.node)
+            if has_moved:
+                done.append(item)
+            else:
+                rejected.append(item)
+        if len(rejected) == len(waiting):
+            return None
+        waiting = [item for item in rejected if item not in done]
+    return done
 
 
 class _Planner:
@@ -299,14 +333,9 @@ class _Planner:
         failure: tuple[list[Move], Ints, bool] = [], targets[:0], False
         for pod, index in index_of.items():
             verifier.assume(index, int(home[pod]))
-        # Make every move that is possible now, and repeat, because one move may free the room for another.
-        done: list[Move] = []
-        while waiting:
-            possible = [item for item in waiting if verifier.relocate(index_of[item.pod], item.node)]
-            if not possible:
-                return failure
-            done += possible
-            waiting = [item for item in waiting if item not in possible]
+        done = _move_one_at_a_time(verifier, waiting, index_of)
+        if done is None:
+            return failure
 
         # Let the scheduler choose the nodes of the requested pods.
         new = list(range(len(targets)))
@@ -332,13 +361,17 @@ class _Planner:
         cluster = self._cluster
         problem = self._problem
         model = problem.model
-        pod_class = model.class_of[np.flatnonzero(model.home < 0)[0]]
+        # The model sorts its pods from the largest down, and the new pods have no home node.
+        largest = np.flatnonzero(model.home < 0)[0]
+        pod_class = model.class_of[largest]
         allowed = model.allowed[model.mask_of[pod_class]]
         # bool[N, R]: whether a node has too little of a resource even without the pods that may move.
         lacking = (model.request[pod_class] > 0) & (model.request[pod_class] > problem.room)
         causes = dict.fromkeys(np.flatnonzero(~allowed).tolist(), Cause(RULED_OUT, self._request.name))
-        rows = [cluster.nodes.schema.index(problem.resources[resource]) for resource in problem.exact.tolist()]
-        is_large_enough = (model.request[pod_class, problem.exact] <= cluster.nodes.allocatable[rows].T).all(axis=1)
+        # `problem.exact` has the resources that nodes list as allocatable, which excludes volume attachments.
+        resource_rows = [cluster.nodes.schema.index(problem.resources[resource]) for resource in problem.exact.tolist()]
+        allocatable = cluster.nodes.allocatable[resource_rows].T
+        is_large_enough = (model.request[pod_class, problem.exact] <= allocatable).all(axis=1)
         for node in np.flatnonzero(allowed & lacking.any(axis=1)).tolist():
             causes[node] = Cause(f"the node has too little {problem.resources[lacking[node].argmax()]}, whatever moves")
         # On a node that is large enough, name a pod that may not move instead. In reverse, a node's first blocker wins.

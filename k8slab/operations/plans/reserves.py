@@ -76,7 +76,8 @@ class Reserves:
         cluster = self._cluster
         nodes = cluster.nodes
         free = nodes.allocatable[self._resources] - nodes.requested[self._resources] - self.amounts
-        moving = cluster.relocating[~is_open[cluster.state.pod_node[cluster.relocating]]]
+        node_of_pod = cluster.state.pod_node[cluster.relocating]
+        moving = cluster.relocating[~is_open[node_of_pod]]
         arriving = cluster.state.pod_request[moving][:, self._resources].sum(axis=0)
         return bool((free[:, is_open & cluster.workers].sum(axis=1) >= arriving).all())
 
@@ -129,27 +130,38 @@ class Reserves:
         return [Harm(f"{nodes.names[node]} has less than the headroom free") for node in crowded]
 
     def _cron_jobs_without_room(self, end: SteadyState) -> list[Harm]:
-        """Blame the last of the drained nodes with the most room for each CronJob."""
+        """Return a harm for each CronJob that has lost its room.
+
+        The harm names the drained node that had the most room for the CronJob. Of equal nodes, it names the last.
+        """
         cron_jobs = self.cron_jobs
         if not cron_jobs.needed:
             return []
-        drained = end.drained[::-1]
+        last_first = end.drained[::-1]
         harms = []
         for name in cron_jobs.required(cron_jobs.missing_at(end)):
-            node = self._cluster.nodes.names[int(drained[cron_jobs.capacity_now[name][drained].argmax()])]
+            capacity = cron_jobs.capacity_now[name][last_first]
+            roomiest = int(last_first[capacity.argmax()])
+            node = self._cluster.nodes.names[roomiest]
             harms.append(Harm(f"the next run of CronJob {name} finds no room", node, cron_job=name))
         return harms
 
     def _newly_stranded(self, end: SteadyState) -> list[Harm]:
-        """Blame the last drained node that could have taken a stranded pod."""
+        """Return a harm for the first stranded pod whose workload has more stranded pods than before the drain."""
         stranded = self._stranded_after(end)
         more = Counter(item.workload for item in stranded) - Counter(item.workload for item in self.stranded_now)
         for item in stranded:
             if item.workload in more:
-                others = end.drained[self.domain_of[end.drained] != item.domain].tolist()
-                names = [self._cluster.nodes.names[node] for node in others]
-                homes = {pod.node for pod in self._cluster.pods.values() if pod.workload == item.workload}
-                # Prefer a node on which the workload ran. "" blames no node.
-                suitable = [name for name in names if name in homes] or names or [""]
-                return [Harm(f"{item.pod} finds no node after the loss of a {self.survive}", suitable[-1])]
+                node = self._node_to_blame(item, end.drained)
+                return [Harm(f"{item.pod} finds no node after the loss of a {self.survive}", node)]
         return []
+
+    def _node_to_blame(self, stranded: Stranded, drained: Ints) -> str:
+        """Return the last drained node outside the lost domain, or "". A node on which the workload ran comes first."""
+        outside = drained[self.domain_of[drained] != stranded.domain].tolist()
+        names = [self._cluster.nodes.names[node] for node in outside]
+        if not names:
+            return ""
+        workload_nodes = {pod.node for pod in self._cluster.pods.values() if pod.workload == stranded.workload}
+        preferred = [name for name in names if name in workload_nodes]
+        return preferred[-1] if preferred else names[-1]

@@ -117,23 +117,31 @@ class RoomSearch:
         if depth == len(_SEARCH_WIDTH):
             return
         pod_class = model.class_of[pod]
-        # Try the nodes that need the fewest victims first, and among them the emptiest. A count above the number of
-        # pods means that no victims are enough.
+        # By node, the fewest victims. A count above the number of pods means that no victims are enough.
         needed = np.maximum(self._victims_needed(model.request[pod_class]), 1)
-        nodes = np.flatnonzero(packing.is_open & model.allowed[model.mask_of[pod_class]] & (needed <= len(model.home)))
-        nodes = nodes[np.lexsort((-(packing.free[nodes] @ model.scale), needed[nodes]))]
-        for number, node in enumerate(nodes.tolist()):
-            is_spent = packing.totals[EFFORT] > self._end or self._effort.interrupted
-            # A pending pod (depth 0) goes on beyond its effort until it has one solution or has tried the full width,
-            # and beyond the width while it has effort left. For a victim, either limit ends the search.
-            may_stop = is_spent and (depth > 0 or limit < math.inf)
-            is_wide_enough = number >= _SEARCH_WIDTH[depth].nodes and (depth > 0 or is_spent)
-            if needed[node] >= limit or may_stop or is_wide_enough:
+        is_allowed = packing.is_open & model.allowed[model.mask_of[pod_class]]
+        usable = np.flatnonzero(is_allowed & (needed <= len(model.home)))
+        # Try the nodes that need the fewest victims first, and among them the emptiest.
+        free_size = packing.free[usable] @ model.scale
+        nodes = usable[np.lexsort((-free_size, needed[usable]))]
+        for tried, node in enumerate(nodes.tolist()):
+            if needed[node] >= limit or self._should_stop(depth, tried, has_solution=limit < math.inf):
                 return
             for victims in self._victim_sets(pod, node, depth):
-                if len(victims) < limit and (moves := self._displace(pod, node, victims, limit, depth)):
-                    limit = len(moves) - 1
+                if len(victims) >= limit:
+                    continue
+                moves = self._displace(pod, node, victims, limit, depth)
+                if moves:
+                    limit = len(moves) - 1  # The move of the pod itself does not count.
                     yield moves
+
+    def _should_stop(self, depth: int, tried_nodes: int, *, has_solution: bool) -> bool:
+        """Return whether the search for a pending pod (depth 0) or for a victim has gone far enough."""
+        is_effort_spent = bool(self._packing.totals[EFFORT] > self._end) or self._effort.interrupted
+        has_tried_full_width = tried_nodes >= _SEARCH_WIDTH[depth].nodes
+        if depth > 0:
+            return is_effort_spent or has_tried_full_width
+        return is_effort_spent and (has_solution or has_tried_full_width)
 
     def _displace(self, pod: int, node: int, victims: list[int], limit: float, depth: int) -> list[Move] | None:
         """Return the moves that put a pod in the place of others, if those are fewer than `limit`. Nothing changes."""
@@ -144,12 +152,13 @@ class RoomSearch:
         for index, victim in enumerate(victims):
             # This victim and each later one take one move themselves. The rest of the limit is for displacing others.
             left = limit - len(moves) - (len(victims) - index)
-            found = [*self._ever_shorter(victim, left, depth + 1)]
-            if not found:
-                moves = []
+            ways = list(self._ever_shorter(victim, left, depth + 1))
+            if not ways:
+                moves = []  # This victim has nowhere to go, so the whole attempt fails.
                 break
-            undo = self._apply(found[-1]) + undo
-            moves += found[-1]
+            shortest = ways[-1]
+            undo = self._apply(shortest) + undo
+            moves += shortest
         self._packing.is_open[node] = True
         self._apply(undo)
         return [*moves, Move(pod, node)] if moves else None
@@ -174,6 +183,7 @@ class RoomSearch:
             is_preferred = is_stuck & (number % 2 == 0)
             order = members[np.lexsort((-members, relief * noise, ~is_preferred))]
             count = select_victims(model, packing, pod, node, order)
+            # The kernel has put the victims at the start of `order`.
             if count > 0:
                 victims = np.sort(order[:count])
                 # Sets with the same classes of pods are equivalent.

@@ -79,9 +79,9 @@ class Settled:
         self.policy = with_same_platform(
             filters_only(self.scheduler, scoring=False), self.origins, self.pods.values(), columns, allow
         )
-        rows = rows[~is_node_bound(columns.specs) & (columns.leaving == 0)]
-        self.relocating = rows[self.state.pod_node[rows] >= 0]
-        self.pending = rows[self.state.pod_node[rows] < 0]
+        needing_node = rows[~is_node_bound(columns.specs) & (columns.leaving == 0)]
+        self.relocating = needing_node[self.state.pod_node[needing_node] >= 0]
+        self.pending = needing_node[self.state.pod_node[needing_node] < 0]
 
     @cached_property
     def blockers(self) -> list[Blocker]:
@@ -90,14 +90,12 @@ class Settled:
         now = None if taken_ns is None else datetime.fromtimestamp(taken_ns / SECOND_NS, UTC)
         rules = DrainBlockers(self.state, now, storage_block=not self._move_local_data)
         rows = self.relocating
-        # `DrainBlockers` reports several budgets only if one is exhausted. A plan blocks every such pod, so that cause
-        # replaces the pod's budget blocker.
-        causes = dict.fromkeys(rows[rules.budget_counts[rows] > 1].tolist(), BlockCause.SEVERAL_BUDGETS)
-        found = [item for item in rules if item.held_by != BUDGET or item.pod not in causes]
-        lenient = self._lenient_new_budgets()
-        found = [item for item in found if item.cause is not BlockCause.BUDGET_EXHAUSTED or item.subject not in lenient]
+        with_several_budgets = rows[rules.budget_counts[rows] > 1].tolist()
+        found = self._autoscaler_blockers(rules, set(with_several_budgets))
+
+        # Plans have further causes. Each pod gets one of them, and a later cause replaces an earlier one.
         missing = self.missing_objects(rows)
-        # A later cause replaces an earlier one of the same pod.
+        causes = dict.fromkeys(with_several_budgets, BlockCause.SEVERAL_BUDGETS)
         causes |= {row: BlockCause.NO_CONTROLLER for row in rows.tolist() if not self.pods[row].workload}
         causes |= dict.fromkeys(missing, BlockCause.MISSING_OBJECT)
         causes |= dict.fromkeys(self.in_one_domain(rows).tolist(), BlockCause.GANG_TOPOLOGY)
@@ -106,6 +104,21 @@ class Settled:
         for row, cause in causes.items():
             subject = missing[row] if cause is BlockCause.MISSING_OBJECT else ""
             found.append(Blocker(int(self.state.pod_node[row]), cause, row, subject))
+        return found
+
+    def _autoscaler_blockers(self, rules: DrainBlockers, with_several_budgets: set[int]) -> list[Blocker]:
+        """Return the blockers by the rules of the node autoscalers, except two kinds that concern budgets."""
+        blockers = list(rules)
+        lenient = self._lenient_new_budgets()
+        found = []
+        for item in blockers:
+            # The caller reports every pod with several budgets itself, whether or not one of them is exhausted.
+            if item.held_by == BUDGET and item.pod in with_several_budgets:
+                continue
+            # A budget without a status only looks exhausted.
+            if item.cause is BlockCause.BUDGET_EXHAUSTED and item.subject in lenient:
+                continue
+            found.append(item)
         return found
 
     @cached_property
@@ -226,7 +239,12 @@ class Settled:
         if catalogue is None:
             return []
         prices = self.listed_prices(catalogue)
-        return [self.nodes.names[node] for node in nodes.tolist() if not ((item := prices[node]) and item.is_known)]
+        names = []
+        for node in nodes.tolist():
+            price = prices[node]
+            if price is None or not price.is_known:
+                names.append(self.nodes.names[node])
+        return names
 
     def moves(self, rows: Ints, to_nodes: Sequence[str]) -> pd.DataFrame:
         """Return the frame of these moves."""

@@ -16,7 +16,9 @@ from k8slab.policies.plugins import Decision
 
 
 class Verifier:
-    """Places pods on nodes that do not hold them, but only where every filter of the policy passes.
+    """Places pods on nodes, but only where every filter of the policy passes.
+
+    The `nodes` that it is given must not yet include the `pods`, so every pod starts without a node.
 
     node_of  : int64[P]  the node of each pod, or -1
     sequence : the pods in an order in which each passes the filters

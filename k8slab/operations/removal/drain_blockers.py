@@ -234,7 +234,10 @@ class DrainBlockers:
                 span_ns = protection_ns(column[index] or "")
                 started_ns = int(state.pod_started[self.rows[index]])
                 # A span of 0 protects nothing. A limited span counts from the start of the pod.
-                if span_ns and (span_ns == NEVER or started_ns == NOT_STARTED or self._now_ns < started_ns + span_ns):
+                if not span_ns:
+                    continue
+                is_unlimited = span_ns == NEVER
+                if is_unlimited or started_ns == NOT_STARTED or self._now_ns < started_ns + span_ns:
                     yield Blocker(int(self.nodes[index]), BlockCause.POD_DO_NOT_DISRUPT, int(self.rows[index]))
 
 

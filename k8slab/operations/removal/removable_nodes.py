@@ -203,7 +203,11 @@ def _state_of(source: Any) -> ClusterStatePort:
 
 
 class _DrainSimulator:
-    """Simulates the drain of each node, with inputs that are computed once for all nodes."""
+    """Simulates the drain of each node, with inputs that are computed once for all nodes.
+
+    A `row` of a pod and a `node` are rows of the cluster state. An `index` is a pod's place in `_rows`, and `movers`
+    are the indices of the pods that must move. A `position` is a node's place in `nodes`, the array of live nodes.
+    """
 
     def __init__(self, state: ClusterStatePort, policy: Policy, blockers: DrainBlockers) -> None:
         self._state = state
@@ -224,27 +228,28 @@ class _DrainSimulator:
         held_by, reasons, blocking = self._static_blockers(nodes)
         self._block_undecidable(nodes, held_by, reasons, blocking)
         target, unplaced = self._simulate(nodes, np.array(held_by) == EMPTY, report)
-        for index in np.flatnonzero(unplaced >= 0).tolist():
-            if not held_by[index]:
-                held_by[index], reasons[index] = self._explain_no_fit(int(unplaced[index]), int(nodes[index]), target)
-                blocking[index] = int(self._rows[unplaced[index]])
+        for position in np.flatnonzero(unplaced >= 0).tolist():
+            if not held_by[position]:
+                index = int(unplaced[position])
+                held_by[position], reasons[position] = self._explain_no_fit(index, int(nodes[position]), target)
+                blocking[position] = int(self._rows[index])
         return RemovableNodes(self._frame(nodes, held_by, reasons, blocking), self._moves(nodes, held_by, target))
 
     # -- blockers that do not depend on capacity -------------------------------------------
 
     def _static_blockers(self, nodes: Ints) -> tuple[list[str], list[str], list[int]]:
         """Return for each node the kind of its first blocker, the reason, and the row of the blocking pod or -1."""
-        index_of = np.full(self._state.node_count, -1, dtype=np.int64)
-        index_of[nodes] = np.arange(len(nodes))
+        position_of = np.full(self._state.node_count, -1, dtype=np.int64)
+        position_of[nodes] = np.arange(len(nodes))
         held_by = [EMPTY] * len(nodes)
         reasons = [""] * len(nodes)
         blocking = [-1] * len(nodes)
         for blocker in self._blockers:
-            index = int(index_of[blocker.node])
-            if index >= 0 and not held_by[index]:
-                held_by[index] = blocker.held_by
-                reasons[index] = blocker.removal_text
-                blocking[index] = blocker.pod
+            position = int(position_of[blocker.node])
+            if position >= 0 and not held_by[position]:
+                held_by[position] = blocker.held_by
+                reasons[position] = blocker.removal_text
+                blocking[position] = blocker.pod
         return held_by, reasons, blocking
 
     def _block_undecidable(self, nodes: Ints, held_by: list[str], reasons: list[str], blocking: list[int]) -> None:
@@ -255,13 +260,14 @@ class _DrainSimulator:
             return
         ledger = claim_ledger(self._state.node_columns())
         blocked = []
-        for number, pod in pods.items():
-            # `number` is a position in `movers`, and `index` is the position of that pod's node in `nodes`.
-            index = int(np.searchsorted(nodes, self._nodes[movers[number]]))
-            if not held_by[index] and (missing := ledger.missing(pod)):
-                held_by[index] = MISSING
-                reasons[index] = f"the input has no {missing[0]}"
-                blocking[index] = int(self._rows[movers[number]])
+        mover_rows = self._rows[movers]
+        mover_nodes = self._nodes[movers]
+        for mover, pod in pods.items():
+            position = int(np.searchsorted(nodes, mover_nodes[mover]))
+            if not held_by[position] and (missing := ledger.missing(pod)):
+                held_by[position] = MISSING
+                reasons[position] = f"the input has no {missing[0]}"
+                blocking[position] = int(mover_rows[mover])
                 blocked.append(missing[0])
         if blocked:
             message = (
@@ -315,23 +321,31 @@ class _DrainSimulator:
             )
             unplaced[batch] = failed
             report(len(batch))
-        # Pods with claims need the NumPy trial. Their nodes form a separate group, so that the other nodes avoid it.
-        claim_nodes = self._nodes[movers][has_claims(state.pod_columns(self._rows[movers]).specs)]
-        with_claims = np.isin(nodes, claim_nodes)
-        trials = TrialPlacement(self._policy, state)
-        for group in (~with_claims, with_claims):
-            indices = np.flatnonzero(group & unblocked & ~use_kernel)
-            if not len(indices):
-                continue
-            is_in_group = np.isin(self._nodes[movers], nodes[indices])
-            group_rows = self._rows[movers[is_in_group]]
-            with trials.trial(group_rows) as trial:
-                for index in indices.tolist():
-                    unplaced[index] = self._try_drain(trial, int(nodes[index]), target)
-                    report(1)
-        # Neither loop has counted the blocked nodes that would need the plugins.
+        self._simulate_with_plugins(nodes, unblocked & ~use_kernel, target, unplaced, report)
+        # The progress bar has not yet counted the blocked nodes that would need the plugins.
         report(int(np.count_nonzero(~unblocked & ~use_kernel)))
         return target, unplaced
+
+    def _simulate_with_plugins(
+        self, nodes: Ints, is_selected: Mask, target: Ints, unplaced: Ints, report: Callable[[int], None]
+    ) -> None:
+        """Simulate the drain of each selected node, and fill in its entries of `target` and `unplaced`."""
+        movers = np.flatnonzero(self._statuses == MOVES)
+        mover_rows = self._rows[movers]
+        mover_nodes = self._nodes[movers]
+        # Pods with claims need the NumPy trial. Their nodes form a separate group, so that the other nodes avoid it.
+        claim_nodes = mover_nodes[has_claims(self._state.pod_columns(mover_rows).specs)]
+        with_claims = np.isin(nodes, claim_nodes)
+        trials = TrialPlacement(self._policy, self._state)
+        for group in (~with_claims, with_claims):
+            positions = np.flatnonzero(group & is_selected)
+            if not len(positions):
+                continue
+            is_in_group = np.isin(mover_nodes, nodes[positions])
+            with trials.trial(mover_rows[is_in_group]) as trial:
+                for position in positions.tolist():
+                    unplaced[position] = self._try_drain(trial, int(nodes[position]), target)
+                    report(1)
 
     def _try_drain(self, trial: Trial, node: int, target: Ints) -> int:
         """Simulate one node's drain, for inter-pod constraints or scoring. Return the pod that does not fit, or -1."""
@@ -373,30 +387,31 @@ class _DrainSimulator:
         request = feasibility.request[pod_class]
         is_requested = request > 0
         free = (state.allocatable - state.requested)[:, other_nodes]
-        # bool[R, other nodes]: whether a node has enough of a resource before the drain. The pod fits the nodes for
-        # which `fitting[is_requested].all(axis=0)` is set.
+        # bool[R, other nodes]: whether a node has enough of a resource before the drain.
         fitting = free >= request[:, None]
-        if fitting[is_requested].all(axis=0).any():
-            pod_rows = self._rows[index : index + 1]
-            fits_devices = fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[other_nodes]
-            if not fits_devices.any():
-                return CAPACITY, "no other node has enough free GPU devices"
-            # A need for GPU devices also marks a class as `relational`, even if the pod has no inter-pod constraints.
-            only_devices = feasibility.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
-            # Keep only the nodes on which the pod would fit before the drain.
-            other_nodes[other_nodes] = fitting[is_requested].all(axis=0)
-            if (
-                feasibility.relational[pod_class]
-                and not only_devices
-                and self._constraints_block(index, other_nodes, target)
-            ):
-                return AFFINITY, "no other node satisfies the inter-pod constraints"
-            return CAPACITY, "other pods of this node take the remaining capacity"
+        had_room = np.zeros_like(other_nodes)
+        had_room[other_nodes] = fitting[is_requested].all(axis=0)
+        if had_room.any():
+            return self._explain_unused_room(index, pod_class, had_room, target)
         # No node had room even before the drain. Name a resource that all of them lack, if there is one.
         for row, name in enumerate(state.schema.names):
             if is_requested[row] and not fitting[row].any():
                 return CAPACITY, f"no other node has enough {name}"
         return CAPACITY, "no other node has enough of everything"
+
+    def _explain_unused_room(self, index: int, pod_class: int, had_room: Mask, target: Ints) -> tuple[str, str]:
+        """Return the same as `_explain_no_fit`, for a pod for which some nodes had room before the drain."""
+        feasibility = self._feasibility
+        pod_rows = self._rows[index : index + 1]
+        if not (had_room & feasibility.has_devices(int(pod_rows[0]))).any():
+            return CAPACITY, "no other node has enough free GPU devices"
+        # A class is `relational` if it has inter-pod constraints, but also if it only needs GPU devices.
+        request = feasibility.request[pod_class]
+        only_devices = feasibility.needs_devices(request[None])[0] and self._state.plain(pod_rows)[0]
+        has_constraints = feasibility.relational[pod_class] and not only_devices
+        if has_constraints and self._constraints_block(index, had_room, target):
+            return AFFINITY, "no other node satisfies the inter-pod constraints"
+        return CAPACITY, "other pods of this node take the remaining capacity"
 
     @cached_property
     def _constraints_trial(self) -> SnapshotTrial:

@@ -77,13 +77,16 @@ class TypeChoice:
         present = {nodes.schema.names[row] for row in np.flatnonzero(nodes.allocatable.any(axis=1))}
         # The devices that pods request, and that neither the cluster nor a familiar type has. A special type that
         # offers such a device needs no permission.
-        self._lacking_devices = set(filter(is_extended, requested - present)).difference(
-            *map(_offered_resources, known)
-        )
+        absent_devices = {name for name in requested - present if is_extended(name)}
+        offered_by_known = {name for item in known for name in _offered_resources(item)}
+        self._lacking_devices = absent_devices - offered_by_known
         self.needs = {item.name: self._needs(item) for item in types}
 
     def unavoidable(self) -> frozenset[Allow]:
-        """Return the values of `allow` without which no type is left."""
+        """Return the values of `allow` without which no type is left.
+
+        Each value in turn rules out the types that need it. If it would rule out all remaining types, it is granted.
+        """
         found: set[Allow] = set()
         remaining = list(self.needs.values())
         for value in (Allow.OTHER_ARCHITECTURE, Allow.SPECIAL, Allow.BURSTABLE):
@@ -101,7 +104,8 @@ class TypeChoice:
     def _needs(self, listed: InstanceType) -> frozenset[Allow]:
         name = providers.type_name(listed)
         family = providers.family_of(name)
-        if name in self._in_use or self._named & {name, family, re.split(r"\d", family)[0]}:
+        category = re.split(r"\d", family)[0]  # The category of the family g5 is g.
+        if name in self._in_use or self._named & {name, family, category}:
             return frozenset()
         needs = set()
         architecture = listed.labels.get(ARCH, PLATFORM_LABELS[ARCH])
@@ -155,7 +159,8 @@ def plan_usual_types(
     for more in _COMPARISONS:
         added = [needs for needs in lacking if needs <= more]
         # Skip a comparison unless the types that it adds need all its values. Otherwise, it repeats a smaller one.
-        if more != frozenset().union(*added):
+        needed_values = frozenset().union(*added)
+        if needed_values != more:
             continue
         saving = math.nan
         with quick.interruptible():

@@ -102,36 +102,47 @@ class Migration:
             plan = replace(plan, replayed=replayed)
             if not replayed.harm:
                 spare += more
+        plan = self._rehearsed(plan, spare, room, by_number)
+        return replace(plan, interrupted=self._effort.interrupted)
+
+    def _rehearsed(
+        self, plan: CheapestNodesPlan, spare: list[NodeKind], room: CronJobRoom, by_number: Mapping[int, NodeKind]
+    ) -> CheapestNodesPlan:
+        """Simulate the commands with ever more spare nodes until they do no harm, or else report the last harm."""
         steps = migration_steps(plan.drain_order, plan.nodes_of_manual_moves)
         simulate = partial(self._simulate, steps, room.cron_jobs)
         for failures in range(_MAX_SIMULATIONS):
             simulated = simulate(spare)
-            rehearsal = simulated.rehearsal
-            if not rehearsal.harms:
-                found = room.spare_nodes(spare, simulated, by_number, simulate)
-                spare += found.nodes
-                plan = replace(plan, spare=self._spare_frame(spare), orders=found.rehearsal.orders)
-                plan = described(plan, self._cluster, self._with_nodes(spare), found.rehearsal)
-                plan = replace(plan, notices=(*plan.notices, *found.notices))
-                plan = replace(plan, given_up=(*plan.given_up, *found.given_up))
-                break
-            crowded = [harm.node for harm in rehearsal.harms if harm.lacks_room]
-            wanted = [self._suitable[node] for node in crowded if node in self._suitable]
-            # Add up to 1, 2, 4, ... nodes. The list is repeated so that even one crowded node can ask for that many.
-            allowed = within_limits(wanted * 2**failures, spare)
-            added = allowed[: 2**failures]
+            harms = simulated.rehearsal.harms
+            if not harms:
+                # The drain works. Last, add the nodes that the CronJobs need.
+                for_cron_jobs = room.spare_nodes(spare, simulated, by_number, simulate)
+                spare += for_cron_jobs.nodes
+                plan = replace(plan, spare=self._spare_frame(spare), orders=for_cron_jobs.rehearsal.orders)
+                plan = described(plan, self._cluster, self._with_nodes(spare), for_cron_jobs.rehearsal)
+                notices = (*plan.notices, *for_cron_jobs.notices)
+                return replace(plan, notices=notices, given_up=(*plan.given_up, *for_cron_jobs.given_up), harm="")
+            added = self._nodes_against(harms, spare, count=2**failures)
             if not added:
                 break
             spare += added
-        harm = rehearsal.harms[0].text if rehearsal.harms else ""
-        return replace(plan, harm=harm, interrupted=self._effort.interrupted)
+        return replace(plan, harm=harms[0].text)
+
+    def _nodes_against(self, harms: Sequence[Harm], spare: list[NodeKind], count: int) -> list[NodeKind]:
+        """Return up to `count` further spare nodes that suit the old nodes whose pods have lacked room."""
+        crowded = [harm.node for harm in harms if harm.lacks_room]
+        wanted = [self._suitable[node] for node in crowded if node in self._suitable]
+        # The list is repeated so that even one crowded node can ask for `count` nodes.
+        return within_limits(wanted * count, spare)[:count]
 
     def _simulate(self, steps: list[Step], cron_jobs: CronJobs, spare: list[NodeKind]) -> Simulated:
         """Simulate the commands with some spare nodes."""
         missing: Counter[str] = Counter()
 
         def note_missing(end: SteadyState) -> list[Harm]:
-            missing.update(cron_jobs.missing_at(end) - missing)  # This keeps the most of any order.
+            # Several orders of placement are simulated. Raise each CronJob's count to the highest of any order.
+            increase = cron_jobs.missing_at(end) - missing
+            missing.update(increase)
             return []
 
         run = partial(rehearse, self._with_nodes(spare), steps, self._cluster.fail_on, note_missing)
@@ -145,11 +156,13 @@ class Migration:
         """
         counts = Counter(self._kinds)
         wanted = [kind for kind, count in counts.items() for _ in range(_CANDIDATES + _GROWTH * count)]
-        candidates = [*spare, *within_limits(sorted(wanted, key=lambda kind: kind.price_per_hour), spare)]
-        # By name, the candidates after the spare nodes that are already chosen.
-        optional = dict(list(self._named(candidates).items())[len(spare) :])
+        further = within_limits(sorted(wanted, key=lambda kind: kind.price_per_hour), spare)
+        candidates = [*spare, *further]
+        kind_by_name = self._named(candidates)
+        further_names = list(kind_by_name)[len(spare) :]
         cluster = Settled(self._with_nodes(candidates), allow=self._cluster.allow)
-        return [optional[name] for name in trial.needed_nodes(cluster, [*optional, *order], list(optional))]
+        needed_names = trial.needed_nodes(cluster, [*further_names, *order], further_names)
+        return [kind_by_name[name] for name in needed_names]
 
     def _kinds_by_old_node(self) -> dict[str, NodeKind]:
         """Return the kind of node that gets each node's largest pod. The nodes with the largest pods come first."""

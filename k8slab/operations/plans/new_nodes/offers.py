@@ -74,10 +74,12 @@ class Offers:
         source = self._emptied
         rows = np.concatenate([self._kind_nodes[kinds], self._kept])
         old_names = [source.names[row] for row in rows.tolist()]
-        new_names = [*(names or (f"new-node-{number}" for number in range(len(kinds)))), *old_names[len(kinds) :]]
+        added_names = names or [f"new-node-{number}" for number in range(len(kinds))]
+        new_names = [*added_names, *old_names[len(kinds) :]]
         nodes = source.take(rows)
         allocatable = nodes.allocatable.copy()
         for resource in (CPU, MEMORY):
+            # `amounts` is a view, so this takes the headroom off the new nodes in `allocatable`.
             amounts = allocatable[nodes.schema.index(resource), : len(kinds)]
             amounts -= np.ceil(amounts * (self._headroom if with_headroom else 0)).astype(np.int64)
         state = nodes.state.copy()
@@ -97,11 +99,16 @@ class Offers:
         """Return the pods that stay on these nodes, once for each time that a node is listed."""
         assert self._emptied.bound is not None
         placed = self._emptied.bound()
-        # `order` sorts the pods by node, so the pods of node n are order[start[n] : start[n + 1]].
-        order = np.argsort(placed.node_rows, kind="stable")
-        start = np.searchsorted(placed.node_rows[order], np.arange(len(self._emptied) + 1))
-        pods = np.concatenate([order[:0], *(order[start[row] : start[row + 1]] for row in rows.tolist())])
-        return PlacedPods(placed.pods.take(pods), np.repeat(np.arange(len(rows)), np.diff(start)[rows]))
+        # The pods of node n are by_node[start[n] : start[n + 1]].
+        by_node = np.argsort(placed.node_rows, kind="stable")
+        start = np.searchsorted(placed.node_rows[by_node], np.arange(len(self._emptied) + 1))
+        pods_of_rows = [by_node[start[row] : start[row + 1]] for row in rows.tolist()]
+        no_pods = by_node[:0]  # np.concatenate needs at least one array.
+        pods = np.concatenate([no_pods, *pods_of_rows])
+        # In the result, the number of a node is its position in `rows`.
+        pod_counts = np.diff(start)[rows]
+        new_node_of_pod = np.repeat(np.arange(len(rows)), pod_counts)
+        return PlacedPods(placed.pods.take(pods), new_node_of_pod)
 
 
 def _with_capacity_types(cluster: Settled, original: Settled, catalogue: InstanceCatalogue) -> Policy:

@@ -86,7 +86,11 @@ class SpareSearch:
             self._estimate.set_open(row_of(name), is_open=False)
 
     def run(self) -> list[NodeKind]:
-        """Return spare nodes with which no pod fails in ever more orders, or none if that cannot be reached."""
+        """Return spare nodes with which every pod finds a node, or none if the candidates are not enough.
+
+        The result of a drain depends on the order in which pods are scheduled. So each round tries more shuffled
+        orders than the last, and adds spare nodes until no pod fails in any of them.
+        """
         estimate = self._estimate
         for count in self._shuffles:
             orders = estimate.with_shuffled(estimate.simulated, count, by_node=True)
@@ -103,15 +107,26 @@ class SpareSearch:
         return list(self._opened.values())
 
     def _next_kinds(self, blame: Floats, orders: Orders, lacking: int) -> list[NodeKind]:
-        """Return the kind that removes the most blame for its price, or else kinds for the most blamed nodes."""
+        """Return the kinds to add next: the best one if there are few pods, or else `lacking` kinds without a trial."""
+        # The old nodes with any blame, the most blamed first.
         crowded = np.argsort(-blame, kind="stable")[: np.count_nonzero(blame)].tolist()
-        wanted = [kind for index in crowded if (kind := self._suitable[index])]
-        available = [kind for kind in (*wanted, *self._unused) if self._unused[kind]]
-        if not self._tries_each_kind:
-            return within_limits(available, self._opened.values())[: max(lacking, 1)]
-        tried = [kind for kind in dict.fromkeys(available) if within_limits([kind], self._opened.values())]
-        relief = [(blame.sum() - self._blame_with(kind, orders)) / (kind.price_per_hour + TOLERANCE) for kind in tried]
-        return [tried[int(np.argmax(relief))]] if tried else []
+        suitable = [kind for index in crowded if (kind := self._suitable[index])]
+        # The kinds that still have an unused candidate, the suitable kinds first.
+        available = [kind for kind in (*suitable, *self._unused) if self._unused[kind]]
+        if self._tries_each_kind:
+            return self._best_kind(available, blame, orders)
+        return within_limits(available, self._opened.values())[: max(lacking, 1)]
+
+    def _best_kind(self, available: list[NodeKind], blame: Floats, orders: Orders) -> list[NodeKind]:
+        """Return a list with the kind that removes the most blame for its price. It is empty if no kind is allowed."""
+        allowed = [kind for kind in dict.fromkeys(available) if within_limits([kind], self._opened.values())]
+        if not allowed:
+            return []
+        relief_per_price = []
+        for kind in allowed:
+            relief = blame.sum() - self._blame_with(kind, orders)
+            relief_per_price.append(relief / (kind.price_per_hour + TOLERANCE))
+        return [allowed[int(np.argmax(relief_per_price))]]
 
     def _blame_with(self, kind: NodeKind, orders: Orders) -> float:
         node = self._unused[kind][-1]

@@ -66,17 +66,22 @@ def with_absolute_usage(adoption: Adoption, current: Adoption, measured: Measure
 
 def _with_usage(part: Scalable, original: Scalable, series: Sequence[Series], requests: Targets) -> Scalable:
     """Return `part` with the measured usage. Containers without samples keep their share of the original usage."""
+    # The CPU load is the total of all replicas, in cores.
     load = original.load
     cpu = _constant_usage(series, CPU, requests)
     if cpu is not None:
-        assumed = float(parse_quantity(load.cpu)) if isinstance(load, Load) else 0.0
-        load = Load(f"{round(1000 * (cpu.per_pod * original.replicas + cpu.unmeasured * assumed))}m")
+        original_cores = float(parse_quantity(load.cpu)) if isinstance(load, Load) else 0.0
+        cores = cpu.per_pod * original.replicas + cpu.unmeasured * original_cores
+        load = Load(f"{round(1000 * cores)}m")
+
+    # The memory usage is a share of one pod's request. Convert it to bytes, and then to a share of the new request.
     used_bytes = original.usage.memory * float(parse_quantity(original.requests.get(MEMORY, 0)))
     memory = _constant_usage(series, MEMORY, requests)
     if memory is not None:
         used_bytes = memory.per_pod + memory.unmeasured * used_bytes
-    request = float(parse_quantity(part.requests.get(MEMORY, 0)))
-    return replace(part, load=load, usage=replace(part.usage, memory=used_bytes / request if request else 0.0))
+    new_request = float(parse_quantity(part.requests.get(MEMORY, 0)))
+    memory_share = used_bytes / new_request if new_request else 0.0
+    return replace(part, load=load, usage=replace(part.usage, memory=memory_share))
 
 
 class _ConstantUsage(NamedTuple):

@@ -79,7 +79,7 @@ def replay_inputs(baseline: Baseline, adoption: Adoption, usage: GivenUsage | No
 
 
 class RepeatedStart:
-    """A run at time 0 for several short replays. With a week of usage, its setup takes ten times as long as one."""
+    """A run at time 0 for several short replays. With a week of usage, the setup costs as much as ten replays."""
 
     def __init__(self, simulation: Simulation, until_ns: int) -> None:
         self._build = partial(assemble, simulation, until_ns)
@@ -127,20 +127,21 @@ def run_windows(
     scaler = world.find_controller(HorizontalScaler)
     world.calendar.run_until(0)
     pending_at_first = len(state.pending_rows())
+    # The "healing" events include the evictions and the preemptions.
     events = world.sink.count("healing")
     # The empty window at the end lets the replay continue after the last real window.
     for window in [*windows, Window(end_ns, end_ns)]:
         while (now_ns := world.clock.now()) < window.end_ns:
-            until_ns = min(now_ns + _STRIDE_NS, window.end_ns)
-            # Before a window, skip ahead with the HPAs paused, unless more pods are Pending than at first. A pause
-            # would prolong the wait of a pod that a scale-down is about to end.
-            if now_ns < window.start_ns and len(state.pending_rows()) <= pending_at_first:
-                until_ns = window.start_ns
+            # A pod that an HPA has created may wait until the HPA scales down again. A pause would prolong that wait.
+            may_skip = now_ns < window.start_ns and len(state.pending_rows()) <= pending_at_first
+            if may_skip:
+                # Run to the start of the window with the HPAs paused. The CPU shortage is not sampled meanwhile,
+                # because the replicas that the paused HPAs do not add would look like a shortage.
                 if scaler is not None:
-                    scaler.pause_until(until_ns)
-                world.calendar.run_until(until_ns, on_step)
+                    scaler.pause_until(window.start_ns)
+                world.calendar.run_until(window.start_ns, on_step)
             else:
-                # Outside the windows, replicas that no HPA adds would look like a shortage.
+                until_ns = min(now_ns + _STRIDE_NS, window.end_ns)
                 for sample_ns in [*range(now_ns + _SAMPLE_NS, until_ns, _SAMPLE_NS), until_ns]:
                     world.calendar.run_until(sample_ns, on_step)
                     shortage.sample()
@@ -190,6 +191,7 @@ def outcomes(world: World, shortage: CpuShortage) -> pd.DataFrame:
 def _subjects(world: World) -> np.ndarray:
     """Return the workload of each pod, or its own name if it has no workload."""
     state = world.state
+    # A pod without a workload has the owner -1, which selects the appended "".
     names = np.array([*world.workloads.names, ""], dtype=object)[state.pod_owner]
     bare: Ints = np.flatnonzero(state.pod_owner < 0)
     names[bare] = [state.pod_name(row) for row in bare.tolist()]

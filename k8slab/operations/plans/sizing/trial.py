@@ -127,19 +127,28 @@ class Trial:
             harmed = self._confirm(layout, is_last=not optional)
         if not (harmed and optional):
             return []
-        nodes = _most_useful_first(cluster, optional, harmed)
+        return self._fewest_to_keep(layout, _most_useful_first(cluster, optional, harmed))
+
+    def _fewest_to_keep(self, layout: _Layout, nodes: list[str]) -> list[str]:
+        """Return the first few of `nodes` with which a confirmation finds no harm, or else all of them.
+
+        Probes suggest the number, and a confirmation checks it. After a failed confirmation, the next attempt adds at
+        least 2 nodes, then 4, and so on.
+        """
+
+        def passes_probe(kept: int) -> bool:
+            return not self._probe(layout.keeping(nodes[:kept]))
+
         count = 0
-        stride = 1
-        while harmed and count < len(nodes):
-            # Probes find the number of nodes to keep, and a confirmation checks it. Each failed confirmation doubles
-            # `stride`, the least number of nodes that the next attempt adds.
-            fewest = min(count + stride, len(nodes))
-            counts = range(len(nodes))
-            # Bisect for the lowest count from `fewest` on whose probe harms no workload, or else take all nodes. This
-            # assumes that more nodes never do more harm.
-            count = bisect_left(counts, True, fewest, key=lambda kept: not self._probe(layout.keeping(nodes[:kept])))
+        least_added = 1
+        while count < len(nodes):
+            fewest = min(count + least_added, len(nodes))
+            # Find the lowest count that passes, or else len(nodes). This assumes that more nodes never do more harm.
+            count = bisect_left(range(len(nodes)), True, lo=fewest, key=passes_probe)
             harmed = self._confirm(layout.keeping(nodes[:count]), is_last=count == len(nodes))
-            stride *= 2
+            if not harmed:
+                break
+            least_added *= 2
         return nodes[:count]
 
     def result(self, kept_nodes: int) -> Replayed:

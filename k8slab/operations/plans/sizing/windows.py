@@ -50,7 +50,8 @@ def schedule_of(series: Collection[Series], autoscaled: Collection[str]) -> Sche
     # The load of the cluster is its CPU usage, or its memory usage if there are no CPU samples.
     load = np.sum(list((cpu or totals).values()), axis=0)
     scaled = [cpu[workload] for workload in autoscaled if workload in cpu]
-    busiest = around(int(grid_ns[np.sum(scaled or [load], axis=0).argmax()]))
+    scaled_load = np.sum(scaled or [load], axis=0)
+    busiest = around(int(grid_ns[scaled_load.argmax()]))
     windows = [_busiest_day(load, grid_ns), busiest, *_memory_peaks(series)]
     windows += [around(int(grid_ns[total.argmax()])) for total in (load, *scaled)]
     return Schedule(merged(windows, end_ns), busiest, step_ns, end_ns)
@@ -73,7 +74,11 @@ def merged(windows: Iterable[Window], end_ns: int) -> list[Window]:
 
 
 def _on_grid(series: Series, grid_ns: Ints, step_ns: int) -> Floats:
-    """Return the usage at each time. The series of a pod ends with the pod, and that of a workload does not."""
+    """Return the usage at each time of the grid.
+
+    The history of a single pod is 0 before its first sample, and again one step after its last. Any other series
+    keeps its first and its last value.
+    """
     # The index of the latest sample at each time, or -1 before the first sample.
     samples = np.searchsorted(series.at_ns, grid_ns, side="right") - 1
     values = np.nan_to_num(series.values[np.maximum(samples, 0)])

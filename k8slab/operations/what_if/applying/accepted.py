@@ -90,9 +90,13 @@ def candidates_to_accept(manifests: Manifests, unevaluated: Sequence[Notice]) ->
     """
     changed = [entry for entry in manifests.entries if not entry.is_left_out]
     named = [entry for entry in changed if any(_is_named(entry, notice) for notice in unevaluated)]
-    # One value for each group: its valid patterns, without repetitions. Empty and equal values are dropped.
-    values = (tuple(dict.fromkeys(filter(_ENTRY.fullmatch, map(_as_pattern, group)))) for group in (named, changed))
-    return [value for value in dict.fromkeys(values) if value]
+    values: list[tuple[str, ...]] = []
+    for group in (named, changed):
+        patterns = dict.fromkeys(_as_pattern(entry) for entry in group)
+        value = tuple(pattern for pattern in patterns if _ENTRY.fullmatch(pattern))
+        if value and value not in values:
+            values.append(value)
+    return values
 
 
 def _is_named(entry: Manifest, notice: Notice) -> bool:

@@ -52,17 +52,18 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     for entry in manifests.entries:
         for remark in entry.remarks:
             dump.report.add(remark.code, remark.detail)
-    files = _as_files(_to_merge(manifests, dump))
-    as_given = [item for file in files for item in file.items]
+    given_files = _as_files(_to_merge(manifests, dump))
+    as_given = [item for file in given_files for item in file.items]
     files = [
-        _File(file.origin, [_prepared(item, file.origin, namespace, dump) for item in file.items]) for file in files
+        _File(file.origin, [_prepared(item, file.origin, namespace, dump) for item in file.items])
+        for file in given_files
     ]
     # The ReplicaSets of a running Argo Rollout get a Deployment first, so that the manifest updates it.
     rollouts = {obj: argo.convert_running(dump, obj) for obj in _objects(files) if obj.kind == "Rollout"}
     before = dump.copy()
     _add_files(dump, files, rollouts)
 
-    # Check the objects that the merge has changed. `as_given` has the manifests from before `_prepared`.
+    # Check the objects that the merge has changed.
     edited = dump.edited_since(before)
     kinds = {obj.kind for obj in edited}
     applied = [obj for kind in API_VERSIONS if kind in kinds for obj in dump.of(kind) if obj in edited]

@@ -159,8 +159,10 @@ def _without_defaults(kind: str, value: Any) -> Any:
             form = child
         else:
             form = _without_defaults(kind, child)
+        is_default = form is None or form == defaults.get(key)
         # For a kind whose defaults are known, an empty list equals an absent field.
-        if form is not None and form != defaults.get(key) and not (defaults and form == []):
+        is_empty_list = bool(defaults) and form == []
+        if not (is_default or is_empty_list):
             fields[key] = form
     return fields
 

@@ -175,20 +175,31 @@ class AffectedPodChecks:
         ElasticQuota. For a workload without a running pod, the labels of its namespace and the schedulers of similar
         pods count too.
         """
-        pods = [source.template]
-        if source.running is not None and self._shows_admission(source, "schedulerName"):
-            pods.append(source.running)
-        keys = sorted({key for obj in (source.owner, *pods) for key in _own_queue_keys(obj)})
-        others = [scheduler_of(pod) for pod in pods if not is_scheduled_by(pod, self._schedulers, Report())]
-        if source.running is not None:  # Something has removed the gates of that pod, and may not do so again.
-            gates = [gate.text("name") for gate in source.template.spec.items("schedulingGates")]
-            keys += [f"scheduling gate {gate}" for gate in gates if "kueue.x-k8s.io" not in gate]
-        if keys or others:
-            return ", ".join([*(f"scheduler {name}" for name in others[:1]), *keys])
+        if signs := self._queue_signs(source):
+            return ", ".join(signs)
         if quota := self._elastic_quotas.get(source.owner.namespace):
             return f"ElasticQuota {quota}"
         if source.running is not None:
             return ""
+        return self._queue_of_similar_pods(source)
+
+    def _queue_signs(self, source: PodSource) -> list[str]:
+        """Return the foreign scheduler, the queue labels and the scheduling gates that the workload itself shows."""
+        pods = [source.template]
+        if source.running is not None and self._shows_admission(source, "schedulerName"):
+            pods.append(source.running)
+        keys = sorted({key for obj in (source.owner, *pods) for key in _own_queue_keys(obj)})
+        schedulers = [scheduler_of(pod) for pod in pods if not is_scheduled_by(pod, self._schedulers, Report())]
+        signs = [f"scheduler {schedulers[0]}"] if schedulers else []
+        signs += keys
+        # If a pod runs although its template has gates, some controller has removed them. It may not do so again.
+        if source.running is not None:
+            gates = [gate.text("name") for gate in source.template.spec.items("schedulingGates")]
+            signs += [f"scheduling gate {gate}" for gate in gates if "kueue.x-k8s.io" not in gate]
+        return signs
+
+    def _queue_of_similar_pods(self, source: PodSource) -> str:
+        """Return what suggests a queue or another scheduler for the pods of the same namespace or operator, or ""."""
         namespace = self._dump.get("Namespace", source.owner.namespace)
         if namespace is not None and (keys := queue_keys(namespace.metadata.content)):
             return f"{keys[0]} on its namespace"
@@ -215,7 +226,10 @@ class AffectedPodChecks:
         return Admission(self._dump)
 
     def _assigned_scheduler(self, namespace: str) -> str:
-        """Return a scheduler that is not simulated, and that running pods have but their template lacks, or ""."""
+        """Return the scheduler that a webhook gives to pods of a namespace, or "" if none does or it is simulated.
+
+        Such a webhook shows in a running pod that names another scheduler than its template.
+        """
         if namespace in self._assigned:
             return self._assigned[namespace]
         assigned = ""
