@@ -23,8 +23,9 @@ def current_pods(snapshot: SchedulingSnapshot) -> PlacedPods:
     pod_sets = snapshot.pod_sets
     pods = snapshot.cached(current_pods, lambda: reduce(concat_pods, [pod_set.pods for pod_set in pod_sets]))
     node_rows = np.concatenate([snapshot.nodes_of(pod_set) for pod_set in pod_sets])
-    rows = np.flatnonzero(node_rows >= 0)
-    rows = rows[snapshot.nodes.alive[node_rows[rows]]]
+    with_node = np.flatnonzero(node_rows >= 0)
+    is_on_live_node = snapshot.nodes.alive[node_rows[with_node]]
+    rows = with_node[is_on_live_node]
     return PlacedPods(pods.take(rows), node_rows[rows], _devices(snapshot, rows))
 
 
@@ -32,7 +33,9 @@ def _devices(snapshot: SchedulingSnapshot, rows: Ints) -> DeviceAllocations | No
     """Return the GPUs of some of the snapshot's pods, or None if the snapshot does not know them for every pod."""
     if snapshot.devices is not None:
         parts = [snapshot.devices.held_by(pod_set, np.arange(len(pod_set.pods))) for pod_set in snapshot.pod_sets]
-        return DeviceAllocations(*(np.concatenate(columns)[rows] for columns in zip(*parts, strict=True)))
+        amounts, slots = zip(*parts, strict=True)
+        return DeviceAllocations(np.concatenate(amounts)[rows], np.concatenate(slots)[rows])
+    # Without a device table, only the GPUs of the initially bound pods are known. These pods have the first rows.
     initial = snapshot.placed.devices
     if initial is None or rows.max(initial=-1) >= len(snapshot.placed.pods):
         return None

@@ -97,11 +97,13 @@ class GpuConstraints(NamedTuple):
             requests_gpu = device_requests(pods.schema.names, pods.requests) > 0
             milli = _milli(pods)
             sliced = SLICING_LABEL in node_labels or SLICE_LABEL in pods.labels
-            # A pod shares a GPU if GPUs are sliced, if it asks only for GPU memory (no milli-GPU), or for a fraction.
-            sharing |= bool((requests_gpu & (sliced | (milli == 0) | (milli % MILLI_PER_GPU > 0))).any())
+            # A pod with a GPU request but no milli-GPU asks only for GPU memory.
+            is_share = sliced | (milli == 0) | (milli % MILLI_PER_GPU > 0)
+            sharing |= bool((requests_gpu & is_share).any())
             if (specs := pods.labels.get(SPEC_LABEL)) is not None:
-                # The final False is for code -1, a pod without the label.
-                models |= bool(np.array([*map(bool, specs.values), False])[specs.codes[requests_gpu]].any())
+                # By label value. The final False is for code -1, a pod without the label.
+                names_models = np.array([*map(bool, specs.values), False])
+                models |= bool(names_models[specs.codes[requests_gpu]].any())
         return cls(sharing, models)
 
 
@@ -232,14 +234,15 @@ def suits_fgd(cluster: ClusterLike, workload: PodsLike) -> bool:
     """Return whether the workload shares GPUs, and the FGD policies accept its requests and the cluster."""
     max_gpus_per_node = int((milli_units(cluster.schema.names) @ cluster.allocatable).max(initial=0)) // MILLI_PER_GPU
     requests = [_milli(pods) for pods in (workload, cluster.bound, cluster.nominated) if pods is not None]
-    # In order: the nodes have a number of GPUs that can be tracked, some pod of the workload requests a fraction, the
-    # workload requests GPUs only in milli-GPU, and no pod requests more than one GPU plus a fraction.
-    return bool(
-        0 < max_gpus_per_node <= MAX_DEVICES
-        and (requests[0] % MILLI_PER_GPU).any()
-        and np.array_equal(requests[0], device_requests(workload.schema.names, workload.requests))
-        and not any((milli[milli > MILLI_PER_GPU] % MILLI_PER_GPU).any() for milli in requests)
-    )
+    workload_milli = requests[0]
+    if not 0 < max_gpus_per_node <= MAX_DEVICES:
+        return False
+    if not (workload_milli % MILLI_PER_GPU).any():
+        return False  # No pod requests a fraction of a GPU.
+    if not np.array_equal(workload_milli, device_requests(workload.schema.names, workload.requests)):
+        return False  # Some pod requests GPU memory.
+    # The FGD policies do not accept a request such as 1.5 GPUs.
+    return not any((milli[milli > MILLI_PER_GPU] % MILLI_PER_GPU).any() for milli in requests)
 
 
 def _constraints(cluster: ClusterLike, *workloads: PodsLike) -> GpuConstraints:

@@ -119,7 +119,10 @@ def filter_node(filters: Sequence[Filter], active: Sequence[int], decision: Deci
         for other in nominees:
             trial.add(decision.snapshot.nominated, other)
         node_rejections = _first_rejections(filters, active, decision)
-    return node_rejections or (_first_rejections(filters, active, decision) if nominees else ())
+    if node_rejections or not nominees:
+        return node_rejections
+    # The nominated pods may never arrive, so the pod must also pass without them, as for its affinity.
+    return _first_rejections(filters, active, decision)
 
 
 def _first_rejections(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Rejections:

@@ -137,10 +137,12 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
         )
     specs = pods.labels.get(SPEC_LABEL) or Codes.none(len(pods))
     cpu = pods.requests[:, names.index(CPU)]
-    number, first = number_distinct_rows([cpu, milli, specs.codes])
-    shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in np.sort(first).tolist()]
-    # Sorting twice gives the rank of each shape's first pod, which is the shape's position in `shapes`.
-    return shapes, first.argsort().argsort()[number]
+    request_of_pod, first_pod = number_distinct_rows([cpu, milli, specs.codes])
+    # The distinct requests have arbitrary numbers. List them in the order of their first pods.
+    by_appearance = first_pod.argsort()
+    shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in first_pod[by_appearance].tolist()]
+    position_of_request = by_appearance.argsort()  # The inverse permutation.
+    return shapes, position_of_request[request_of_pod]
 
 
 def build_typical(frequent: Sequence[tuple[Shape, int]], pods: int, models: Sequence[str]) -> TypicalPods:
@@ -152,35 +154,39 @@ def build_typical(frequent: Sequence[tuple[Shape, int]], pods: int, models: Sequ
     shapes = to_kernel_shapes([shape for shape, _ in frequent], models)
     number = np.array([count for _, count in frequent], dtype=np.int64)
     total = int(number.sum())
-    # A shape's weight is its share of the selected pods.
+    # A shape's weight is its share of the selected pods. Both branches equal number / total except for rounding, which
+    # can decide ties between nodes: the share of all pods is computed first, and is rescaled if shapes were left out.
     weight = number / pods if total == pods else (number / pods) / (total / pods)
     # The steps are the distinct requests in ascending order. All free amounts from one step up to the next fit the same
     # shapes, so the lookup tables need only one entry for each step.
     cpu_steps = np.unique(shapes.cpu)
     milli_steps = np.unique(shapes.milli[shapes.milli > 0])
-    # For each CPU step, the shapes whose request fits. Step 0 is below every request.
-    enough_cpu = np.vstack([np.zeros(len(frequent), dtype=np.bool_), cpu_steps[:, None] >= shapes.cpu])
-    enough_milli = np.vstack([np.zeros(len(frequent), dtype=np.bool_), milli_steps[:, None] >= shapes.milli])
+    # Each table has a row for each step or number of devices, and a column for each shape: whether that much suffices.
+    below_every_request = np.zeros(len(frequent), dtype=np.bool_)
+    enough_cpu = np.vstack([below_every_request, cpu_steps[:, None] >= shapes.cpu])
+    enough_milli = np.vstack([below_every_request, milli_steps[:, None] >= shapes.milli])
     enough_devices = np.arange(MAX_DEVICES + 1)[:, None] >= shapes.devices
+    # For each free amount from 0 to 1000 milli-GPU, its row in `enough_milli`.
+    step_of_milli = np.searchsorted(milli_steps, np.arange(MILLI_PER_GPU + 1), side="right")
+
     single_gpu_pods = (shapes.devices == 1) * number
     multi_gpu_pods = (shapes.devices > 1) * number
-    return TypicalPods(
-        shapes,
-        weight,
-        number,
-        total,
-        cpu_steps,
-        np.searchsorted(milli_steps, np.arange(MILLI_PER_GPU + 1), side="right"),
-        _count_fitting(shapes.accepts, enough_cpu, enough_milli, single_gpu_pods),
-        _count_fitting(shapes.accepts, enough_cpu, enough_devices, multi_gpu_pods),
-    )
+    fitting_single = _count_fitting(shapes.accepts, enough_cpu, enough_milli, single_gpu_pods)
+    fitting_multi = _count_fitting(shapes.accepts, enough_cpu, enough_devices, multi_gpu_pods)
+    return TypicalPods(shapes, weight, number, total, cpu_steps, step_of_milli, fitting_single, fitting_multi)
 
 
-def _count_fitting(accepts: Mask, enough_cpu: Mask, enough: Mask, number: Ints) -> Ints:
-    """Return int64[G, C, L]: the number of pods that fit, by GPU model, CPU step and device step.
+def _count_fitting(accepts: Mask, enough_cpu: Mask, enough_gpu: Mask, pods_by_shape: Ints) -> Ints:
+    """Return int64[model, CPU step, GPU step]: the number of pods that fit a node with that model and those amounts.
 
-    accepts : bool[T, G], enough_cpu : bool[C, T], enough : bool[L, T], number : int64[T]
+    accepts       : bool[shape, model]
+    enough_cpu    : bool[CPU step, shape]
+    enough_gpu    : bool[GPU step, shape]
+    pods_by_shape : int64[shape]
     """
+    fits_model_and_cpu = accepts.T[:, None] & enough_cpu  # [model, CPU step, shape]
     # Counts of pods are exact in float64, whose matrix product is much faster than that of integers.
-    fitting: Ints = ((accepts.T[:, None] & enough_cpu) @ (enough * number.astype(np.float64)).T).astype(np.int64, "C")
+    pods_that_fit_gpu = enough_gpu * pods_by_shape.astype(np.float64)  # [GPU step, shape]
+    # The product sums over the shapes.
+    fitting: Ints = (fits_model_and_cpu @ pods_that_fit_gpu.T).astype(np.int64, order="C")
     return fitting

@@ -24,6 +24,7 @@ def find_workload(dump: Dump, parts: Sequence[Part], name: str, namespace: str |
     """Return the simulated workload of the controller [KIND/][NAMESPACE/]NAME."""
     scalable = {part.name: part for part in parts if isinstance(part, Deployment | StatefulSet)}
     controller = find_controller(dump, name, namespace, _SCALABLE)
+    # A workload's name may have its kind as a suffix, as in shop/db.statefulset.
     part = scalable.get(f"{controller.full_name}.{controller.kind.lower()}") or scalable.get(controller.full_name)
     if part is None:
         raise InputError(f"{controller.title} creates no pods of its own, so it cannot be scaled")
@@ -42,8 +43,8 @@ def add_replicas(steady: SteadyState, workload: str) -> tuple[Counter[str], str]
     while True:
         workloads.scale(owner, workloads.replicas(owner) + step)
         world.calendar.run_until(world.clock.now() + SECOND_NS)
-        rows = workloads.pods(owner)
-        rows = rows[rows >= first_new]
+        all_rows = workloads.pods(owner)
+        rows = all_rows[all_rows >= first_new]  # The pods that this function has added.
         if steady.is_pending(rows).any() or workloads.rejection(owner):
             break
         step *= 2

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -215,12 +215,16 @@ class Comparison:
 
     def _is_affected(self, old: Pod, new: Pod) -> bool:
         """Return whether a pod gets a row. `new` is the same pod as `old` after the change, or its replacement."""
-        if (old.status, new.status) != (RUNNING, RUNNING):
-            return new.status == PENDING or old.status != new.status
+        if new.status == PENDING or old.status != new.status:
+            return True
+        if new.status != RUNNING:
+            return False  # It is stuck in the same way with and without the change.
         if old.name not in self._bound_in_dump and self._cause(old) is Cause.WORKLOAD_CHANGED:
-            return False  # It is scheduled with or without the change, if not to the same node.
+            return False  # Both runs schedule it. A different node alone is no effect of the change.
+        if old.name != new.name or old.node != new.node:
+            return True
         # A pod with the same name and node has moved too if that node was drained, since it was evicted and came back.
-        return (old.name, old.node) != (new.name, new.node) or (old.node in self._drained and not old.is_node_bound)
+        return old.node in self._drained and not old.is_node_bound
 
     def _outcome(self, old: Pod | None, new: Pod) -> Outcome:
         """Return the outcome of a pod that is, in this order: Pending, stuck on its node, newly scheduled, or moved."""
@@ -393,19 +397,25 @@ def _match_replacements(
     new_names = {pod.name for pod in new}
     predecessors = {known[pod.name]: pod for pod in gone if known.get(pod.name) in new_names}
     gone = [pod for pod in gone if known.get(pod.name) not in predecessors]
-    # The first pass pairs pods on the same node, and the second pairs the rest within each workload.
-    for key in (attrgetter("workload", "node"), attrgetter("workload")):
-        candidates: defaultdict[object, deque[Pod]] = defaultdict(deque)
-        for pod in gone:
-            candidates[key(pod)].append(pod)
-        for pod in new:
-            if pod.name not in predecessors and candidates[key(pod)]:
-                predecessors[pod.name] = candidates[key(pod)].popleft()
-        gone = [pod for pods in candidates.values() for pod in pods]
+    gone = _pair_alike(new, gone, attrgetter("workload", "node"), predecessors)
+    gone = _pair_alike(new, gone, attrgetter("workload"), predecessors)
     by_workload: defaultdict[str, list[Pod]] = defaultdict(list)
     for pod in gone:
         by_workload[pod.workload].append(pod)
     return predecessors, by_workload
+
+
+def _pair_alike(
+    new: list[Pod], gone: list[Pod], key: Callable[[Pod], object], predecessors: dict[str, Pod]
+) -> list[Pod]:
+    """Give each new pod without a predecessor the first gone pod with the same key. Return the gone pods left over."""
+    candidates: defaultdict[object, deque[Pod]] = defaultdict(deque)
+    for pod in gone:
+        candidates[key(pod)].append(pod)
+    for pod in new:
+        if pod.name not in predecessors and candidates[key(pod)]:
+            predecessors[pod.name] = candidates[key(pod)].popleft()
+    return [pod for pods in candidates.values() for pod in pods]
 
 
 def _missing_replicas(steady: SteadyState, pods: dict[str, Pod], untouched: Ints) -> Counter[str]:

@@ -32,7 +32,8 @@ def prepare_for_replacements(world: World) -> None:
     if state.pod_count <= SHORT_RUN or not world.workloads.names or not isinstance(world.placer, PlacementService):
         return
     pods = _next_pods(world)
-    # The tables about the state's specs expire with each new spec, so list those of the templates now.
+    # Each new pod spec in the state invalidates the tables. So register the specs of all templates now, by adding an
+    # empty batch of pods that lists them.
     state.add_pods([], pods.requests[:0], specs=Codes(pods.specs.codes[:0], pods.specs.values))
     world.placer._prepare_small_batches(pods)
 

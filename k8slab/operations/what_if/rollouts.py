@@ -177,7 +177,10 @@ def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, 
     remedies: dict[str, str] = {}
     # The strategies that have worked so far stay in effect in the later runs.
     working: dict[str, Strategy] = {}
-    while names := [name for name in stuck if untried[name] and name not in remedies]:
+    while True:
+        names = [name for name in stuck if untried[name] and name not in remedies]
+        if not names:
+            break
         tried = {name: untried[name].pop(0) for name in names}
         strategies = working | {name: candidate.strategy for name, candidate in tried.items()}
         for name in _finished(rerun(strategies, 0), names):

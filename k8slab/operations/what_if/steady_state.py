@@ -108,7 +108,8 @@ class SteadyState:
         last_ns = int(journal["time_ns"][journal["verb"] == EVENT_TYPES.index("BOUND")].max(initial=0))
         if last_ns <= self.start_ns:
             return 0.0
-        # Add the time that Kubernetes takes to taint the lost nodes, which this run has skipped.
+        # Kubernetes taints the lost nodes of a zone one after another, at a limited rate. This run has tainted them all
+        # at once, so add the time that the zone with the most lost nodes would take.
         per_zone = Counter(zone_key(state.node_labels(node)) for node in self.lost.tolist())
         tainting_s = (max(per_zone.values(), default=1) - 1) / EvictionRates().normal
         return (last_ns - self.start_ns) / SECOND_NS + tainting_s
@@ -134,15 +135,16 @@ class SteadyState:
                 if id(profile) not in snapshots:
                     snapshots[id(profile)] = profile.snapshot(nodes, pods)
                 evaluation = profile.evaluate_snapshot(snapshots[id(profile)], index)
-                by_key[key] = _unschedulable(evaluation)
+                reason = _unschedulable(evaluation)
                 # A pod that fits by itself is held back by its gang.
                 if evaluation.chosen >= 0 and (name := _label(pods, GANG, index)):
                     gang = pods.namespaces[index], name
                     if gang not in gang_reasons:
                         gang_reasons[gang] = self._gang_reason(pods, index)
-                    by_key[key] = gang_reasons[gang]
+                    reason = gang_reasons[gang]
                 if row in beyond_limits:
-                    by_key[key] = with_pool_limits(by_key[key], pods, index, self.world, self.pool_limits)
+                    reason = with_pool_limits(reason, pods, index, self.world, self.pool_limits)
+                by_key[key] = reason
             reasons.append(by_key[key])
         return reasons
 

@@ -111,7 +111,8 @@ def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:
         old_rows = np.array([old.node_row(name) for name in names], dtype=np.int64)
     # A later assignment takes precedence.
     status = _STATUSES[new.node_state]
-    drained = after.drained[status[after.drained] != "ready"]  # Others have been uncordoned.
+    is_uncordoned = status[after.drained] == "ready"
+    drained = after.drained[~is_uncordoned]
     status[old_rows < 0] = "added"
     status[drained] = "drained"
     status[after.lost] = "lost"

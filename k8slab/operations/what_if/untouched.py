@@ -1,4 +1,4 @@
-"""Find the pods that a comparison of two steady states can skip, so that it costs what the change does."""
+"""Find the pods that a comparison of two steady states can skip, so that a small change is quick to compare."""
 
 from __future__ import annotations
 
@@ -45,20 +45,35 @@ def _is_untouched(steady: SteadyState, rows: Ints) -> Mask:
     world = steady.world
     state = world.state
     journal = state.journal.columns(copy=False)
-    bindings = np.bincount(journal["pod_row"][journal["verb"] == EVENT_TYPES.index("BOUND")], minlength=len(rows))
+    is_binding = journal["verb"] == EVENT_TYPES.index("BOUND")
+    bindings = np.bincount(journal["pod_row"][is_binding], minlength=len(rows))
     nodes = state.pod_node[rows]
     # A pod that has stayed was bound exactly once, at the start.
     has_stayed = (bindings[rows] == 1) & (nodes == world.cluster.bound_node) & state.pod_alive[rows]
     has_stayed &= ~steady.is_pending(rows) & ~is_terminating(state, rows)
-    # A pod can block a drain or become unreachable without an entry in the journal. Of the pods on drained or
-    # unreachable nodes, only DaemonSet and static pods are unaffected.
-    is_exposed = np.isin(nodes, steady.drained) | world.kubelets.down(nodes)
-    is_exposed[is_exposed] = ~is_node_bound(state.pod_specs(rows[is_exposed]))
-    is_exposed |= np.isin(rows, steady.blocked_rows)
-    # Leave out the pods whose controller is not simulated, because their workload is known only from their spec. Start
-    # from all pods without a simulated owner, and keep those whose spec names a controller.
-    has_other_controller = state.pod_owner[rows] < 0
-    specs = state.pod_specs(rows[has_other_controller]).compact()
-    has_controller = np.array([*(spec.owner is not None for spec in specs.values), False])
-    has_other_controller[has_other_controller] = has_controller[specs.codes]
-    return np.asarray(has_stayed & ~is_exposed & ~has_other_controller)
+    # A pod can block a drain or become unreachable without an entry in the journal.
+    is_blocked = np.isin(rows, steady.blocked_rows)
+    is_affected = is_blocked | _is_drained_or_unreachable(steady, rows)
+    return np.asarray(has_stayed & ~is_affected & ~_has_unsimulated_controller(steady, rows))
+
+
+def _is_drained_or_unreachable(steady: SteadyState, rows: Ints) -> Mask:
+    """Return which pods are on a drained or unreachable node. DaemonSet pods and static pods do not count."""
+    state = steady.world.state
+    nodes = state.pod_node[rows]
+    on_such_node = np.isin(nodes, steady.drained) | steady.world.kubelets.down(nodes)
+    found = np.zeros(len(rows), dtype=np.bool_)
+    found[on_such_node] = ~is_node_bound(state.pod_specs(rows[on_such_node]))
+    return found
+
+
+def _has_unsimulated_controller(steady: SteadyState, rows: Ints) -> Mask:
+    """Return which pods have a controller that only their spec names. A comparison must read their workload there."""
+    state = steady.world.state
+    lacks_simulated_owner = state.pod_owner[rows] < 0
+    specs = state.pod_specs(rows[lacks_simulated_owner]).compact()
+    # By distinct spec. The final False is for code -1, a pod without a spec.
+    names_controller = np.array([*(spec.owner is not None for spec in specs.values), False])
+    found = np.zeros(len(rows), dtype=np.bool_)
+    found[lacks_simulated_owner] = names_controller[specs.codes]
+    return found

@@ -70,7 +70,8 @@ class ScoredDevices(DeviceTable):
         if shape in self._cached:
             scores, changes = self._cached.pop(shape)
             rows = np.flatnonzero(self._changed_at > changes)
-            scores[rows] = self._score(gpu.GpuNodes(*(array[rows] for array in self.nodes)), shape)
+            changed_nodes = gpu.GpuNodes(*(array[rows] for array in self.nodes))
+            scores[rows] = self._score(changed_nodes, shape)
         else:
             scores = self._score(self.nodes, shape)
         self._cached[shape] = scores, self._changes
@@ -113,6 +114,7 @@ class ScoredDevices(DeviceTable):
         nodes = self.nodes
         np.maximum(milli, 0, out=nodes.milli)
         nodes.cpu[:] = cpu_milli
+        # Each einsum sums over the devices of a node.
         np.einsum("ij->i", nodes.milli, out=nodes.idle)
         np.einsum("ij->i", nodes.milli // MILLI_PER_GPU, out=nodes.whole)
 

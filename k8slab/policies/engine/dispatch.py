@@ -169,11 +169,12 @@ def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) 
     policy, snapshot, devices = scan_inputs(run.policy, nodes, pods)
     built_in = without_node_plugins(policy)
     snapshot.search_start = run.snapshot.search_start
-    if _cannot_scan(built_in, snapshot) or (built_in is not policy and policy.sampling is not None):
+    has_node_plugins = built_in is not policy
+    if _cannot_scan(built_in, snapshot) or (has_node_plugins and policy.sampling is not None):
         return None
     if (problem := EncodedProblem.from_snapshot(built_in, snapshot)) is None:
         return None
-    encoded = None if built_in is policy else PluginEncoder(policy, snapshot).encode(problem)
+    encoded = PluginEncoder(policy, snapshot).encode(problem) if has_node_plugins else None
     scan = DeviceScan(problem, PlacementRun(policy, snapshot, run.seed, run.ties), devices, encoded)
     decisions = scan.place_all(report)
     # A node below -1 marks the failure of a per-node plugin, which the NumPy path then reports in detail.
@@ -203,21 +204,21 @@ def _place_with_node_plugins(
     run: PlacementRun, built_in: Policy, path: Path | None, report: Callable[[int], None]
 ) -> tuple[Decisions, str]:
     """Place pods by the score index or the scan. `built_in` is the run's policy without its per-node plugins."""
-    # `reason` rules out both the scan and the index. `why_not_tree` rules out the index.
-    reason = _SAMPLED if built_in.sampling is not None else _cannot_scan(built_in, run.snapshot)
-    reason = reason or _cannot_apply_departures(run) or _cannot_report_changes(run)
-    problem = None if reason else EncodedProblem.from_snapshot(built_in, run.snapshot)
-    reason = reason or (_INEXACT if problem is None else "")
-    why_not_tree = reason if problem is None else _cannot_use_tree(problem, run)
-    if problem is not None and problem.max_score >= 2**31 - 1:
-        why_not_tree = why_not_tree or "its built-in scores exceed 32 bits"
-    if any(counts_pods(item.source) for item in node_plugins_of(run.policy)):
-        why_not_tree = why_not_tree or "a plugin counts pods"
-    # The path "groups" never supports per-node plugins.
-    if path and (refusal := {"tree": why_not_tree, "scan": reason}.get(path, "it has per-node plugins")):
+    why_not_scan = _SAMPLED if built_in.sampling is not None else _cannot_scan(built_in, run.snapshot)
+    why_not_scan = why_not_scan or _cannot_apply_departures(run) or _cannot_report_changes(run)
+    problem = None if why_not_scan else EncodedProblem.from_snapshot(built_in, run.snapshot)
+    if problem is None:
+        why_not_scan = why_not_scan or _INEXACT
+        why_not_tree = why_not_scan
+    else:
+        why_not_tree = _cannot_index_node_plugins(problem, run)
+
+    # A path that the caller has requested must apply.
+    refusals = {"tree": why_not_tree, "scan": why_not_scan}
+    if path and (refusal := refusals.get(path, "it has per-node plugins")):
         raise InputError(f"policy {run.policy.name!r} cannot use path {path!r}: {refusal}. Leave path unset.")
     if problem is None:
-        return place_stepwise(run, report), f"No compiled path supports per-node plugins here, because {reason}."
+        return place_stepwise(run, report), f"No compiled path supports per-node plugins here, because {why_not_scan}."
     encoder = PluginEncoder(run.policy, run.snapshot)
     if not why_not_tree and path != "scan":
         batch = IndexedBatch(problem, run, encoder)
@@ -225,6 +226,17 @@ def _place_with_node_plugins(
             return batch.place_all(report), INDEXED
     why = f"The policy cannot use the score index, because {why_not_tree}." if why_not_tree else MANY_CLASSES
     return Scan(problem, run, encoder.encode(problem)).place_all(report), why
+
+
+def _cannot_index_node_plugins(problem: EncodedProblem, run: PlacementRun) -> str:
+    """Return the reason why a policy with per-node plugins supports the scan but not the tree, or ""."""
+    if reason := _cannot_use_tree(problem, run):
+        return reason
+    if problem.max_score >= 2**31 - 1:
+        return "its built-in scores exceed 32 bits"
+    if any(counts_pods(item.source) for item in node_plugins_of(run.policy)):
+        return "a plugin counts pods"
+    return ""
 
 
 def _place_routed(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> tuple[Decisions, str]:

@@ -49,6 +49,9 @@ if TYPE_CHECKING:
 
 STATIC_TABLE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
 Row = tuple[int, ...]
+# The first two columns of `InterPodTables.counter`.
+_LAYOUT: Final = 0
+_FIRST_SLOT: Final = 1
 
 
 class Scan:
@@ -145,7 +148,9 @@ class Scan:
 
     def _allowed_nodes(self, pod: int) -> Mask:
         """Return the row of the static table, bool[N], from which the kernel reads a pod's feasible nodes."""
-        row: Mask = self._static.allowed[self._classes.key[0, self._problem.pod_class[pod]]]
+        pod_class = self._problem.pod_class[pod]
+        allowed_row = self._classes.key[0, pod_class]  # A class's first key is its row in `allowed`.
+        row: Mask = self._static.allowed[allowed_row]
         return row
 
     def place(self, span: tuple[int, int]) -> None:
@@ -235,8 +240,8 @@ class Scan:
         usage.nonzero[:, node] += sign * (pod_set.nonzero(row) // self._problem.units[:, 0])
         usage.ports[self._snapshot.port_rows(pod_set.pods.spec(row)), node] = sign > 0
         for number, slot, increment in self._counts_of(pod_set, row, node):
-            # Column 1 of the counter table is the counter's first slot.
-            usage.counts[self._inter_pod.counter[number, 1] + slot] += sign * increment
+            first_slot = self._inter_pod.counter[number, _FIRST_SLOT]
+            usage.counts[first_slot + slot] += sign * increment
             usage.totals[number] += sign * increment
             slots.append((number, slot))
         return slots
@@ -245,8 +250,8 @@ class Scan:
         """Yield the counter, the slot and the increment of each count to which a pod on a node contributes."""
         increments = self._encoder.increments(int(pod_set.selector_class[row])) if len(self._usage.totals) else ()
         for number, increment in increments:
-            # Column 0 of the counter table is the counter's layout.
-            slot = int(self._inter_pod.layout[self._inter_pod.counter[number, 0], node])
+            layout = self._inter_pod.counter[number, _LAYOUT]
+            slot = int(self._inter_pod.layout[layout, node])
             if slot > 0:  # slot 0 means that the node has no domain
                 yield number, slot, increment
 
@@ -346,24 +351,33 @@ class InterPodEncoder:
         soft = self._states(scores, spread)
         required = self._states(filters, affinity)
         preferred = self._states(scores, affinity)
-        # Each table has a list of rows for each selector class, or in the last two tables, for each port set. In the
-        # order of the constants in kernels.scheduling.inter_pod, the tables are: hard spread, soft spread,
-        # anti-affinity, affinity, preferred terms, the counters that a pod increments, conflicting ports, used ports.
+        # Each table has a list of rows for each selector class.
+        hard_spread = [[self._hard(item) for item in state.hard] for state in hard]
+        soft_spread = [[self._soft(item, state.scored) for item in state.soft] for state in soft]
+        anti_affinity = [
+            [self._counter_and_layout(item) for item in (*state.existing, *state.anti_affinity)] for state in required
+        ]
+        required_affinity = [
+            [(*self._counter_and_layout(item), int(state.matches_self)) for item in state.affinity]
+            for state in required
+        ]
+        preferred_terms = [
+            [(*self._counter_and_layout(item), item.weight) for item in state.scored] for state in preferred
+        ]
+        increments = [self.increments(selector_class) for selector_class in self._selector_classes]
+        # These two tables have a list for each port set instead.
+        conflicting_ports = [self._conflicting(spec) for spec in self._port_specs]
+        used_ports = [_column(self._snapshot.port_rows(spec)) for spec in self._port_specs]
+        # The order is that of the constants in kernels.scheduling.inter_pod.
         tables: list[list[list[Row]]] = [
-            [[self._hard(spread) for spread in prepared.hard] for prepared in hard],
-            [[self._soft(spread, prepared.scored) for spread in prepared.soft] for prepared in soft],
-            [
-                [self._counter_and_layout(item) for item in (*prepared.existing, *prepared.anti_affinity)]
-                for prepared in required
-            ],
-            [
-                [(*self._counter_and_layout(item), int(prepared.matches_self)) for item in prepared.affinity]
-                for prepared in required
-            ],
-            [[(*self._counter_and_layout(item), item.weight) for item in prepared.scored] for prepared in preferred],
-            [self.increments(selector_class) for selector_class in self._selector_classes],
-            [self._conflicting(spec) for spec in self._port_specs],
-            [_column(self._snapshot.port_rows(spec)) for spec in self._port_specs],
+            hard_spread,
+            soft_spread,
+            anti_affinity,
+            required_affinity,
+            preferred_terms,
+            increments,
+            conflicting_ports,
+            used_ports,
         ]
         counter, seen = self._counter()
         start, rows = _flatten(tables)

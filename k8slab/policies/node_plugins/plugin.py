@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar, Final, Self, overload
+from typing import Any, ClassVar, Final, NamedTuple, Self, overload
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -25,9 +25,20 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.user import NodeInput, _check_weight
 
-# By workload and plugin: the GPU capacity if `prepare` read it (or else None), and the results of `prepare`.
-# Consecutive decisions share a workload, so `prepare` rarely runs again.
-_PREPARED: Final[WeakKeyDictionary[PodColumns, dict[NodePlugin, tuple[Any, Any]]]] = WeakKeyDictionary()
+
+class _Prepared(NamedTuple):
+    """The parameters that `prepare` has returned, and the GPU capacity by model if it has read that, or else None."""
+
+    capacity: list[float] | None
+    parameters: dict[str, Parameter]
+
+    def is_outdated(self, workload: WorkloadInputs) -> bool:
+        """Return whether `prepare` has read a capacity that has changed since."""
+        return self.capacity is not None and bool(self.capacity != workload.model_capacity.tolist())
+
+
+# By workload and plugin. Consecutive decisions share a workload, so `prepare` rarely runs again.
+_PREPARED: Final[WeakKeyDictionary[PodColumns, dict[NodePlugin, _Prepared]]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -108,19 +119,19 @@ class NodePlugin:
             pods = workload_of(snapshot)
             workload = WorkloadInputs(self.source, pods, snapshot.nodes)
             prepared = _PREPARED.setdefault(pods, {})
-            # An entry is (capacity, parameters). Run `prepare` again if it has read a capacity that has changed since.
-            if self not in prepared or (
-                prepared[self][0] is not None and prepared[self][0] != workload.model_capacity.tolist()
-            ):
+            entry = prepared.get(self)
+            if entry is None or entry.is_outdated(workload):
                 parameters = self._run_prepare(self.source.prepare, workload)
                 # Parameters that do not depend on the capacity stay valid when an autoscaler changes the nodes.
-                prepared[self] = workload.model_capacity.tolist() if workload._has_read_nodes else None, parameters
-            values = {**values, **prepared[self][1]}
+                capacity = workload.model_capacity.tolist() if workload._has_read_nodes else None
+                entry = _Prepared(capacity, parameters)
+                prepared[self] = entry
+            values = {**values, **entry.parameters}
         return [values[name] for name in self.source.arguments]
 
     def reads_capacity(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether the result of `values`, which must have been called, depends on the cluster's GPUs."""
-        return self.source.prepare is not None and _PREPARED[workload_of(snapshot)][self][0] is not None
+        return self.source.prepare is not None and _PREPARED[workload_of(snapshot)][self].capacity is not None
 
     def _run_prepare(self, prepare: Prepare, workload: WorkloadInputs) -> dict[str, Parameter]:
         source = self.source
@@ -163,7 +174,7 @@ class NodePlugin:
         # placed: the requested amounts, the lifetimes and the pod counts.
         layout, callback, values, parameters = snapshot.cached(self, lambda: self._inputs(snapshot))
         nodes = values[:, rows].copy()
-        # The second block of rows holds the requested amounts.
+        # With R resources, rows 0 to R - 1 hold the allocatable amounts, and the next R rows the requested amounts.
         nodes[len(requested) : 2 * len(requested)] = requested
         if layout.lifetime_rows:
             lifetimes = dict(zip(LIFETIMES, current_remaining_times(snapshot), strict=True))

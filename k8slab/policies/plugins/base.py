@@ -263,8 +263,10 @@ class Score(Protocol):
     ``heeds_others(decision) -> bool``
         As for `Filter`.
     ``by_itself(decision) -> Floats | None``
-        For a plugin that compares nodes: each node's normalized score minus that of a node without the relevant labels,
-        taints or images. None if that difference depends on the other nodes.
+        For a plugin whose normalization compares nodes. It returns each node's normalized score if that is known
+        without looking at the other nodes, and otherwise None. The score is relative to a node without the relevant
+        labels, taints or images. For example, TaintToleration returns -100 for the nodes with one untolerated soft
+        taint and 0 for the others, but None if some node has several.
     """
 
     @property

@@ -73,9 +73,11 @@ def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:
     # Reversed, so that the first label that a node has decides.
     for label in reversed(MODEL_LABELS):
         if (column := nodes.labels.get(label)) is not None:
-            # `named` marks the nodes with a value for this label. The final False is for code -1, a node without it.
-            named = np.array([*map(bool, column.values), False])[column.codes]
-            accepted[named] = np.array([value in models for value in column.values])[column.codes[named]]
+            # By label value. The final False is for code -1, a node without the label.
+            is_nonempty = np.array([*map(bool, column.values), False])
+            is_accepted = np.array([value in models for value in column.values])
+            has_label = is_nonempty[column.codes]
+            accepted[has_label] = is_accepted[column.codes[has_label]]
     return accepted
 
 

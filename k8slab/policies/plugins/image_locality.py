@@ -136,7 +136,8 @@ def _scaled_size(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, n
 
     The size is the one that the first such node reports.
     """
-    size_at = image_index(nodes.images.values).size_by_list(image)[nodes.images.codes]
+    size_by_list = image_index(nodes.images.values).size_by_list(image)
+    size_at = size_by_list[nodes.images.codes]  # By node, or -1.
     has_image = (size_at >= 0) & nodes.alive
     node_count = np.count_nonzero(has_image)
     total = np.count_nonzero(nodes.alive)

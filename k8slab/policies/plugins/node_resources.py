@@ -337,24 +337,27 @@ class BalancedAllocation(ResourceScore):
     def _balance(self, decision: Decision, used: Ints) -> Floats:
         """Return trunc(100 * (1 - standard deviation of the utilization fractions)). used : int64[R, N]"""
         rows = [row for row, _ in self.weighted(decision.schema)]
-        # The following arrays are [resource, node]. Each node counts only the resources that it has.
+        # Scalar resources, such as GPUs, count only if the pod requests them.
         rows = [row for row in rows if decision.held[row] or not is_scalar(decision.schema.names[row])]
+        # The following arrays are [resource, node]. Each node counts only the resources that it has.
         allocatable = decision.nodes.allocatable[rows]
         has_resource = allocatable > 0
         fractions = np.minimum(1.0, used[rows] / np.maximum(allocatable, 1))
         count = has_resource.sum(axis=0)
         total, squares, difference = (np.zeros(count.shape) for _ in range(3))
-        # Sum row by row, since float sums depend on the order. For a node with two resources, `difference` ends as the
-        # second fraction minus the first.
-        for row, present in zip(fractions, has_resource, strict=True):
-            total += np.where(present, row, 0.0)
-            difference = np.where(present, row - difference, difference)
+        # Sum one resource at a time, since float sums depend on the order.
+        for fraction, present in zip(fractions, has_resource, strict=True):
+            total += np.where(present, fraction, 0.0)
+            # `difference` is used only for nodes with exactly two resources. It starts at 0, becomes the first
+            # fraction, and then the second fraction minus the first.
+            difference = np.where(present, fraction - difference, difference)
         mean = total / np.maximum(count, 1)
-        for row, present in zip(fractions, has_resource, strict=True):
-            squares += np.where(present, (row - mean) * (row - mean), 0.0)
-        deviation = np.sqrt(squares / np.maximum(count, 1))
+        for fraction, present in zip(fractions, has_resource, strict=True):
+            squares += np.where(present, (fraction - mean) * (fraction - mean), 0.0)
+        deviation_of_many = np.sqrt(squares / np.maximum(count, 1))
         # As in kube-scheduler, two resources use half their difference, which can round differently from the root.
-        deviation = np.where(count == 2, np.abs(difference / 2.0), np.where(count < 2, 0.0, deviation))
+        deviation_of_two = np.abs(difference / 2.0)
+        deviation = np.where(count == 2, deviation_of_two, np.where(count < 2, 0.0, deviation_of_many))
         return np.asarray(np.trunc((1.0 - deviation) * 100.0), dtype=np.float64)
 
 

@@ -39,7 +39,8 @@ class GpuScores:
         self._weights = np.array([weight for _, weight in scores], dtype=np.float64)
         # Only the clustering score reads the tags, which count a node's pods by their kind of GPU request.
         self._reads_tags = gpu.CLUSTERING in self._policies
-        # Whether the target workload is the pods that the state has seen. `prepare` then renews the next two fields.
+        # Whether the target workload is the pods that the state has seen. `prepare` then keeps these pods in
+        # `_estimate`, and the number of pods of each shape in `_counts`.
         self._follows_estimate = not plugin.typical and gpu.FGD in (self.rule, *self._policies)
         self._estimate: PodColumns | None = None
         self._counts = configured_counts(plugin)
@@ -73,7 +74,8 @@ class GpuScores:
         # The modulo maps the code -1 of a node without the label to the last name, which is empty.
         model = models.codes % len(self._model_names)
         used = slice(len(columns))
-        self._version[used] += (self._nodes.devices[used] != devices) | (self._nodes.model[used] != model)
+        has_changed = (self._nodes.devices[used] != devices) | (self._nodes.model[used] != model)
+        self._version[used] += has_changed
         self._nodes.devices[used] = devices
         self._nodes.model[used] = model
         return True

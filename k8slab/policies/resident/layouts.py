@@ -43,9 +43,14 @@ class LayoutRule(NamedTuple):
 
     def includes(self, nodes: NodeColumns) -> Mask:
         """Return the nodes, bool[N], that have a domain."""
-        included = nodes.alive & (self.node_rules is PLAIN or matching_nodes(self.node_rules, nodes))
+        included = nodes.alive.copy()
+        if self.node_rules is not PLAIN:
+            included &= matching_nodes(self.node_rules, nodes)
         for key in self.required:
-            included &= key in nodes.labels and nodes.labels[key].codes >= 0
+            if key in nodes.labels:
+                included &= nodes.labels[key].codes >= 0
+            else:
+                included[:] = False  # No node has the label.
         if self.tolerations is not None:
             included &= ~tainted(nodes, self.tolerations)
         return included
@@ -67,7 +72,8 @@ class _Domains:
         self._values[node] = value
         self._sizes[value] += 1
         if value not in self._slots:
-            slot = self._slots[value] = self._free.pop() if self._free else len(self._slots) + 1
+            slot = self._free.pop() if self._free else len(self._slots) + 1
+            self._slots[value] = slot
             if slot > self.capacity:
                 self.capacity = with_spare(slot)
         return self._slots[value]
@@ -118,7 +124,7 @@ class Layouts:
             slots = np.zeros(self.slots.shape[1], dtype=np.int32)
             domains = self._domains.setdefault(rule.key, _Domains())
             rows = np.flatnonzero(nodes.alive).tolist()
-            for row, value in zip(rows, _values(rule.key, nodes, rows, rows), strict=True):
+            for row, value in zip(rows, _values(rule.key, nodes, indices=rows, rows=rows), strict=True):
                 slots[row] = domains.slot_of(row) or domains.join(row, value)
             # Multiplying by the mask gives slot 0 to the nodes that the rule leaves out.
             slots[: len(nodes)] *= rule.includes(nodes)
@@ -140,7 +146,8 @@ class Layouts:
         self.clear_node(row)
         slots = {}
         for key, domains in self._domains.items():
-            (value,) = _values(EACH_NODE if own_host and key == HOSTNAME else key, nodes, [index], [row])
+            is_own_domain = own_host and key == HOSTNAME
+            (value,) = _values(EACH_NODE if is_own_domain else key, nodes, indices=[index], rows=[row])
             slots[key] = domains.join(row, value)
         self.slots[:, row] = included * [slots[rule.key] for rule in self.rules]
         self._grow_members()
@@ -172,4 +179,6 @@ def _values(key: str, nodes: NodeColumns, indices: list[int], rows: list[int]) -
     if key == EACH_NODE:
         return rows
     column = nodes.labels.get(key)
-    return [(column is not None and column[index]) or "" for index in indices]
+    if column is None:
+        return [""] * len(indices)
+    return [column[index] or "" for index in indices]

@@ -18,8 +18,7 @@ def prepare_nominees(tables: ResidentTables, pods: PodColumns) -> Nominees | Non
     # empty. The tables have no such counts.
     if nominated.pods.leaving.any() or any(item.hard and item.selector == () for spec in specs for item in spec.spread):
         return None
-    # The kernel takes the nominated pods sorted by node: those of node n are at positions first[n] to first[n + 1].
-    # `own` is the position of each pod to place among them, or -1 if it is not nominated.
+    # The kernel takes the nominated pods sorted by node. A nominee is a position in this order.
     order = nominated.node_rows.argsort(kind="stable")
     # The terms of new classes must be known before the constraints of the pods are encoded.
     nominee_classes = tables.classes_of(nominated.pods.rows[order])
@@ -29,12 +28,14 @@ def prepare_nominees(tables: ResidentTables, pods: PodColumns) -> Nominees | Non
     tables.make_room_in_log(len(pods) + len(order))
     index_of = {nominated.pods.names[row]: index for index, row in enumerate(order.tolist())}
     return Nominees(
+        # The nominees of node n are those from first[n] up to first[n + 1].
         first=nominated.node_rows[order].searchsorted(np.arange(len(tables.nodes) + 1)),
         pod_class=nominee_classes,
         priority=nominated.pods.priority[order].astype(np.int64),
         is_pending=np.ones(len(order), dtype=np.bool_),
         incoming_class=classes,
         incoming_priority=pods.priority.astype(np.int64),
+        # For each pod to place, the nominee that is the same pod, or -1.
         own=np.array([index_of.get(name, -1) for name in pods.names], dtype=np.int64),
         has_terms=np.array([bool(spec.affinity or spec.anti_affinity) for spec in specs], dtype=np.bool_),
     )

@@ -14,7 +14,9 @@ from k8slab.policies.policy import Policy
 
 
 class PluginArrays:
-    """Keeps the kernel's arrays for W node rows. Call `nodes_changed` when a node has changed.
+    """Keeps the kernel's arrays for the rows of `ResidentTables`: the nodes, followed by spare rows for new nodes.
+
+    Call `nodes_changed` when a node has changed.
 
     reads_capacity : whether a plugin's `prepare` has read the capacity of the cluster
     """
@@ -23,6 +25,7 @@ class PluginArrays:
         self._policy = policy
         self._plugins = node_plugins_of(policy)
         self._prepares = prepares(policy)
+        # Usage and the facts about other pods change without a node event, so each batch reads them again.
         self._rereads_nodes = any(reads_usage(item.source) or reads_other_pods(item.source) for item in self._plugins)
         self._has_declared_inputs = any(item.source.declared for item in self._plugins)
         self.reads_capacity = False
@@ -47,8 +50,9 @@ class PluginArrays:
             self._workload = workload
             self._pod_arrays = set(pods.arrays)
         width, devices = gpus.free.shape
-        # The nodes' arrays can change without an event.
-        if self._rereads_nodes or not self._has_node_values or (self._has_declared_inputs and nodes.arrays):
+        # A declared input may read an array of the nodes, which can change without an event.
+        may_read_arrays = self._has_declared_inputs and nodes.arrays
+        if not self._has_node_values or self._rereads_nodes or may_read_arrays:
             # The plugins also run on the spare rows, so the spare rows repeat the last node.
             self._node_values: Floats = self._layout.node_values(nodes).take(np.arange(width), axis=1, mode="clip")
             self._gpus: Floats = np.zeros((width, devices if self._layout.reads_gpus else 0))

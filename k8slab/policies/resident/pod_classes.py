@@ -48,7 +48,13 @@ class ResidentClasses:
         self._shapes: dict[Hashable, int] = {}
         fit = next(item for item in policy.filters if isinstance(item, NodeResourcesFit))
         checked = np.array([not fit.ignores(name) for name in schema.names], dtype=np.bool_)
-        self.arrays = PodClasses(np.zeros((4, len(schema), 0)), False, checked, np.zeros((KEYS, 0), dtype=np.int64))
+        # `amount` is indexed by the kind of amount (request, held, scored, nonzero), the resource and the class.
+        self.arrays = PodClasses(
+            amount=np.zeros((4, len(schema), 0)),
+            adjusted=False,
+            checked=checked,
+            key=np.zeros((KEYS, 0), dtype=np.int64),
+        )
         self.gpu_request: Floats = np.zeros(0)
         self.selector_class: Ints = np.zeros(0, dtype=np.int64)
         self.constraint_class: Ints = np.zeros(0, dtype=np.int64)
@@ -61,7 +67,6 @@ class ResidentClasses:
         """Return the class of each pod, int64[n], and add the new classes."""
         # Only the pods `first` are looked up. `group` maps each pod to one of them, or is None if they are all pods.
         group, first = pods_to_look_up(pods, self._label_keys)
-        known = len(self)
         columns = [(key, pods.labels[key]) for key in self._label_keys if key in pods.labels]
         columns.append((NAMESPACE, pods.namespaces))
         numbers = []
@@ -69,9 +74,10 @@ class ResidentClasses:
         for pod in first:
             labels = tuple([(key, value) for key, column in columns if (value := column[pod]) is not None])
             selector_class = SelectorClass(pods.spec(pod), pods.tolerations[pod] or (), labels, bool(pods.leaving[pod]))
-            numbers.append(self._numbers.setdefault((pods.requests[pod].tobytes(), selector_class), len(self)))
-            # The pod has just added a class.
-            if numbers[-1] == known + len(new):
+            next_number = len(self._numbers)
+            number = self._numbers.setdefault((pods.requests[pod].tobytes(), selector_class), next_number)
+            numbers.append(number)
+            if number == next_number:
                 new[pod] = selector_class
         if new:
             self._add(pods, new)

@@ -96,6 +96,10 @@ def _has_shared_port(tables: Tables, pod_class: int) -> bool:
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, pod_class]
     # Host ports are stored as anti-affinity rows with the mark IS_PORT. Their counters count the users by node.
-    rows = inter_pod.rows[inter_pod.start[ANTI_AFFINITY, key] : inter_pod.start[ANTI_AFFINITY, key + 1]]
-    counters = inter_pod.counter[rows[rows[:, placement.IS_PORT] > 0, COUNTER]]
+    start = inter_pod.start[ANTI_AFFINITY, key]
+    stop = inter_pod.start[ANTI_AFFINITY, key + 1]
+    rows = inter_pod.rows[start:stop]
+    is_port = rows[:, placement.IS_PORT] > 0
+    # Each counter is its layout, its first slot in `counts`, and its number of domains.
+    counters = inter_pod.counter[rows[is_port, COUNTER]]
     return any((tables.counts[first : first + size + 1] > 1).any() for _, first, size in counters.tolist())

@@ -52,7 +52,9 @@ class SavedCounts:
         counters = now.inter_pod.counter
         # The counters to restore: those added since the checkpoint, and those that count a pod of a changed class.
         changed = {*range(self._counters, len(counters))}
-        for key in np.unique(now.classes.key[SELECTOR_KEY, self._changed_classes(now)]).tolist():
+        selector_keys = now.classes.key[SELECTOR_KEY, self._changed_classes(now)]
+        for key in np.unique(selector_keys).tolist():
+            # The rows from `start` to `stop` name the counters that a pod of this class increments.
             start, stop = now.inter_pod.start[INCREMENTS, key : key + 2]
             changed.update(now.inter_pod.rows[start:stop, COUNTER].tolist())
         for _, first, domains in counters[list(changed)].tolist():

@@ -66,7 +66,8 @@ class SchedulingTables(ResidentTables):
     def prepare(self, classes: Ints, pods: PodColumns) -> bool:
         """Also return False if the kernels do not support the policy for these nodes, pods or nominated pods."""
         nodes = self.nodes
-        self._has_derived = self._has_derived or self._derive_from_nodes(pods)
+        if not self._has_derived:
+            self._has_derived = self._derive_from_nodes(pods)
         if not (self._has_derived and super().prepare(classes, pods)):
             return False
         if nodes.nominated is not None and not self._allows_nominees(nodes.nominated.pods):
@@ -136,9 +137,13 @@ class SchedulingTables(ResidentTables):
             bonus = self._gpu_scores.weighted_scores(self.arrays(), pod_class)
             if self._user_scores is not None:
                 bonus = bonus + self._user_scores
-            node = chosen[index] = self._scan(classes, tie_break, slice(pod, pod + 1), among, bonus).item()
+            node = self._scan(classes, tie_break, slice(pod, pod + 1), among, bonus).item()
+            chosen[index] = node
+            if node < 0:
+                continue
             # The scan has taken a device by the default rule. Move the pod's share if the policy chooses another.
-            if node >= 0 and (device := self._gpu_scores.device_for(pod_class, node, seed, pod_rows.item(pod))) >= 0:
+            device = self._gpu_scores.device_for(pod_class, node, seed, pod_rows.item(pod))
+            if device >= 0:
                 move_share(self._gpus, self.log_size - 1, node, device)
         return chosen
 

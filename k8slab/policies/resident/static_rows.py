@@ -84,9 +84,11 @@ class StaticRows:
     def rows(self, constraint_classes: Ints, pods: PodColumns, nodes: NodeColumns) -> Ints:
         """Return the row of each pod, int64[n], and make these rows current. This can drop the rows of other pods."""
         numbers = constraint_classes.tolist()
+        # For each constraint class, the index of one of its pods.
         samples = dict(zip(numbers, range(len(numbers)), strict=True))
         # If a new row is needed and the tables exceed their memory limit, start again.
-        if not self._rows.keys() >= samples.keys() and sum(table.nbytes for table in self.tables) > STATIC_TABLE_BYTES:
+        has_all_rows = self._rows.keys() >= samples.keys()
+        if not has_all_rows and sum(table.nbytes for table in self.tables) > STATIC_TABLE_BYTES:
             self._clear()
         outdated = {number: pod for number, pod in samples.items() if self._included.get(number) != self._changes}
         if outdated:
@@ -100,21 +102,27 @@ class StaticRows:
         unknown = {}
         for number, changed in keys.items():
             if changed and all(key in self._by_key for key in changed.values()):
-                for node, key in changed.items():
-                    for table, value in zip(self.tables, self._by_key[key], strict=False):
-                        table[self._rows[number], node] = value
+                self._copy_remembered(self._rows[number], changed)
             else:
                 unknown[number] = samples[number]
             self._included[number] = self._changes
         if not unknown:
             return
         # Run the plugins on all nodes for the unknown classes, and remember the results of the changed nodes.
-        self._store([*unknown], self.evaluate(pods.take(np.array([*unknown.values()])), nodes))
+        examples = pods.take(np.array(list(unknown.values())))
+        self._store(list(unknown), self.evaluate(examples, nodes))
         if len(self._by_key) > _MAX_RESULTS:
             self._by_key.clear()
         for number in unknown:
             for node, key in keys[number].items():
                 self._by_key[key] = [table[self._rows[number], node] for table in self.tables if len(table)]
+
+    def _copy_remembered(self, row: int, keys_by_node: dict[int, tuple[int, Hashable]]) -> None:
+        """Write the remembered results of some nodes into one row of the tables."""
+        for node, key in keys_by_node.items():
+            # Without scores, only the first table has a value.
+            for table, value in zip(self.tables, self._by_key[key], strict=False):
+                table[row, node] = value
 
     def _keys_of_changed(self, number: int, spec: PodSpec, nodes: NodeColumns) -> dict[int, tuple[int, Hashable]]:
         """Return the key in `_by_key` of each node that has changed since a row was updated; {} if keys do not help."""

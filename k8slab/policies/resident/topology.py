@@ -61,17 +61,22 @@ class _Lists:
 
     def _drop_replaced_rows(self, spare: int) -> None:
         """Move the current lists together at the front of a new `rows`, which has room for `spare` more rows."""
-        starts = self.start[:, ::2]
-        sizes = (self.start[:, 1::2] - starts).ravel()
-        # The new stop of each list. Its new start is `stops - sizes`.
-        stops = np.cumsum(sizes)
-        self._size = int(stops[-1])
-        shifts = starts.ravel() - stops + sizes  # By list, the old start minus the new start.
-        old_positions = np.repeat(shifts, sizes) + np.arange(self._size)
-        kept = self.rows[old_positions]
-        self.rows = np.pad(kept, ((0, self._size + spare + self.start.shape[1]), (0, 0)))
-        self.start[:, ::2] = (stops - sizes).reshape(TABLES, -1)
-        self.start[:, 1::2] = stops.reshape(TABLES, -1)
+        # The even columns of `start` hold the starts of the lists, and the odd columns their stops.
+        old_starts = self.start[:, ::2].flatten()
+        old_stops = self.start[:, 1::2].flatten()
+        sizes = old_stops - old_starts
+        new_stops = np.cumsum(sizes)
+        new_starts = new_stops - sizes
+        self._size = int(new_stops[-1])
+
+        # All rows of a list move forward by the same distance. For example, lists of 2 and 1 rows that start at 5 and
+        # 9 get the starts 0 and 2, so the distances by row are [5, 5, 7], and the old positions are [5, 6, 9].
+        distance_by_row = np.repeat(old_starts - new_starts, sizes)
+        old_positions = np.arange(self._size) + distance_by_row
+        free_rows = self._size + spare + self.start.shape[1]  # Generous, so that this is rarely repeated.
+        self.rows = np.pad(self.rows[old_positions], ((0, free_rows), (0, 0)))
+        self.start[:, ::2] = new_starts.reshape(TABLES, -1)
+        self.start[:, 1::2] = new_stops.reshape(TABLES, -1)
 
 
 class Topology:
@@ -132,13 +137,15 @@ class Topology:
         if (number := self._class_numbers.get(selector_class)) is not None:
             return number
         number = self._class_numbers[selector_class] = len(self._class_numbers)
-        carried = self._groups.carried
-        for group, gain in self._groups.add_class(selector_class).items():
-            self._increments[number] += [(counter, gain) for counter in self._counters.get(group, {}).values()]
+        known_terms_and_ports = self._groups.carried
+        # Each pod of the class adds `increment` to the size of a group, and so to every counter of that group.
+        for group, increment in self._groups.add_class(selector_class).items():
+            counters = self._counters.get(group, {}).values()
+            self._increments[number] += [(counter, increment) for counter in counters]
         self._lists.make_room(number + 1)
         self._lists.put(INCREMENTS, number, self._increments[number])
         # The class has brought a new term or host port, which can constrain the other classes.
-        if self._groups.carried > carried:
+        if self._groups.carried > known_terms_and_ports:
             self.forget_constraints()
         return number
 
@@ -164,12 +171,14 @@ class Topology:
     # -- counters ----------------------------------------------------------------------------
 
     def _counter(self, nodes: NodeColumns, group: PodGroup, rule: LayoutRule) -> int:
+        """Return the number of the counter for a group of pods in a layout, and add the counter if it is new."""
         layout = self.layouts.number(rule, nodes)
         if layout not in self._counters[group]:
             number = self._counters[group][layout] = len(self._counter_layouts)
             self._counter_layouts.append(layout)
-            for selector_class, gain in self._groups.members(group).items():
-                self._increments[selector_class].append((number, gain))
+            # From now on, the pods of every class in the group increment this counter.
+            for selector_class, increment in self._groups.members(group).items():
+                self._increments[selector_class].append((number, increment))
                 self._changed_increments.add(selector_class)
         return self._counters[group][layout]
 

@@ -73,11 +73,12 @@ def _check_count(quota: ApiObject, resource: str, in_dump: int, not_in_dump: int
     """
     limit = quota.spec.quantities("hard")[resource]
     used = max(in_dump, (quota.previous or quota).status.quantities("used").get(resource, 0))
-    # Afterward, there are at least `fewest` objects, and at most `used + not_in_dump`.
+    # The bounds on the number of objects after the change. A quota that is already exceeded refuses only further ones.
     fewest = in_dump + not_in_dump
-    if fewest > max(used, limit):
+    most = used + not_in_dump
+    if fewest > limit and fewest > used:
         report.add("refused-manifest", f"objects beyond {resource} of {quota.title}")
-    elif not_in_dump and used + not_in_dump > limit:
+    elif not_in_dump and most > limit:
         detail = (
             f"{resource} of {quota.title} ({used} of {limit} used, and {not_in_dump:,} of the manifests may be new)"
         )

@@ -123,8 +123,8 @@ def refusal(obj: ApiObject) -> str:
     if obj.kind != "Job" and not selects(_selector(obj), template_pod(obj).labels):
         return "its selector does not match the labels of its template"
     restart_policy = obj.spec.inside("template", "spec").text("restartPolicy")
-    # A Job must not have the policy Always, and every other controller must have it.
-    if restart_policy and not _is_ray_group(obj) and (restart_policy == "Always") == (obj.kind == "Job"):
+    is_policy_allowed = restart_policy != "Always" if obj.kind == "Job" else restart_policy == "Always"
+    if restart_policy and not is_policy_allowed and not _is_ray_group(obj):
         return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
     if reason := _invalid_resources(obj.spec.inside("template", "spec")) or _missing_volume(obj):
         return reason

@@ -46,8 +46,9 @@ class Readiness:
         is_followed = np.zeros(state.pod_count + 1, dtype=np.bool_)  # The last entry is for events without a pod.
         is_followed[list(self._workload_of)] = True
         # The positions in the journal of the events that can change the readiness of a followed pod.
-        selected = np.flatnonzero(is_followed[journal["pod_row"]])
-        selected = selected[_CHANGES_READINESS[journal["verb"][selected]]]
+        of_followed_pods = np.flatnonzero(is_followed[journal["pod_row"]])
+        event_types = journal["verb"][of_followed_pods]
+        selected = of_followed_pods[_CHANGES_READINESS[event_types]]
         # Most entries are the bindings of the dump's pods, which come first and are ready at once. Count this leading
         # run of entries, which ends at `first_other`, and apply it in bulk.
         rows = journal["pod_row"][selected]
@@ -55,6 +56,7 @@ class Readiness:
         is_ready_at_start &= state.pod_startup_ns[rows] == 0
         first_other = int(np.logical_and.accumulate(is_ready_at_start).sum())
         self._ready.update(rows[:first_other].tolist())
+        # `final` is the running count of ready pods until the replay ends.
         self.final.update(map(self._workload_of.__getitem__, self._ready))
 
         # Replay the other events one by one. `value` is the time at which a pod becomes ready (READY), or at which its
@@ -70,8 +72,12 @@ class Readiness:
             elif event in _ENDS:
                 leaving.add(row)
                 self._set(row, NEVER, now_ns)
-            elif row not in leaving:
-                self._set(row, value if event == "READY" else value + state.pod_startup_ns.item(row), now_ns)
+            elif row in leaving:
+                continue
+            elif event == "READY":
+                self._set(row, value, now_ns)
+            else:  # RESTARTED
+                self._set(row, value + state.pod_startup_ns.item(row), now_ns)
         self._advance(steady.world.clock.now())
 
     def _advance(self, now_ns: int) -> None:

@@ -121,53 +121,70 @@ class RemedySearch:
     def _test(self, proposed: dict[Key, Remedy], trial: Trial) -> dict[Key, str]:
         """Simulate the proposed remedies together, and return the text of each one that resolves its finding.
 
-        A workload is harmed if it has a new finding other than an outage. A new outage is only mentioned in the text.
-        Each simulation has one of four results:
-
-        1. Further workloads need a platform selector. They get one, and the simulation is repeated.
-        2. A workload with a remedy is harmed. Its remedies are dropped and the rest is tested again, because a harmful
-           remedy can hide the findings of other workloads, for example by blocking a drain.
-        3. Only workloads without a remedy are harmed. No single remedy can be blamed, so none is returned.
-        4. No workload is harmed. The remedies whose findings are gone are returned.
-
         No remedy is returned once the search has used up its simulations.
         """
-        original_keys = {item.key for item in self._findings}
-        # A remedy can let a blocked series of drains go on. New findings on the later nodes are not its fault, so
-        # result 3 then counts as result 4.
-        was_series_blocked = self._change.one_by_one and any(item.finding == BLOCKED for item in self._findings)
-        # A selector leaves room on the other platform, which further workloads take unless they get one too.
-        adds_selectors = any(kind in _PLATFORM_KEYS for _, kind in proposed)
-        # The selectors that result 1 has added.
-        added_selectors: dict[Key, Remedy] = {}
+        # The platform selectors for other workloads that the proposed remedies turn out to need.
+        further: dict[Key, Remedy] = {}
+        proposes_selectors = any(kind in _PLATFORM_KEYS for _, kind in proposed)
         while proposed and self._trials_left:
             self._trials_left -= 1
             distinct = {(remedy.text, remedy.target): remedy for remedy in proposed.values()}
-            findings = trial([*distinct.values(), *added_selectors.values()])
-            new_findings = [
-                item for item in findings if item.key not in original_keys and item.key not in added_selectors
-            ]
-            selectors = {item.key: remedy for item in new_findings if (remedy := self._platform_selector(item))}
-            if adds_selectors and selectors:
-                added_selectors |= selectors
+            findings = trial([*distinct.values(), *further.values()])
+
+            # A selector frees room on the other platform. Workloads that take this room need a selector too.
+            lacking = self._lacking_selectors(findings, further)
+            if proposes_selectors and lacking:
+                further |= lacking
                 continue
-            remaining = {item.key for item in findings}
-            new_keys = remaining - original_keys
-            harmed = {workload for workload, kind in new_keys if kind != OUTAGE}
-            harmless = {key: remedy for key, remedy in proposed.items() if key[0] not in harmed}
+
+            # A remedy that harms its own workload can hide the findings of other workloads, for example by blocking a
+            # drain. So drop it, and test the rest again.
+            harmed = self._harmed_workloads(findings)
+            harmless = {(name, kind): remedy for (name, kind), remedy in proposed.items() if name not in harmed}
             if len(harmless) < len(proposed):
                 proposed = harmless
                 continue
-            if harmed and not was_series_blocked:
-                break
-            return {
-                key: remedy.text
-                + _describe_further(added_selectors.values())
-                + (", at the price of an outage" if (key[0], OUTAGE) in new_keys else "")
-                for key, remedy in proposed.items()
-                if key not in remaining
-            }
+
+            # Harm to other workloads rules out all remedies, since no single one can be blamed. But if they let a
+            # blocked series of drains go on, the harm on the later nodes is not their fault.
+            if harmed and not self._is_series_blocked():
+                return {}
+            return self._texts_of_resolved(proposed, further, findings)
         return {}
+
+    def _new_findings(self, findings: list[Finding]) -> list[Finding]:
+        """Return the findings of a trial that the change does not have without remedies."""
+        original = {item.key for item in self._findings}
+        return [item for item in findings if item.key not in original]
+
+    def _lacking_selectors(self, findings: list[Finding], added: Collection[Key]) -> dict[Key, Remedy]:
+        """Return a selector for each workload that a trial newly moves to another platform, unless it has got one."""
+        untreated = [item for item in self._new_findings(findings) if item.key not in added]
+        return {item.key: remedy for item in untreated if (remedy := self._platform_selector(item))}
+
+    def _harmed_workloads(self, findings: list[Finding]) -> set[str]:
+        """Return the workloads that have a new finding in a trial. An outage does not count."""
+        return {item.workload for item in self._new_findings(findings) if item.finding != OUTAGE}
+
+    def _is_series_blocked(self) -> bool:
+        """Return whether the change drains nodes one by one, and stops at a blocked drain."""
+        return self._change.one_by_one and any(item.finding == BLOCKED for item in self._findings)
+
+    def _texts_of_resolved(
+        self, proposed: dict[Key, Remedy], further: dict[Key, Remedy], findings: list[Finding]
+    ) -> dict[Key, str]:
+        """Return the text of each remedy whose finding is absent from a trial. It mentions a new outage."""
+        remaining = {item.key for item in findings}
+        with_new_outage = {item.workload for item in self._new_findings(findings) if item.finding == OUTAGE}
+        texts = {}
+        for key, remedy in proposed.items():
+            if key in remaining:
+                continue
+            workload, _ = key
+            texts[key] = remedy.text + _describe_further(further.values())
+            if workload in with_new_outage:
+                texts[key] += ", at the price of an outage"
+        return texts
 
     # -- Pending pods ----------------------------------------------------------------------
 
@@ -205,7 +222,8 @@ class RemedySearch:
         if not usable:
             return None
         # New nodes go to each zone in turn, also to a lost one, so add enough for the usable zones to get their number.
-        count = math.ceil(math.ceil(factor * math.ceil(self._node_counts[like])) * len(zones) / usable)
+        needed = math.ceil(factor * math.ceil(self._node_counts[like]))
+        count = math.ceil(needed * len(zones) / usable)
         text = counted(count, "more node") + (f" like {like}" if like else "")
         return Remedy(text, edit=partial(add_nodes, number=count, like=like))
 
@@ -223,10 +241,14 @@ class RemedySearch:
         return counts
 
     def _like(self, finding: Finding) -> str | None:
-        """Return the kind of node that a workload uses, as the `like` of `add_nodes`.
+        """Return the kind of node that a workload uses, in one of the forms that `add_nodes` takes as `like`.
 
-        The first of these applies: a label of its nodeSelector that some but not all nodes have, the instance type of
-        its first node, one of its nodes outside the lost zones, and the `like` of the change.
+        The first of these that exists is returned:
+
+        1. KEY=VALUE, for a label of its nodeSelector that some but not all nodes have.
+        2. The instance type of its first node.
+        3. The name of one of its nodes outside the lost zones.
+        4. The `like` of the change. None stands for the most common kind of node.
         """
         workload = self._workloads.get(finding.workload)
         names = finding.nodes.split(", ")

@@ -125,8 +125,11 @@ def lacking_volumes(rows: Iterable[Outcome]) -> list[str]:
     failing: set[str] = set()
     for row in rows:
         if row.outcome == outcomes.PENDING:
-            is_lacking = row.from_node and RejectionKind.MISSING_VOLUME in row.reason.rejections
-            (lacking if is_lacking else failing).add(row.workload or row.pod)
+            name = row.workload or row.pod
+            if row.from_node and RejectionKind.MISSING_VOLUME in row.reason.rejections:
+                lacking.add(name)
+            else:
+                failing.add(name)
     return sorted(lacking - failing)
 
 
