@@ -138,7 +138,7 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
     specs = pods.labels.get(SPEC_LABEL) or Codes.none(len(pods))
     cpu = pods.requests[:, names.index(CPU)]
     request_of_pod, first_pod = number_distinct_rows([cpu, milli, specs.codes])
-    # The distinct requests have arbitrary numbers. List them in the order of their first pods.
+    # The distinct requests are numbered in sorted order. List them in the order of their first pods.
     by_appearance = first_pod.argsort()
     shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in first_pod[by_appearance].tolist()]
     position_of_request = by_appearance.argsort()  # The inverse permutation.

@@ -71,8 +71,10 @@ class Sampling:
         """
         candidates = order if eligible is None else order[eligible[order]]
         rotated = np.roll(candidates, -(start % max(len(candidates), 1)))
-        # The search ends at the first surplus feasible node, which is not counted. Rejected nodes before it are.
-        count = int(np.searchsorted(np.cumsum(feasible[rotated]), self.nodes_to_find(len(candidates)), side="right"))
+        # The search ends just before the first feasible node that it does not need. For example, to find 2 nodes among
+        # [yes, yes, no, yes], it visits the first 3.
+        found_so_far = np.cumsum(feasible[rotated])
+        count = int(np.searchsorted(found_so_far, self.nodes_to_find(len(candidates)), side="right"))
         visited = np.zeros(len(feasible), dtype=np.bool_)
         visited[rotated[:count]] = True
         return visited, (start + count) % max(len(order), 1)
@@ -85,14 +87,20 @@ def node_order(nodes: NodeColumns) -> Ints:
     """
     rows = np.flatnonzero(nodes.alive)
     regions, zones = (_label_numbers(nodes, keys)[rows] for keys in (_REGION, _ZONE))
-    # Number the pairs of region and zone. `zone` is by node, and `first` has the first node of each zone.
-    _, first, zone = np.unique(regions * (zones.max(initial=0) + 1) + zones, return_index=True, return_inverse=True)
-    by_zone = np.argsort(zone, kind="stable")
+    # Give each pair of region and zone one number.
+    pair = regions * (zones.max(initial=0) + 1) + zones
+    _, first_node_of_zone, zone_of_node = np.unique(pair, return_index=True, return_inverse=True)
+
     # The position of each node within its zone: the zones [a, b, a, a] give [0, 0, 1, 2].
+    by_zone = np.argsort(zone_of_node, kind="stable")
+    sorted_zones = zone_of_node[by_zone]
+    start_of_own_zone = np.searchsorted(sorted_zones, sorted_zones)
     position = np.empty(len(rows), dtype=np.int64)
-    position[by_zone] = np.arange(len(rows)) - np.searchsorted(zone[by_zone], zone[by_zone])
+    position[by_zone] = np.arange(len(rows)) - start_of_own_zone
+
     # Sort by that position, and then by the zone's first appearance.
-    return np.asarray(rows[np.lexsort((first[zone], position))], dtype=np.int64)
+    order = np.lexsort((first_node_of_zone[zone_of_node], position))
+    return np.asarray(rows[order], dtype=np.int64)
 
 
 def _label_numbers(nodes: NodeColumns, keys: tuple[str, str]) -> Ints:

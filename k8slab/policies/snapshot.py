@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -27,6 +27,11 @@ from k8slab.policies.sampling import node_order
 from k8slab.policies.selection.classes import RowsByCode, SelectorClasses, number_distinct_rows
 from k8slab.policies.selection.counters import ClassPlacements, DomainCounter, Gains, Layout
 from k8slab.policies.selection.specs import SpecTable, spec_table
+
+# The tables of `SpecTable.adjustments`.
+_HELD: Final = 0
+_NONZERO: Final = 1
+_SCORED: Final = 2
 
 
 def filter_classes(pods: PodColumns) -> npt.NDArray[np.int32]:
@@ -86,22 +91,22 @@ class PodSet:
         self.pods = pods
         self.selector_class: npt.NDArray[np.int32] = np.zeros(0, dtype=np.int32)
         table = spec_table(pods.specs.values)
-        # Three tables of offsets by spec code, in the order held, nonzero and scored.
+        # int64[3, spec code, R]: what a pod is charged beyond its request. The first axis is _HELD, _NONZERO, _SCORED.
         self._tables = table.adjustments(schema)
         # Whether any pod is charged an amount other than its request.
         self.adjusted = bool(table.adjusted) and bool(self._tables.any())
 
     def held(self, pod: int) -> Ints:
         """Return the pod's contribution, int64[R], to a node's Requested."""
-        return self._amount(0, pod)
+        return self._amount(_HELD, pod)
 
     def nonzero(self, pod: int) -> Ints:
         """Return the pod's contribution, int64[R], to a node's NonZeroRequested."""
-        return self._amount(1, pod)
+        return self._amount(_NONZERO, pod)
 
     def scored(self, pod: int) -> Ints:
         """Return the pod's request, int64[R], as NodeResourcesFit's score counts it."""
-        return self._amount(2, pod)
+        return self._amount(_SCORED, pod)
 
     def _amount(self, table: int, pod: int) -> Ints:
         return np.asarray(self.pods.requests[pod] + self._tables[table, self.pods.specs.codes[pod]])
@@ -116,7 +121,7 @@ class PodSet:
     def extras(self, pods: Ints | slice = slice(None)) -> tuple[Ints, Ints]:
         """Return `held` and `nonzero` minus the requests for these pods, int64[P, R] each."""
         codes = self.pods.specs.codes[pods]
-        return np.asarray(self._tables[0][codes]), np.asarray(self._tables[1][codes])
+        return np.asarray(self._tables[_HELD][codes]), np.asarray(self._tables[_NONZERO][codes])
 
 
 class SchedulingSnapshot:

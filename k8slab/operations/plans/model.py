@@ -107,7 +107,8 @@ class Problem:
         limit : the number of pods that there are; by default those of the problem
         """
         request = self.model.request[pod_class]
-        most = np.full(len(room), 1 if self.is_apart[pod_class] else limit or len(self.order))
+        all_pods = limit or len(self.order)
+        most = np.full(len(room), 1 if self.is_apart[pod_class] else all_pods)
         for resource in self.exact[request[self.exact] > 0].tolist():
             most = np.minimum(most, np.maximum(room[:, resource], 0) // request[resource])
         return np.where(self.model.allowed[self.model.mask_of[pod_class]], most, 0)
@@ -174,7 +175,8 @@ class _Reader:
         for number in self._classes():
             allowed = self._read_class(number)
             if self._offered is not None:
-                allowed &= self._offered & (request[number, :, None] <= room_by_resource).all(axis=0)
+                is_large_enough = (request[number, :, None] <= room_by_resource).all(axis=0)
+                allowed &= self._offered & is_large_enough
             mask_of.append(masks.setdefault(allowed.tobytes(), len(masks)))
         self._read_ports()
         self._read_shared_volumes()
@@ -235,11 +237,13 @@ class _Reader:
                     allowed &= spread.has_key
                     constraint = spread.constraint
                     # The hosts of a new cluster are not known yet, so the lowest count is taken as 0, as in Karpenter.
-                    has_no_minimum = self._offered is not None and constraint.topology_key == HOSTNAME
-                    has_no_minimum |= spread.counter.layout.has_nodes.sum() < constraint.min_domains
+                    are_hosts_unknown = self._offered is not None and constraint.topology_key == HOSTNAME
+                    # With fewer domains than minDomains, the lowest count is 0 too.
+                    lacks_domains = spread.counter.layout.has_nodes.sum() < constraint.min_domains
                     counter = self._counter(spread.counter, spreads=True)
                     self._spread_counters.add(counter)
-                    kind = AT_MOST if has_no_minimum else SKEW
+                    # A skew above a lowest count of 0 is a plain limit on the count.
+                    kind = AT_MOST if are_hosts_unknown or lacks_domains else SKEW
                     rules.add(Rule(counter, kind, constraint.max_skew - spread.self_match))
         return allowed
 
@@ -346,14 +350,13 @@ class _Reader:
         """Return whether the pods of a class exclude each other from every node that they may use."""
         allowed = model.allowed[model.mask_of[pod_class]]
         for rule in self._rules[pod_class]:
-            # A class excludes itself if a rule allows no counted pod, the class is counted, and each allowed node has a
-            # domain.
-            excludes = rule.kind == AT_MOST and rule.limit == 0 and rule.counter not in self._spread_counters
-            if (
-                excludes
-                and rule.counter in self._gains[pod_class]
-                and model.slot[self._layout_of[rule.counter], allowed].all()
-            ):
+            forbids_any_pod = rule.kind == AT_MOST and rule.limit == 0 and rule.counter not in self._spread_counters
+            counts_own_pods = rule.counter in self._gains[pod_class]
+            if not (forbids_any_pod and counts_own_pods):
+                continue
+            # The rule applies only on the nodes that have a domain, which is a slot other than 0.
+            layout = self._layout_of[rule.counter]
+            if model.slot[layout, allowed].all():
                 return True
         return False
 

@@ -187,10 +187,11 @@ class Baseline:
         """Like `settle`, but on a run of `forks`, which takes it back after the block."""
         nodes = select_nodes(change.drain, self.dump, dump)
         # One list of nodes for each drain command.
-        drains = [[node] for node in nodes] if change.one_by_one or not nodes else [nodes]
+        drains = [nodes] if nodes and not change.one_by_one else [[node] for node in nodes]
         lost = change.lost_nodes(self.dump, dump)
         unattached = {driver.name for driver in dump.of("CSIDriver") if driver.spec.get("attachRequired") is False}
         label = "simulating the cluster as it is" if change.is_empty else "simulating the change"
+        # The stack keeps the run lent during the caller's block, although the progress bar ends before that block.
         with ExitStack() as stack:
             with progress_bar(label, 2 + len(drains), show=self.progress, announce=False) as bar:
                 build = partial(

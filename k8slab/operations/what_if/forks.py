@@ -53,13 +53,14 @@ class Forks:
         If the recorded run is in use, or if runs cannot be recorded, a new one is built.
         """
         saved = self._idle.pop(order, None)
-        if saved is None:
-            start = build()
-            saved = self._save(start) if order in self._used else None
-            self._used.add(order)
-        else:
+        if saved is not None:
             start = saved.start
             saved.checkpoint.restore()
+        else:
+            start = build()
+            if order in self._used:
+                saved = self._save(start)
+            self._used.add(order)
         yield start
         if saved is not None:
             self._idle[order] = saved

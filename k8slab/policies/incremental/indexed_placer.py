@@ -184,8 +184,16 @@ class IndexedPlacer:
         chosen = self.place(pod_rows)
         if fallback.batches == batches:
             return chosen, self.path, self.path_reason
-        reason = _DEFERRED if self._table is None and self._deferred_cost else _CROSS_NODE
-        return chosen, fallback.path, fallback.path_reason or (reason if self._supported else self.path_reason)
+        # The fallback has placed this batch.
+        if fallback.path_reason:
+            reason = fallback.path_reason
+        elif not self._supported:
+            reason = self.path_reason
+        elif self._table is None and self._deferred_cost:
+            reason = _DEFERRED
+        else:
+            reason = _CROSS_NODE
+        return chosen, fallback.path, reason
 
     def devices(self, pod_rows: Ints) -> Ints | None:
         """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
@@ -242,8 +250,9 @@ class IndexedPlacer:
         reserved = np.zeros(table.index.requested.shape)
         masked = np.zeros(len(pods), dtype=table.index.encoded.dtype)
         gpu_requests = pods[:0] if table.index.gpus is None else device_requests(state.schema.names, requests)
+        held_in_units = held / table.units.T
         return kernels.score_index.NominatedPods(
-            pods, position, priority, held / table.units.T, batch_priority, reserved, masked, gpu_requests
+            pods, position, priority, held_in_units, batch_priority, reserved, masked, gpu_requests
         )
 
     def _any_nominated(self) -> bool:
@@ -282,6 +291,7 @@ class IndexedPlacer:
         index = table.index if plugins is None else plugins.for_pods(table.index, table.rows, interval.pods.row)
         if index.gpus is not None:
             index = index._replace(gpus=index.gpus._replace(held=self._held_devices(interval, index.gpus)))
+        # Slicing a NamedTuple, as in `index[:]`, gives the plain tuple that the kernel takes.
         # The counts say how much of each buffer the kernel has filled. `FastForwardResult` describes the rest.
         before_ns, event_count, pending_count, sequence, attempts, failure_count, joined_count = (
             kernels.fast_forward.fast_forward(
@@ -420,8 +430,10 @@ class IndexedPlacer:
             if event_type == "POD_UPDATED":
                 self._invalidate_pods(change.pod_rows)
             elif event_type in _NODE_EVENTS:
-                changed_nodes.update(nodes := change.node_rows.tolist())
-                added += nodes if event_type == "NODE_ADDED" else ()
+                nodes = change.node_rows.tolist()
+                changed_nodes.update(nodes)
+                if event_type == "NODE_ADDED":
+                    added += nodes
             elif event_type not in OF_CONTAINERS:
                 self._stale.update(change.node_rows.tolist())
                 self._has_nominations |= event_type == "NOMINATED"
@@ -442,8 +454,11 @@ class IndexedPlacer:
 
     def _sync_nodes(self, changed: Ints, added: list[int]) -> bool:
         """Apply node additions, removals and updates. Return False if a rebuild is needed."""
-        if added and not self._add(rows := _as_rows(set(added)), self._state.allocatable.T[rows]):
-            return False
+        if added:
+            rows = _as_rows(set(added))
+            could_add = self._add(rows, self._state.allocatable.T[rows])
+            if not could_add:
+                return False
         if self._plugins is not None:
             self._plugins.read_nodes(self._built.index, self._built.position[changed], changed)
         table = self._built

@@ -182,7 +182,9 @@ class Placer:
         decisions = scans.place(nodes, pods, self._search_start, stored=True)
         if decisions is not None:
             return decisions
-        decisions = place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)
+        decisions = place(
+            self._policy, nodes, pods, self._seed, self._ties, path=None, progress=None, search_start=self._search_start
+        )
         # If NumPy has decided, the more useful reason is why the scan cache declined.
         declined = scans.reason if decisions.path == "stepwise" else ""
         return replace(decisions, path_reason=declined or decisions.path_reason)

@@ -94,10 +94,11 @@ class ResidentScan(DeviceScan):
         self.version = state.version
         # The amounts, int64[2, R, N], by which Requested and NonZeroRequested exceed the sum of the pods' requests.
         self._extra = np.array([snapshot.nodes.requested, snapshot.nonzero]) - state.requested
-        # By pod row: the node on which the pod is counted, and the sample that it is counted as. A pod that was
-        # bound at the start has the complement of its index among the snapshot's bound pods instead.
+        # By pod row: the node on which the pod is counted, and the sample that it is counted as. The pods that were
+        # bound at the start have no sample. The snapshot's bound pod i has ~i in its place: -1, -2 and so on.
         placed = snapshot.placed
-        counted = zip(placed.node_rows.tolist(), range(-1, -1 - len(placed.pods), -1), strict=True)
+        complements = range(-1, -1 - len(placed.pods), -1)
+        counted = zip(placed.node_rows.tolist(), complements, strict=True)
         self._counted = dict(zip(placed.pods.rows.tolist(), counted, strict=True))
 
     @classmethod
@@ -137,9 +138,8 @@ class ResidentScan(DeviceScan):
         node_events = record.event_type[_IS_NODE_EVENT[record.event_type]]
         if len(node_events) and not self._sync_nodes(nodes, node_events.tolist()):
             return False
-        touched = self._recount(
-            record.pod[record.pod >= 0], set(record.pod[_CHANGES_CLASS[record.event_type]].tolist())
-        )
+        reclassified = set(record.pod[_CHANGES_CLASS[record.event_type]].tolist())
+        touched = self._recount(record.pod[record.pod >= 0], reclassified)
         if touched is None:
             return False
         # A pod that returned to its node may hold other devices there.
@@ -189,15 +189,17 @@ class ResidentScan(DeviceScan):
         touched = set()
         added = []
         # The dictionary drops the repetitions of a pod that has several events.
-        for row, node in dict(zip(pod_rows.tolist(), self._state.pod_node[pod_rows].tolist(), strict=True)).items():
+        node_by_row = dict(zip(pod_rows.tolist(), self._state.pod_node[pod_rows].tolist(), strict=True))
+        for row, node in node_by_row.items():
             previous_node, sample = self._counted.get(row, (-1, 0))
             if node == previous_node and row not in changed:
                 continue
             if previous_node >= 0:
                 del self._counted[row]
-                # A negative sample is the complement of an index among the snapshot's bound pods.
-                pod_set = self._snapshot.incoming if sample >= 0 else self._snapshot.bound
-                self._count(pod_set, sample if sample >= 0 else ~sample, previous_node, -1)
+                if sample >= 0:
+                    self._count(self._snapshot.incoming, sample, previous_node, -1)
+                else:  # The pod was bound at the start; see `_counted`.
+                    self._count(self._snapshot.bound, ~sample, previous_node, -1)
                 touched.add(previous_node)
             if node >= 0:
                 added.append((row, node))
@@ -216,7 +218,8 @@ class ResidentScan(DeviceScan):
         if len(self._usage.totals) and self._encoder.increments(pod_set.selector_class.item(pod)):
             self._count_pod(pod_set, pod, node, sign)
         if pod_set.adjusted:
-            self._extra[:, :, node] += sign * np.array(pod_set.extras(np.array([pod])))[:, 0]
+            extras = np.array(pod_set.extras(np.array([pod])))  # int64[2, 1, R]
+            self._extra[:, :, node] += sign * extras[:, 0]
         if self._devices is not None:
             self._devices.count_request(pod_set, pod, node, sign)
 
@@ -224,7 +227,9 @@ class ResidentScan(DeviceScan):
         """Read the amounts, host ports and devices of a node. Return False if the tables cannot hold them."""
         usage = self._usage
         amounts = nodes.requested[:, node] + self._extra[:, :, node]
-        (usage.requested[:, node], usage.nonzero[:, node]), remainder = np.divmod(amounts, self._problem.units[:, 0])
+        in_units, remainder = np.divmod(amounts, self._problem.units[:, 0])
+        usage.requested[:, node] = in_units[0]
+        usage.nonzero[:, node] = in_units[1]
         if len(usage.ports):
             # Pods that were bound without a check can share a port, so one pod's departure need not free it.
             usage.ports[:, node] = False
@@ -328,7 +333,9 @@ class ResidentScan(DeviceScan):
         try:
             for pod, sample in enumerate(samples.tolist()):
                 scores = devices.weighted_scores(sample) if len(samples) > 1 else devices.cached_scores(sample)
-                if self._place_scored(pod, sample, pod_rows.item(pod), scores) and pod + 1 < len(samples):
+                is_placed = self._place_scored(pod, sample, pod_rows.item(pod), scores)
+                is_last = pod + 1 == len(samples)
+                if is_placed and not is_last:
                     self._charge_devices(pod, sample)
         finally:
             devices.nodes = nodes

@@ -121,34 +121,54 @@ class ScanCache:
         self._work += _DECISIONS_PER_SNAPSHOT + len(pods)
         if self._journal is not journal_of(self._state):
             self._reset()  # Compacting or restoring the state replaces its journal and renumbers its pods.
-        if not 0 < len(pods) <= SMALL_PODS or len(self._policy.profiles) > 1:
-            self.reason = ""
-        elif pods.specs.values and has_claims(pods.specs).any():
-            self.reason = _CLAIMS
-        elif not (len(nodes) and (known := len(self._state.pod_node)) and self._calls + known > SHORT_RUN):
-            self.reason = SHORT
-        elif self._numpy_decisions and self._work < len(pods.specs.values) // _CLASSES_PER_DECISION:
-            self.reason = _MANY_SPECS
-        elif (decisions := self._decide_on_tables(nodes, pods, search_start, stored, within)) is not None:
+        unsuitable = self._why_unsuitable(nodes, pods)
+        if unsuitable is not None:
+            self.reason = unsuitable
+            return None
+
+        decisions = self._decide_on_tables(nodes, pods, search_start, stored, within)
+        if decisions is not None:
             return decisions
-        elif within is not None:
+
+        if within is not None:
             self.reason = ""
-        elif nodes.nominated is not None:
+            return None
+        if nodes.nominated is not None:
             self.reason = _NOMINATED
-        else:
-            try:
-                decisions = self._decide(nodes, pods, search_start)
-                if decisions is None and self._calls > self._paused_until:
-                    self._build(nodes)
-                    decisions = self._decide(nodes, pods, search_start)
-            except KernelNotReady:
-                if self._running_kernels is nullcontext:
-                    raise  # for a caller that cannot wait either
-                decisions = self._scan = None
-                self._back_off(_COMPILING)
-            self.reason = self._pause_reason
-            return decisions
+            return None
+        decisions = self._decide_or_rebuild(nodes, pods, search_start)
+        self.reason = self._pause_reason
+        return decisions
+
+    def _why_unsuitable(self, nodes: NodeColumns, pods: PodColumns) -> str | None:
+        """Return the `reason` for declining a call before any tables are tried, which may be "", or else None."""
+        if not 0 < len(pods) <= SMALL_PODS or len(self._policy.profiles) > 1:
+            return ""
+        if pods.specs.values and has_claims(pods.specs).any():
+            return _CLAIMS
+        known_pods = len(self._state.pod_node)
+        if not len(nodes) or not known_pods or self._calls + known_pods <= SHORT_RUN:
+            return SHORT
+        build_cost = len(pods.specs.values) // _CLASSES_PER_DECISION
+        if self._numpy_decisions and self._work < build_cost:
+            return _MANY_SPECS
         return None
+
+    def _decide_or_rebuild(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
+        """Place pods with the `ResidentScan`. If it is missing or has expired, build one, unless builds are paused."""
+        try:
+            decisions = self._decide(nodes, pods, search_start)
+            if decisions is None and self._calls > self._paused_until:
+                self._build(nodes)
+                decisions = self._decide(nodes, pods, search_start)
+        except KernelNotReady:
+            # If this cache waits for kernels, an outer caller has forbidden compiling, and that caller handles it.
+            if self._running_kernels is nullcontext:
+                raise
+            self._scan = None
+            self._back_off(_COMPILING)
+            return None
+        return decisions
 
     def build_tables(self, nodes: NodeColumns, expected: PodColumns) -> bool:
         """Build the resident tables for pods like `expected`, and use them. Return False if they do not apply."""
@@ -176,7 +196,7 @@ class ScanCache:
                 from k8slab.policies.resident.nominees import decide_with_nominees
 
                 decisions = decide_with_nominees(tables, pods, tie_break) if within is None else None
-                return decisions and replace(decisions, next_start=search_start)
+                return None if decisions is None else replace(decisions, next_start=search_start)
         except PluginFailed:
             return None
 
@@ -208,13 +228,14 @@ class ScanCache:
     def _build(self, nodes: NodeColumns) -> None:
         # Columns without rows still list every distinct spec of the state.
         specs = self._state.pod_columns(_NO_ROWS)
-        scan = cannot_keep_scan(self._policy, nodes, specs) or self._build_for_samples(nodes, specs)
-        if scan == TOO_MANY_COUNTS:
+        # The result is a scan, or the reason why there is none.
+        result = cannot_keep_scan(self._policy, nodes, specs) or self._build_for_samples(nodes, specs)
+        if result == TOO_MANY_COUNTS:
             self._samples = _NO_ROWS  # The next attempt starts from the pods that are pending then.
-        if isinstance(scan, str):
-            self._back_off(f"No compiled path supports the policy, because {scan}.")
+        if isinstance(result, str):
+            self._back_off(f"No compiled path supports the policy, because {result}.")
         else:
-            self._scan = scan
+            self._scan = result
             self._built_at = self._calls
 
     def _build_for_samples(self, nodes: NodeColumns, specs: PodColumns) -> ResidentScan | str:
@@ -223,13 +244,14 @@ class ScanCache:
         if label_keys != self._label_keys:
             self._label_keys = label_keys
             self._known_pods = 0
-        # Future arrivals are included, so that they cause no rebuild. Bound pods are rarely placed again, but the most
-        # recent ones predict the pods that are placed before they are stored.
         new = np.arange(self._known_pods, len(state.pod_node))
+        # These include the pods that have yet to arrive, so that their arrival causes no rebuild.
+        new_without_node = new[state.pod_node[new] < 0]
+        # Some callers place a pod before they store it. Such a pod probably resembles the pods that were stored last.
         recent = new[-_BREAK_EVEN:]
-        rows = np.concatenate([self._samples, state.pending_rows(), new[state.pod_node[new] < 0], recent])
-        # Keep the first pod of each class.
-        self._samples = rows[group_pods(state.pod_columns(rows), label_keys)[1]]
+        rows = np.concatenate([self._samples, state.pending_rows(), new_without_node, recent])
+        _, first_of_class = group_pods(state.pod_columns(rows), label_keys)
+        self._samples = rows[first_of_class]
         self._known_pods = len(state.pod_node)
         samples = state.pod_columns(self._samples)
         self._classes = len(self._samples)

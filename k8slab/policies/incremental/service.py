@@ -160,7 +160,8 @@ class PlacementService:
             self._last = placer = self._placer_for(policy)
             chosen, path, reason = placer.place_and_report(pod_rows)
         else:
-            self._last = self._general = self._general or Placer(self._policy, state, seed=self._seed)
+            self._general = self._general or Placer(self._policy, state, seed=self._seed)
+            self._last = self._general
             chosen = self._general.place(pod_rows)
             path = self._general.path
             reason = self._general.path_reason or obstacle

@@ -80,6 +80,13 @@ def _empty_cache(nodes: Ints) -> DryRunCache:
     return DryRunCache(count, nodes.astype(np.int32), np.full(count, -1, np.int32), np.empty((count, COSTS), np.int64))
 
 
+def _any_has_devices(nodes: list[int], gpus: DeviceSearch | None) -> bool:
+    """Return whether any of these nodes has the free GPUs that the pod needs. Without `gpus`, every node has them."""
+    if gpus is None:
+        return bool(nodes)
+    return any(kernels.preemption.has_devices(gpus, row, gpus.free[row]) for row in nodes)
+
+
 class VictimFinder:
     """Selects victims as a policy's post_filter does.
 
@@ -159,7 +166,8 @@ class VictimFinder:
 
         The tables report all static filters as one, so the static filters must come first.
         """
-        if any(map(is_static, dropwhile(is_static, self._policy.filters))):
+        from_first_dynamic = dropwhile(is_static, self._policy.filters)
+        if any(map(is_static, from_first_dynamic)):
             return None
         return TableCache(filters_only(self._policy, scoring=False), self._state)
 
@@ -224,22 +232,19 @@ class VictimFinder:
             cache = _empty_cache(filtered.potential)
             scratch = scratch._replace(constraints=filtered.constraints)
         potential = cache.potential[: cache.size]
-        # This writes the nodes on which the pod's resources already fit to the first `count` entries of `scratch.tied`.
-        count = preemption.fitting_nodes(
+        # The kernel borrows `scratch.tied` as its output buffer.
+        fitting_count = preemption.fitting_nodes(
             request, searches.checked, potential, nodes.allocatable, nodes.requested, scratch.tied
         )
-        gpus = scratch.gpus
-        if filtered is None and any(
-            gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in scratch.tied[:count].tolist()
-        ):
+        if filtered is None and _any_has_devices(scratch.tied[:fitting_count].tolist(), scratch.gpus):
             return None  # The pod fits without preemption.
         if nominated_row >= 0 and nominated_row in potential and self._has_terminating_victims(nominated_row, priority):
             return None  # The pod waits for its earlier victims to terminate.
         draw = draw01(self._seed, int(pod.rows[0])) if self._policy.ties == "random" else 0.0
-        node, count = preemption.find_victims(
+        node, victim_count = preemption.find_victims(
             request, priority, searches.checked, searches.limit, draw, cache, nodes, self._records, scratch
         )
-        return VictimSet(node, np.sort(scratch.victims[:count]).astype(np.int64))
+        return VictimSet(node, np.sort(scratch.victims[:victim_count]).astype(np.int64))
 
     def _has_terminating_victims(self, node: int, priority: int) -> bool:
         state = self._state
@@ -268,19 +273,17 @@ class VictimFinder:
 
     def _sync_specs(self) -> None:
         """Collect the anti-affinity terms of new pod specs, and check that the kernel still applies."""
-        version, pod_count = self._specs_seen
+        last_version, last_pod_count = self._specs_seen
         self._specs_seen = self._state.version, self._state.pod_count
-        if self._specs_seen == (version, pod_count):
+        if self._specs_seen == (last_version, last_pod_count):
             return
         # An event type is one byte, so the set of the bytes is the set of the event types.
-        event_types = {*self._state.record(version).event_type.tobytes()}
-        # Only a new or updated pod can bring a new spec, and only a node event a new node label.
-        if (
-            pod_count == self._state.pod_count
-            and POD_UPDATED_EVENT not in event_types
-            and not event_types & _NODE_EVENTS
-        ):
+        event_types = {*self._state.record(last_version).event_type.tobytes()}
+        may_have_new_spec = last_pod_count != self._state.pod_count or POD_UPDATED_EVENT in event_types
+        may_have_new_node_label = not event_types.isdisjoint(_NODE_EVENTS)
+        if not (may_have_new_spec or may_have_new_node_label):
             return
+        # Columns without rows still list every distinct spec of the state.
         specs = self._state.pod_columns(np.zeros(0, dtype=np.int64)).specs.values
         for spec in specs[self._spec_count :]:
             self._anti_affinity_terms += spec.anti_affinity
@@ -305,9 +308,11 @@ class VictimFinder:
             or state.node_count > len(self._nodes.version)
         ):
             self._reset()
+            # The kernel reads the node of each `moved` pod again. The new arrays lack all bound pods.
             moved = np.flatnonzero(state.pod_node >= 0)
         else:
             moved = record.pod
+            # Other nodes, labels or taints can change the potential nodes, so drop the cached searches.
             if event_types & _NODE_EVENTS:
                 self._searches = SearchCache(self._policy, state.schema, len(self._nodes.version))
         # An updated pod may have other labels, and so other budgets.
@@ -337,31 +342,44 @@ class VictimFinder:
         """Update the pods that each budget covers, and its allowed disruptions."""
         if not budgets and self._budget_selectors == []:
             return
-        state = self._state
         selectors = [(budget.namespace, budget.selector) for budget in budgets]
         allowed = np.array([budget.allowed for budget in budgets], dtype=np.int64)
-        # With other budgets, forget which pods they cover, and invalidate all dry runs.
         if selectors != self._budget_selectors:
             self._budget_selectors = selectors
-            self._records = self._records._replace(budget_start=np.zeros(1, np.int32), budgets=np.zeros(0, np.int32))
-            self._scratch = self._scratch._replace(
-                allowed=allowed, remaining=allowed.copy(), max_needed=np.zeros_like(allowed)
-            )
-            self._nodes.version[:] += 1
-        # The budgets of pod p are budgets[budget_start[p] : budget_start[p + 1]]. Append the lists of the new pods.
-        covered = len(self._records.budget_start) - 1
-        budget_indices = self._records.budgets
-        if budgets and covered < state.pod_count:
-            pods = state.pod_columns(np.arange(covered, state.pod_count))
-            start, new_indices = budget_lists([budget_mask(budget, pods) for budget in budgets], len(pods))
-            start = np.concatenate([self._records.budget_start, len(budget_indices) + start[1:]]).astype(np.int32)
-            self._records = self._records._replace(
-                budget_start=start, budgets=np.concatenate([budget_indices, new_indices])
-            )
+            self._forget_budgets(allowed)
+        if budgets:
+            self._list_budgets_of_new_pods(budgets)
+        self._set_allowed_disruptions(allowed)
+
+    def _forget_budgets(self, allowed: Ints) -> None:
+        """Start again with other budgets: forget which pods are covered, and invalidate all dry runs."""
+        self._records = self._records._replace(budget_start=np.zeros(1, np.int32), budgets=np.zeros(0, np.int32))
+        self._scratch = self._scratch._replace(
+            allowed=allowed, remaining=allowed.copy(), max_needed=np.zeros_like(allowed)
+        )
+        self._nodes.version[:] += 1
+
+    def _list_budgets_of_new_pods(self, budgets: Sequence[DisruptionBudget]) -> None:
+        """Extend the lists in `_records`. The budgets of pod p are budgets[budget_start[p] : budget_start[p + 1]]."""
+        records = self._records
+        listed_pods = len(records.budget_start) - 1
+        if listed_pods >= self._state.pod_count:
+            return
+        pods = self._state.pod_columns(np.arange(listed_pods, self._state.pod_count))
+        new_start, new_budgets = budget_lists([budget_mask(budget, pods) for budget in budgets], len(pods))
+        start = np.concatenate([records.budget_start, len(records.budgets) + new_start[1:]]).astype(np.int32)
+        self._records = records._replace(budget_start=start, budgets=np.concatenate([records.budgets, new_budgets]))
+
+    def _set_allowed_disruptions(self, allowed: Ints) -> None:
+        """Store each budget's allowed disruptions, and invalidate all dry runs if the change can affect one.
+
+        `max_needed` is the most pods of a budget that a dry run has found on one node. If that is 2, a change from 5
+        allowed disruptions to 3 affects no dry run, but a change from 5 to 1 can.
+        """
         scratch = self._scratch
-        # `max_needed` is the most pods of each budget that a dry run has found on one node. A change between two values
-        # at or above that number changes no dry run.
-        if ((np.minimum(allowed, scratch.allowed) < scratch.max_needed) & (allowed != scratch.allowed)).any():
-            # The change affects the budget violations on some node, so invalidate all dry runs.
+        has_changed = allowed != scratch.allowed
+        can_be_violated = np.minimum(allowed, scratch.allowed) < scratch.max_needed
+        if (has_changed & can_be_violated).any():
             self._nodes.version[:] += 1
-        scratch.allowed[:] = scratch.remaining[:] = allowed
+        scratch.allowed[:] = allowed
+        scratch.remaining[:] = allowed

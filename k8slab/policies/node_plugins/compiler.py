@@ -13,7 +13,7 @@ import threading
 from collections import namedtuple
 from collections.abc import Hashable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -130,8 +130,9 @@ class Callback:
         out = np.empty(nodes.shape[1])
         arrays = (*map(np.ascontiguousarray, (nodes, gpus, pod)), np.array(rows, np.int64), parameters, out)
         strides = len(out), gpus.shape[1], pod.shape[1]
-        # The last three arguments are the node (-1 for all), the pod and the count.
-        self._run(*(array.ctypes.data for array in arrays), *strides, 0 if binding else -1, 0, len(out))
+        node_index = 0 if binding else -1  # -1 means all nodes.
+        pod_index = 0
+        self._run(*(array.ctypes.data for array in arrays), *strides, node_index, pod_index, len(out))
         return out
 
 
@@ -141,7 +142,7 @@ def callback_for(
     """Return a function's callback, which is compiled on first use. Raises PluginError if numba rejects it."""
     # Numba treats globals as constants, so a new value needs a new callback.
     constants = tuple((name, _fingerprint(value)) for name, value in referenced_values(function.function).items())
-    shapes = tuple(tuple((name, field._replace(rows=())) for name, field in fields.items()) for fields in (node, pod))
+    shapes = _without_rows(node), _without_rows(pod)
     dimensions = tuple(map(np.ndim, parameters))
     key = function.function.__code__, frozenset(constants), shapes, dimensions, function.chooses_gpu
     with _LOCK:
@@ -170,6 +171,11 @@ def pack_parameters(time_s: float, parameters: Sequence[Parameter]) -> Floats:
 def input_rows(node: Mapping[str, Field], pod: Mapping[str, Field]) -> list[int]:
     """Return the `rows` argument of a callback."""
     return [row for field in (*node.values(), *pod.values()) for row in field.rows]
+
+
+def _without_rows(fields: Mapping[str, Field]) -> Hashable:
+    """Return what shapes the code for some fields. Their rows do not, because each call passes them."""
+    return tuple((name, field._replace(rows=())) for name, field in fields.items())
 
 
 def _fingerprint(value: Any) -> Hashable:
@@ -211,45 +217,68 @@ def _callback_source(
     function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], dimensions: Sequence[int]
 ) -> str:
     """Return a callback's source, in which p<k> is parameter k, a<k> its array, and r<k> the start of input row k."""
-    # An array parameter holds a position in `parameters`, where its shape is followed by its elements.
-    setup = [f"p{k} = parameters[{k + 1}]" for k in range(len(dimensions))]
-    for k, count in enumerate(dimensions):
-        shape = "".join(f"int(parameters[int(p{k}) + {axis}]), " for axis in range(count))
-        setup += [f"a{k} = array_at(parameters, int(p{k}) + {count}, ({shape}))"] if count else []
-
-    # Build the expressions `Node(...)` and `Pod(...)`. `reads` has the expression for each field, and `slot` counts the
-    # input rows in the order of `input_rows`.
-    constructors = []
-    reads = []
-    slot = 0
-    for kind, fields, array, index_name in (("Node", node, "node", "i"), ("Pod", pod, "pod", "j")):
-        values = []
-        for field in fields.values():
-            slots = range(slot, slot + len(field.rows))
-            setup += [f"r{k} = rows[{k}] * {array}_stride" for k in slots]
-            values.append(field.expression.format(*(f"{array}s[r{k} + {index_name}]" for k in slots)))
-            slot = slots.stop
-        constructors.append(f"{kind}({', '.join([*values, '0.0'])})")
-        reads.append(dict(zip(fields, values, strict=True)))
-    # `constructors` and `reads` hold the node's entry first and the pod's entry second.
+    # The input rows are numbered in the order of `input_rows`: first the node's, and then the pod's.
+    node_source = _argument_source("Node", node, index_name="i", first_row=0)
+    pod_source = _argument_source("Pod", pod, index_name="j", first_row=len(node_source.setup))
+    setup = [*_parameter_setup(dimensions), *node_source.setup, *pod_source.setup]
     parameter_names = "".join(f", {'a' if count else 'p'}{k}" for k, count in enumerate(dimensions))
     loops = _CHOOSING_LOOP if function.chooses_gpu else _LOOPS
-
-    # After a binding, update the node's fields that depend on its pods, and then the counts of pods.
-    updates = [
-        f"{reads[0][name]} = {field.update.format(reads[0][name], reads[1][BOUND_POD])}"
-        for name, field in node.items()
-        if field.update
-    ]
-    first_slot = 0
-    for name, field in node.items():
-        if field.counts_pods:
-            updates.append(
-                _COUNT_POD.format(workload=reads[1][name], first=first_slot, domain=first_slot + field.length)
-            )
-        first_slot += len(field.rows)
     return _SOURCE.format(
         setup="\n    ".join(setup),
-        loops=loops.format(node=constructors[0], pod=constructors[1], parameters=parameter_names),
-        updates="\n        ".join(updates),
+        loops=loops.format(node=node_source.constructor, pod=pod_source.constructor, parameters=parameter_names),
+        updates="\n        ".join(_binding_updates(node, node_source.reads, pod_source.reads)),
     )
+
+
+def _parameter_setup(dimensions: Sequence[int]) -> list[str]:
+    """Return the statements that read the parameters; see `pack_parameters`. A number has 0 dimensions."""
+    setup = [f"p{k} = parameters[{k + 1}]" for k in range(len(dimensions))]
+    for k, count in enumerate(dimensions):
+        if count:
+            # For an array, p<k> is the position at which its shape is followed by its elements.
+            shape = "".join(f"int(parameters[int(p{k}) + {axis}]), " for axis in range(count))
+            setup.append(f"a{k} = array_at(parameters, int(p{k}) + {count}, ({shape}))")
+    return setup
+
+
+class _ArgumentSource(NamedTuple):
+    """The source that builds the argument `node` or `pod`.
+
+    setup       : one statement for each input row, such as "r0 = rows[0] * node_stride"
+    reads       : the expression for each field, such as "nodes[r0 + i]"
+    constructor : the expression for the whole argument, such as "Node(nodes[r0 + i], 0.0)"
+    """
+
+    setup: list[str]
+    reads: dict[str, str]
+    constructor: str
+
+
+def _argument_source(kind: str, fields: Mapping[str, Field], index_name: str, first_row: int) -> _ArgumentSource:
+    """Return the source for the `kind` "Node" or "Pod", whose input rows are numbered from `first_row` on."""
+    array = kind.lower()
+    setup: list[str] = []
+    reads = {}
+    row = first_row
+    for name, field in fields.items():
+        rows = range(row, row + len(field.rows))
+        setup += [f"r{k} = rows[{k}] * {array}_stride" for k in rows]
+        reads[name] = field.expression.format(*(f"{array}s[r{k} + {index_name}]" for k in rows))
+        row = rows.stop
+    # The final 0.0 is the field that keeps a tuple from being empty.
+    return _ArgumentSource(setup, reads, f"{kind}({', '.join([*reads.values(), '0.0'])})")
+
+
+def _binding_updates(node: Mapping[str, Field], node_reads: dict[str, str], pod_reads: dict[str, str]) -> list[str]:
+    """Return the statements that follow a binding: for the fields that depend on a node's pods, then for pod counts."""
+    updates = []
+    for name, field in node.items():
+        if field.update:
+            updates.append(f"{node_reads[name]} = {field.update.format(node_reads[name], pod_reads[BOUND_POD])}")
+    first_row = 0
+    for name, field in node.items():
+        if field.counts_pods:
+            domain_row = first_row + field.length
+            updates.append(_COUNT_POD.format(workload=pod_reads[name], first=first_row, domain=domain_row))
+        first_row += len(field.rows)
+    return updates

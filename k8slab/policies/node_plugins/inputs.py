@@ -201,13 +201,15 @@ class WorkloadInputs:
         """float64[G + 1]: the cluster's number of GPUs for each value of `node.gpu_model`."""
         self._has_read_nodes = True
         gpus = milli_units(self._nodes.schema.names) @ self._nodes.allocatable * self._nodes.alive
-        return np.bincount(_model_indices(self._nodes, self.gpu_models), gpus, len(self.gpu_models) + 1) / MILLI_PER_GPU
+        model_of_node = _model_indices(self._nodes, self.gpu_models)
+        return np.bincount(model_of_node, weights=gpus, minlength=len(self.gpu_models) + 1) / MILLI_PER_GPU
 
 
 def _named_models(pods: PodColumns) -> tuple[str, ...]:
     column = pods.labels.get(SPEC_LABEL) or Codes.none(0)
-    # Keep the values that some pod has. The shift by 1 makes room for code -1, a pod without the label.
-    specs = compress(column.values, np.bincount(column.codes + 1)[1:].tolist())
+    # The shift by 1 makes room for code -1, a pod without the label.
+    pods_by_value = np.bincount(column.codes + 1)[1:].tolist()
+    specs = compress(column.values, pods_by_value)  # The values that some pod has.
     return tuple(sorted({model for spec in specs for model in spec.split("|") if model}))
 
 
@@ -252,7 +254,8 @@ class Layout:
             # These inputs get rows only if the function reads them.
             optional = [*LIFETIMES, *([GPU_MODEL] if function.prepare else [])]
             fields = dict(standard)
-            for name in dict.fromkeys([*function.declared, *filter(function.node.names.__contains__, optional)]):
+            read_optional = [name for name in optional if name in function.node.names]
+            for name in dict.fromkeys([*function.declared, *read_optional]):
                 fields[name] = self._own_field(function, name, row, snapshot)
                 self._own_inputs.append((function, name))
                 row += len(fields[name].rows)

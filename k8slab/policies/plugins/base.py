@@ -166,7 +166,11 @@ class Decision:
 
     @property
     def held(self) -> Ints:
-        """int64[R]: the amounts that binding the pod adds to a node's requested amounts."""
+        """int64[R]: the amounts that binding the pod adds to a node's requested amounts.
+
+        They equal `request`, which must fit, unless the pod's spec has ``adjustments`` for a resource that
+        kube-scheduler counts differently on the node.
+        """
         return self.snapshot.incoming.held(self.pod)
 
     @cached_property
@@ -176,12 +180,15 @@ class Decision:
 
     @property
     def scored(self) -> Ints:
-        """int64[R]: the pod's requests as NodeResourcesFit's score counts them."""
+        """int64[R]: the pod's requests as NodeResourcesFit's score counts them, with the spec's ``adjustments``."""
         return self.snapshot.incoming.scored(self.pod)
 
     @cached_property
     def scored_used(self) -> Ints:
-        """int64[R, N]: each node's NonZeroRequested plus `scored`."""
+        """int64[R, N]: each node's NonZeroRequested plus `scored`.
+
+        NonZeroRequested is the node's requested amounts, with defaults for containers that request no CPU or memory.
+        """
         used: Ints = self.at(self.snapshot.nonzero) + self.scored[:, None]
         return used
 

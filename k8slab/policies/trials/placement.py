@@ -48,18 +48,23 @@ class TrialPlacement:
     def trial(self, pods: Ints) -> Iterator[Trial]:
         """Open a trial that may place these pods. Until it ends, do not change the state or open another."""
         with self._cache.current(self._state.node_columns()) as tables:
-            trial = (tables and self._compiled(tables, pods)) or SnapshotTrial(self._policy, self._state, pods)
+            compiled = None if tables is None else self._compiled(tables, pods)
+            trial = compiled or SnapshotTrial(self._policy, self._state, pods)
             yield trial
             trial.undo(0)
 
     def _compiled(self, tables: ResidentTables, pods: Ints) -> Trial | None:
+        """Return a trial on the compiled tables, or None if they do not support these pods."""
         # The score of an image depends on the number of nodes, which a trial changes.
         if self._scores_images and any(tables.nodes.images.values):
             return None
         classes, first = np.unique(tables.classes_of(pods), return_index=True)
         samples = self._state.pod_columns(pods[first])
-        claiming = spec_table(samples.specs.values).claiming
-        if (claiming and np.isin(samples.specs.codes, claiming).any()) or not tables.prepare(classes, samples):
+        claiming_specs = spec_table(samples.specs.values).claiming
+        if claiming_specs and np.isin(samples.specs.codes, claiming_specs).any():
+            return None  # The tables know neither volumes nor resource claims.
+        is_prepared = tables.prepare(classes, samples)
+        if not is_prepared:
             return None
         from k8slab.policies.trials.compiled import CompiledTrial
 

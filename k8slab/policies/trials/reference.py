@@ -115,7 +115,8 @@ class SnapshotTrial(Trial):
             return targets
         snapshot = self._snapshot_for(pods.tolist())
         for number, pod in enumerate(pods.tolist()):
-            targets[number] = node = _choose(self.evaluate(pod), among)
+            node = _choose(self.evaluate(pod), among)
+            targets[number] = node
             if node >= 0:
                 # This keeps the snapshot current, so the change is recorded without `_change`, which would drop it.
                 snapshot.assume(self._index[pod], node)
@@ -162,14 +163,17 @@ class SnapshotTrial(Trial):
 
     def _empty_snapshot(self, pods: Ints, removed: set[int]) -> SchedulingSnapshot:
         """Return a snapshot with all changes but the placements."""
-        nodes = self._base_nodes = self._base_nodes or self._changed_nodes()
+        self._base_nodes = self._base_nodes or self._changed_nodes()
+        nodes = self._base_nodes
         if not removed:
             return self._policy.snapshot(nodes, self._state.pod_columns(pods))
         remaining = without_nodes(nodes, np.isin(np.arange(len(nodes)), [*removed]))
-        base = self._base = self._base or self._policy.snapshot(nodes, self._state.pod_columns(self._pods))
-        if base.devices is not None:  # GPU plugins read all running pods.
+        # It is quicker to derive the snapshot from one with all nodes, unless GPU plugins must read all running pods.
+        if self._base is None:
+            self._base = self._policy.snapshot(nodes, self._state.pod_columns(self._pods))
+        if self._base.devices is not None:
             return self._policy.snapshot(remaining, self._state.pod_columns(pods))
-        return base.without_nodes(remaining, self._pods.searchsorted(pods))
+        return self._base.without_nodes(remaining, self._pods.searchsorted(pods))
 
     def _changed_nodes(self) -> NodeColumns:
         nodes = self._nodes

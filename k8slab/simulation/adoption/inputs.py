@@ -67,6 +67,9 @@ Pods = TypeVar("Pods", bound=Workload)
 DEFAULT_JOB_DURATION: Final = "10m"
 # Notices of the reader that do not apply: quotas are enforced, and missing pods are left to the controllers.
 _SUPERSEDED: Final = ("quota", "missing-replicas")
+# The results of `_scaled_by` that no workload has as its name.
+_ANY_NODE_AUTOSCALER: Final = ""
+_ANY_DESCHEDULER: Final = "/descheduler"
 
 
 @dataclass(frozen=True)
@@ -111,12 +114,12 @@ class Adoption:
 
 
 def _scaled_by(autoscaler: object) -> str | None:
-    """Return what an autoscaler controls: a workload's name, "" for nodes, "/descheduler", or else None."""
-    if isinstance(autoscaler, Descheduler):  # Any descheduler replaces the dump's descheduler.
-        return "/descheduler"
+    """Return a key that is equal for autoscalers that replace each other, such as a workload's name, or else None."""
+    if isinstance(autoscaler, Descheduler):
+        return _ANY_DESCHEDULER
     if isinstance(autoscaler, HorizontalAutoscaler | ThresholdAutoscaler):
         return autoscaler.deployment
-    return "" if isinstance(autoscaler, ClusterAutoscaler | Karpenter) else None
+    return _ANY_NODE_AUTOSCALER if isinstance(autoscaler, ClusterAutoscaler | Karpenter) else None
 
 
 @gc_paused()
@@ -227,7 +230,7 @@ def read_adoption(
         descheduler=dump.descheduler_policy is not None or any(isinstance(item, Descheduler) for item in autoscalers),
         catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue", dump),
         # A node autoscaler of the caller replaces the node autoscaler of the dump.
-        node_pools=all(_scaled_by(item) != "" for item in autoscalers),
+        node_pools=all(_scaled_by(item) != _ANY_NODE_AUTOSCALER for item in autoscalers),
     )
     for item in autoscalers:
         if isinstance(item, ClusterAutoscaler):

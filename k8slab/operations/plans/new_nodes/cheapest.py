@@ -29,7 +29,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import is_extended
 from k8slab.errors import InputError
-from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Packing
+from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Model, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
@@ -135,6 +135,13 @@ def _lost_runs(plan: CheapestNodesPlan) -> int:
     return sum(notice.count for notice in plan.given_up if notice.code == NO_ROOM)
 
 
+def _allows_any(model: Model, allowed: Mask) -> Mask:
+    """Return for each pod whether its mask has a node in `allowed`, which is a part of `model.allowed`."""
+    mask_of_pod = model.mask_of[model.class_of]
+    has_node = np.asarray(allowed.any(axis=1))
+    return np.asarray(has_node[mask_of_pod])
+
+
 class CheapestNodes:
     """One search for new nodes. Call `plan`, then `with_migration` on its result, and optionally `with_type_limit`."""
 
@@ -235,9 +242,10 @@ class CheapestNodes:
         count = len(self._price)
         allowed = model.allowed[:, :count]
         supply = supply_matrix(self._first_demands(problem), len(problem.room))[:count]
-        # A kind never needs more nodes than meet each demand alone.
-        most = np.ceil(1 / np.where(supply > 0, supply, 1).min(axis=1, initial=1))
-        most = np.minimum(most, self._limit[self._type])
+        # `supply` is the share of each demand that one node meets. If a kind's lowest positive share is 0.3, then 4
+        # nodes meet every demand that the kind can meet, and more are never needed.
+        lowest_share = np.where(supply > 0, supply, 1).min(axis=1, initial=1)
+        most = np.minimum(np.ceil(1 / lowest_share), self._limit[self._type])
         choices = []
         # `most * is_candidate` allows no nodes of the other kinds. `sets` has the masks that some candidate satisfies.
         for kinds in (used, np.append(used, np.flatnonzero(self._candidate_counts))):
@@ -265,7 +273,7 @@ class CheapestNodes:
         """Return the nodes with a pod that no new node suits, as with a local volume, unless all nodes have one."""
         model = one_of_each.model
         cluster = self._offers.cluster
-        fits_no_kind = ~np.asarray(model.allowed.any(axis=1))[model.mask_of[model.class_of]]
+        fits_no_kind = ~_allows_any(model, model.allowed)
         rows = self._offers.rows[one_of_each.order][fits_no_kind]
         causes = {cluster.pods[row].node: Cause(_IRREPLACEABLE, cluster.subject(row)) for row in rows.tolist()}
         causes.pop("", None)  # A Pending pod has no node to keep.
@@ -301,8 +309,7 @@ class CheapestNodes:
         """Place the pods on about the nodes that their total demand needs, and on more nodes where that fails."""
         model = one_of_each.model
         kinds = np.arange(len(self._price))
-        allowed = model.allowed[:, : len(kinds)]
-        can_run = np.asarray(allowed.any(axis=1))[model.mask_of[model.class_of]]
+        can_run = _allows_any(model, model.allowed[:, : len(kinds)])
         found = self._first_demands(one_of_each)
         # The first demands are the totals of the resources.
         totals = found[: len(one_of_each.exact)]
@@ -311,33 +318,44 @@ class CheapestNodes:
         needed = np.floor(self._cover(found).counts + TOLERANCE).astype(np.int64)
         economy = self._kind_economy = self._economy(one_of_each, can_run)
 
-        # Choose the kinds that get candidates: the kinds of the cover, the most economical and the cheapest.
-        is_offered = needed > 0
-        # The kinds of a pool for a few pods must not displace those for all the others.
-        # So the economy of a kind is divided by the number of pods that may use the kind.
-        users = np.bincount(model.mask_of[model.class_of], minlength=len(allowed)) @ allowed
-        is_offered[np.argsort(economy / np.maximum(users, TOLERANCE), kind="stable")[:_ECONOMICAL_KINDS]] = True
-        is_offered[np.argsort(self._price, kind="stable")[:_CHEAP_KINDS]] = True
-        # In each zone, each mask also gets its most economical kind and its cheapest kind.
-        for zone in np.unique(self._zone).tolist():
-            usable = allowed & (self._zone == zone)
-            for rank in (economy, self._price):
-                is_offered[np.where(usable, rank, np.inf).argmin(axis=1)[usable.any(axis=1)]] = True
+        is_offered = (needed > 0) | self._promising_kinds(one_of_each, economy)
 
         # Place the pods, and try again with more candidates while any kind has all its candidates open.
         spare = _SPARE_NODES + needed // _OWN_NODES_PER_SPARE + needed.sum() // _ALL_NODES_PER_SPARE
         counts = np.where(is_offered, needed + spare, 0)
         for _ in range(_MAX_DOUBLINGS):
             candidates = self._filled(np.repeat(kinds, counts), needed, economy)
-            opened = np.bincount(
-                candidates.kinds[candidates.packing.is_open[: len(candidates.kinds)]], minlength=len(kinds)
-            )
+            is_open = candidates.packing.is_open[: len(candidates.kinds)]
+            opened = np.bincount(candidates.kinds[is_open], minlength=len(kinds))
             is_exhausted = is_offered & (opened == counts)
             if not is_exhausted.any():
                 break
             counts[is_exhausted] *= 3
         self._candidate_counts = counts
         return candidates
+
+    def _promising_kinds(self, one_of_each: Problem, economy: Floats) -> Mask:
+        """Return the most economical and the cheapest kinds, which get candidates even if the cover has none."""
+        model = one_of_each.model
+        allowed = model.allowed[:, : len(self._price)]  # By mask and kind.
+        is_promising = np.zeros(len(self._price), dtype=np.bool_)
+
+        # The kinds of a pool for a few pods must not displace the kinds for all the other pods. So the economy of a
+        # kind is divided by the number of pods that may use the kind.
+        pods_by_mask = np.bincount(model.mask_of[model.class_of], minlength=len(allowed))
+        pods_by_kind = pods_by_mask @ allowed
+        cost_per_pod = economy / np.maximum(pods_by_kind, TOLERANCE)
+        is_promising[np.argsort(cost_per_pod, kind="stable")[:_ECONOMICAL_KINDS]] = True
+        is_promising[np.argsort(self._price, kind="stable")[:_CHEAP_KINDS]] = True
+
+        # In each zone, each mask also gets its most economical kind and its cheapest kind.
+        for zone in np.unique(self._zone).tolist():
+            usable = allowed & (self._zone == zone)
+            has_usable_kind = usable.any(axis=1)
+            for cost in (economy, self._price):
+                best_kind_by_mask = np.where(usable, cost, np.inf).argmin(axis=1)
+                is_promising[best_kind_by_mask[has_usable_kind]] = True
+        return is_promising
 
     def _economy(self, one_of_each: Problem, pods: Mask) -> Floats:
         """Return what some pods would cost on nodes of each kind. Devices do not count, since most kinds have none."""
@@ -373,7 +391,7 @@ class CheapestNodes:
 
         # The pods of spot nodes may also use on-demand nodes, so they must not take the room of those that need them.
         is_spot = self._for_nodes(problem, np.array([kind.is_spot for kind in self._offers.kinds])[kinds], False)
-        may_use_spot = np.asarray((model.allowed & is_spot).any(axis=1))[model.mask_of[model.class_of]]
+        may_use_spot = _allows_any(model, model.allowed & is_spot)
 
         def placed(noise: float) -> _Candidates:
             packing = problem.packing(model.home, is_open, self._effort.seed)
@@ -383,7 +401,8 @@ class CheapestNodes:
             waiting = np.lexsort((-sizes, may_use_spot))
             while True:  # A pod with affinity may need one that comes later.
                 fill(model, packing, fleet, search, waiting, spare)
-                if len(left := waiting[packing.node_of[waiting] < 0]) == len(waiting):
+                left = waiting[packing.node_of[waiting] < 0]
+                if len(left) == len(waiting):
                     break
                 waiting = left
             # This call opens the further nodes that the pods need after the loss of a failure domain.
@@ -434,14 +453,18 @@ class CheapestNodes:
         packing = candidates.packing
         shrunk = self._shrunk(candidates, packing.node_of, np.flatnonzero(packing.is_open))
         first = self._verified(shrunk)
-        if not len(first.diverged) and not (first.stranded and shrunk is not candidates):
+        has_shrunk = shrunk is not candidates
+        may_have_stranded_pods = has_shrunk and bool(first.stranded)
+        if not len(first.diverged) and not may_have_stranded_pods:
             return first
+
         # The search does not know every filter, so the filters have changed the placement or found stranded pods.
-        # Verify the placement without shrinking (`plain`). Then shrink its nodes, including the nodes that the filters
-        # added, except where a smaller kind has just failed (`rejected`). The best of the three results wins.
-        plain = first if shrunk is candidates else self._verified(candidates)
-        rejected = first.diverged[shrunk.kinds[first.diverged] != candidates.kinds[first.diverged]]
-        again = self._shrunk(candidates, plain.node_of(), np.setdiff1d(plain.chosen, rejected))
+        # Verify the placement without shrinking.
+        plain = self._verified(candidates) if has_shrunk else first
+        # Then shrink its nodes, including the nodes that the filters added, except where a smaller kind has failed.
+        was_shrunk = shrunk.kinds[first.diverged] != candidates.kinds[first.diverged]
+        too_small = first.diverged[was_shrunk]
+        again = self._shrunk(candidates, plain.node_of(), np.setdiff1d(plain.chosen, too_small))
         last = plain if again is candidates else self._verified(again)
         return min(plain, first, last, key=_Verified.rank)
 

@@ -176,17 +176,19 @@ class NodeKinds:
         for (described, assumptions), amounts in self._described(first.labels.get(OS, LINUX)):
             name = providers.type_name(described)
             is_listed = not zone_names.isdisjoint(described.zones)
-            is_absent = zone_names and described.zones and not is_listed and name not in by_type
-            price = self._price(described, first, is_in_use=name in by_type)
-            is_elsewhere = is_absent or described.labels.get(ZONE, zone) != zone
-            if price is None or is_elsewhere or not self._suits_architecture(described, pool):
+            is_in_use = name in by_type
+            price = self._price(described, first, is_in_use=is_in_use)
+            lists_only_other_zones = bool(zone_names and described.zones) and not is_listed
+            if price is None or (lists_only_other_zones and not is_in_use):
+                continue
+            if described.labels.get(ZONE, zone) != zone or not self._suits_architecture(described, pool):
                 continue
             # Copy a node of the same type, or else of the same family, or else of the same architecture, or else any
             # node.
             similar = by_architecture.get(_architecture(described.labels), first)
             like = by_type.get(name) or by_family.get(providers.family_of(name), similar)
             # For a type that the pool already runs, the real node describes it better than the catalog does.
-            if name in by_type and (own := node_type(cluster, cluster.names.row(like.name), self._nodes)):
+            if is_in_use and (own := node_type(cluster, cluster.names.row(like.name), self._nodes)):
                 described = like_node(providers.with_named_hardware(self._catalogue[described.name]), own, self._keys)
                 amounts = described.amounts()
             if price != described.price_per_hour:
@@ -220,7 +222,9 @@ class NodeKinds:
         if self._prices.has_spot_entry(described) and not is_spot_entry:
             return None
         price = self._prices.as_spot(described, like.labels)
-        return price.per_hour if price.is_known or is_in_use or not self._prices.has_spot_prices else None
+        # If the catalog has spot prices for other types only, this type is taken to have no spot offer.
+        is_offered = price.is_known or is_in_use or not self._prices.has_spot_prices
+        return price.per_hour if is_offered else None
 
     def _unsurpassed(self, candidates: Sequence[_Candidate]) -> list[_Candidate]:
         """Drop each type for which another, without a limit, costs no more and holds all pods that it holds."""
@@ -286,18 +290,26 @@ def _labels(name: str, instance_type: InstanceType, like: ApiObject) -> dict[str
     """Return the labels of a new node. The more its type differs from that of `like`, the fewer labels it inherits."""
     own_type = providers.type_name(instance_type)
     like_type = like.labels.get(TYPE_LABEL, "")
-    dropped: tuple[str, ...] = _HARDWARE_PREFIXES
+    family = providers.family_of(own_type)
+    is_same_family = family != "" and family == providers.family_of(like_type)
+    dropped: tuple[str, ...]
     if like_type == own_type:
         dropped = ()
-    elif providers.family_of(own_type) == providers.family_of(like_type) != "":
-        has_same_devices = devices_of(instance_type.amounts()).items() <= devices_of(_allocatable(like)).items()
-        dropped = _MACHINE_PREFIXES if has_same_devices else dropped
+    elif is_same_family and _has_devices_of(like, instance_type):
+        dropped = _MACHINE_PREFIXES
+    else:
+        dropped = _HARDWARE_PREFIXES
     inherited = node_copy(like, name)["metadata"]["labels"].items()
     labels = {key: value for key, value in inherited if not key.startswith(dropped)}
     labels |= {HOSTNAME: name, TYPE_LABEL: own_type, _BETA_TYPE_LABEL: own_type, **instance_type.labels}
     for key, default in PLATFORM_LABELS.items():
         labels[f"beta.{key}"] = labels.setdefault(key, default)
     return labels
+
+
+def _has_devices_of(node: ApiObject, instance_type: InstanceType) -> bool:
+    """Return whether a node has each kind of device that a type has, in the same number."""
+    return devices_of(instance_type.amounts()).items() <= devices_of(_allocatable(node)).items()
 
 
 def _with_limits(item: dict[str, Any], instance_type: InstanceType) -> dict[str, Any]:
