@@ -45,9 +45,11 @@ _SEEN_COUNTS: Final[WeakKeyDictionary[PodColumns, list[tuple[Shape, int]]]] = We
 
 def count_seen(pods: PodColumns | None) -> list[tuple[Shape, int]]:
     """Return the shapes of the pods seen so far with their counts, which many snapshots share."""
-    if pods is not None and pods not in _SEEN_COUNTS:
+    if pods is None:
+        return []
+    if pods not in _SEEN_COUNTS:
         _SEEN_COUNTS[pods] = list(Counter(pod_shapes(pods)).items())
-    return [] if pods is None else _SEEN_COUNTS[pods]
+    return _SEEN_COUNTS[pods]
 
 
 def configured_counts(plugin: GpuDevices) -> list[tuple[Shape, int]]:
@@ -166,8 +168,10 @@ class DeviceTable(GpuAllocation):
         bound = self._snapshot.bound
         pods = self.pods[bound] if placed.devices is None else self._read_bound(placed.devices)
         rows = np.flatnonzero(pods.request)
-        if placed.devices is not None and self._load_recorded(rows):
-            return
+        if placed.devices is not None:
+            is_loaded = self._load_recorded(rows)
+            if is_loaded:
+                return
         for row in rows.tolist():
             node = int(placed.node_rows[row])
             # The kernels index tables by free units, which must not be negative on an overcommitted device.
@@ -188,10 +192,13 @@ class DeviceTable(GpuAllocation):
         nodes.idle[:] = self.free.sum(axis=1)
         nodes.whole[:] = (self.free == MILLI_PER_GPU).sum(axis=1)
         # Count the pods of each node by tag, as `move` does for one pod. Pods without GPUs add nothing.
+        # A tag is the kind of request: 0 for a share of one GPU, and otherwise the number of whole GPUs.
         shapes = self._shape_of[bound][rows]
         devices = self.shapes.devices[shapes]
-        tags = np.where(self.shapes.milli[shapes] == MILLI_PER_GPU, devices, 0)
-        np.add.at(nodes.tags, (node_rows, np.minimum(tags, nodes.tags.shape[1] - 1)), devices > 0)
+        takes_whole_gpus = self.shapes.milli[shapes] == MILLI_PER_GPU
+        highest_tag = nodes.tags.shape[1] - 1
+        tags = np.minimum(np.where(takes_whole_gpus, devices, 0), highest_tag)
+        np.add.at(nodes.tags, (node_rows, tags), devices > 0)
         nodes.distinct_tags[:] = (nodes.tags > 0).sum(axis=1)
         return True
 

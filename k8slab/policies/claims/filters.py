@@ -172,9 +172,10 @@ class VolumeBinding(ClaimFilter):
             if not claim.bound:
                 unbound[key] = claim
             elif (volume := ledger.volumes.get(claim.volume)) is None:
-                absent |= reachable
+                absent |= reachable  # The volume is missing for all nodes that no earlier volume has rejected.
             else:
-                reachable &= absent | node_terms_mask(volume.node_affinity, nodes.labels, nodes.names)
+                matches_affinity = node_terms_mask(volume.node_affinity, nodes.labels, nodes.names)
+                reachable &= matches_affinity | absent
         yield Rejection("node(s) didn't match PersistentVolume's node affinity", ~reachable, final=True)
         if unbound:
             for reason, rejected in given.view.binding_failures(list(unbound.items()), given.rows).items():

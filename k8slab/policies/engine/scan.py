@@ -357,11 +357,11 @@ class InterPodEncoder:
         anti_affinity = [
             [self._counter_and_layout(item) for item in (*state.existing, *state.anti_affinity)] for state in required
         ]
-        required_affinity = [
+        required_affinity: list[list[Row]] = [
             [(*self._counter_and_layout(item), int(state.matches_self)) for item in state.affinity]
             for state in required
         ]
-        preferred_terms = [
+        preferred_terms: list[list[Row]] = [
             [(*self._counter_and_layout(item), item.weight) for item in state.scored] for state in preferred
         ]
         increments = [self.increments(selector_class) for selector_class in self._selector_classes]

@@ -214,6 +214,7 @@ class PodTopologySpread:
         total = np.zeros(len(decision.nodes))
         for spread in spreads.soft:
             by_host = spread.constraint.topology_key == HOSTNAME
+            # The size is the number of domains among the candidates.
             size = int(candidates.sum()) if by_host else len(np.unique(decision.at(spread.layout.slot)[candidates]))
             amount = decision.at(spread.per_node).astype(np.float64) * math.log(size + 2)
             amount += float(spread.constraint.max_skew - 1)
@@ -285,8 +286,10 @@ def _count(
 def _node_layouts(snapshot: SchedulingSnapshot) -> tuple[Layout, ...]:
     """Return three layouts with one domain per node: for live nodes, for all nodes, and for nodes with a hostname."""
     rows = np.arange(len(snapshot.nodes), dtype=np.int32)
-    masks: tuple[Mask | bool, ...] = snapshot.nodes.alive, True, snapshot.domains(HOSTNAME).codes >= 0
-    return tuple(Layout(rows, len(rows), included) for included in masks)
+    has_hostname = snapshot.domains(HOSTNAME).codes >= 0
+    live_nodes = Layout(rows, len(rows), snapshot.nodes.alive)
+    all_nodes = Layout(rows, len(rows), True)
+    return live_nodes, all_nodes, Layout(rows, len(rows), has_hostname)
 
 
 def _domain_layouts(

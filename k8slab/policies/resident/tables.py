@@ -169,7 +169,8 @@ class ResidentTables:
             self._class_of[pods[_CHANGES_CLASS[event_types]]] = -1
         touched = record.places(self._state.pod_node)
         if added or not kinds.isdisjoint(_NODE_EVENTS):
-            self._read_nodes(np.array(sorted({*record.node[_IS_NODE_EVENT[event_types]].tolist(), *added})))
+            changed_nodes = record.node[_IS_NODE_EVENT[event_types]].tolist()
+            self._read_nodes(np.array(sorted({*changed_nodes, *added})))
         self._follow(pods[pods >= 0], touched[touched >= 0])
 
     def _follow(self, pods: Ints, touched: Ints) -> None:
@@ -182,7 +183,8 @@ class ResidentTables:
         used = devices.used.take(touched, axis=0)
         moves = kernels.Moves(pods, pod_nodes, self._class_of[pods], touched, requested, used)
         # The kernel fails if a bound pod has no class yet. Classify the pods then, and repeat the call.
-        if not kernels.follow(self.arrays(), moves, self._device_capacity):
+        has_followed = kernels.follow(self.arrays(), moves, self._device_capacity)
+        if not has_followed:
             self._classify(pods[pod_nodes >= 0])
             kernels.follow(self.arrays(), moves._replace(classes=self._class_of[pods]), self._device_capacity)
 
@@ -284,17 +286,19 @@ class ResidentTables:
         """Like `prepare`, but only for the inter-pod filters."""
         topology = self._topology
         selector_classes = self._classes.selector_class[classes].tolist()
+        has_new_constraints = topology.encode(selector_classes, self.nodes)
+        if not has_new_constraints:
+            return True
         # If the counters exceed the limit, drop them all and try again with only the counters of these classes.
-        if topology.encode(selector_classes, self.nodes):
-            if topology.exceeds_limit():
-                topology.clear_counters(len(self._present))
-                topology.encode(selector_classes, self.nodes)
-            if topology.exceeds_limit():
-                topology.clear_counters(len(self._present))
-                return False
-            first_counter = topology.allocate()
-            if first_counter is not None:
-                kernels.fill_counters(self.arrays(), first_counter)
+        if topology.exceeds_limit():
+            topology.clear_counters(len(self._present))
+            topology.encode(selector_classes, self.nodes)
+        if topology.exceeds_limit():
+            topology.clear_counters(len(self._present))
+            return False
+        first_counter = topology.allocate()
+        if first_counter is not None:
+            kernels.fill_counters(self.arrays(), first_counter)
         return True
 
     # -- trials ------------------------------------------------------------------------------
@@ -472,7 +476,8 @@ class ResidentTables:
         # After earlier changes, some nodes may be removed, and the GPUs of these pods belong after the logged entries.
         if logged:
             allowed = allowed & self._present
-            gpus = gpus and gpus._replace(held=gpus.held[logged:])
+            if gpus is not None:
+                gpus = gpus._replace(held=gpus.held[logged:])
         if among is not None:
             allowed = allowed & among
         static = scan.StaticTables(

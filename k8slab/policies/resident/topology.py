@@ -69,7 +69,7 @@ class _Lists:
         new_starts = new_stops - sizes
         self._size = int(new_stops[-1])
 
-        # All rows of a list move forward by the same distance. For example, lists of 2 and 1 rows that start at 5 and
+        # All rows of a list shift by the same distance. For example, lists of 2 and 1 rows that start at 5 and
         # 9 get the starts 0 and 2, so the distances by row are [5, 5, 7], and the old positions are [5, 6, 9].
         distance_by_row = np.repeat(old_starts - new_starts, sizes)
         old_positions = np.arange(self._size) + distance_by_row

@@ -68,7 +68,9 @@ def partly_measured(measured: Measurements, workloads: Mapping[str, AdoptedWorkl
     """Return a notice about the workloads that have more running pods than pods with samples."""
     names = []
     for name, series in measured.by_workload().items():
-        sampled_pods = sum({item.pod: item.pods for item in series}.values())
+        # A name in the source has several series, and may stand for several pods.
+        pods_by_name = {item.pod: item.pods for item in series}
+        sampled_pods = sum(pods_by_name.values())
         if sampled_pods < sum(bool(pod.spec.text("nodeName")) for pod in workloads[name].pods):
             names.append(name)
     return notice_about("partial-usage", "The usage covers only some pods of {}", "workload", names)

@@ -197,7 +197,11 @@ class _Admission:
         if workload is not None:
             if is_applied or (could_be_admitted and not may_ever_fit(workload.queue, workload.pod_sets)):
                 self._concerned.append(workload)
-        elif (is_applied or could_be_admitted) and (blocked := self._queues.why_blocked(obj)):
+            return
+        # The Workload has not entered a queue, so the scheduler will not decide on it.
+        if not (is_applied or could_be_admitted):
+            return
+        if blocked := self._queues.why_blocked(obj):
             reason = _sentence(blocked)
             queue = self._queues.cluster_queue_of(obj)
             self._decisions.append(Decision(job_title(obj), queue, NOT_ADMITTED, reason=reason))

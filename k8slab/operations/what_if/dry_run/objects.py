@@ -102,7 +102,7 @@ def _try_update(api: DryRunApi, entry: Manifest) -> _Trial:
     entry = replace(entry, stored=ApiObject(entry.kind, stored.body))
     result = reapplied(ApiObject(entry.kind, stored.body), ApiObject(entry.kind, _body(entry), origin=entry.origin))
     if is_same(entry, stored.body, result):  # kubectl sends no empty patch either.
-        return _Trial(entry, stored, stored)
+        return _Trial(entry, stored, update=stored)
     without_status = {key: value for key, value in stored.body.items() if key != "status"}
     return _Trial(entry, stored, api.update(_api_version(entry), _key(entry), without_status, result))
 
