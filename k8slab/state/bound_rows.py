@@ -40,27 +40,34 @@ class BoundRows:
         """Add the pods that the journal shows as bound since the last call."""
         known = self._known
         self._known = len(journal)
-        if known == self._known or not len(recent := journal.pods_of("BOUND", known)):
+        if known == self._known:
             return
+        recent = journal.pods_of("BOUND", known)
+        if not len(recent):
+            return
+        # Drop the cached answers of the nodes that have got a pod.
         if self._answered:
             for node in self._answered.keys() & pod_node[recent].tolist():
                 del self._answered[node]
         stop = self._count + len(recent)
-        # If the buffer is too small, rebuild the sorted index and start a new, empty buffer.
         if stop > len(self._recent):
-            rows = np.concatenate([self.all(), recent])
-            # Sort one combined key, with the node in the upper 32 bits and the row in the lower. np.unique with an
-            # argsort takes ten times as long.
-            keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
-            # Drop duplicates, and the pods that have left, whose node -1 makes the key negative.
-            keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
-            self._rows = keys & 0xFFFF_FFFF
-            self._nodes = keys >> 32
-            self._recent = np.empty(_MIN_BUFFER + len(keys) // 16, dtype=np.int64)
-            self._count = 0
+            self._rebuild(np.concatenate([self.all(), recent]), pod_node)
             return
         self._recent[self._count : stop] = recent
         self._count = stop
+
+    def _rebuild(self, rows: Ints, pod_node: npt.NDArray[np.int32]) -> None:
+        """Make the bound pods among `rows` the sorted index, and start a new, empty buffer."""
+        # Sort one combined key, with the node in the upper 32 bits and the row in the lower. np.unique with an
+        # argsort takes ten times as long.
+        keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
+        is_bound = keys >= 0  # A pod that has left has the node -1, which makes its key negative.
+        is_first_copy = np.diff(keys, prepend=-1) != 0
+        kept = keys[is_bound & is_first_copy]
+        self._rows = kept & 0xFFFF_FFFF
+        self._nodes = kept >> 32
+        self._recent = np.empty(_MIN_BUFFER + len(kept) // 16, dtype=np.int64)
+        self._count = 0
 
     def all(self) -> Ints:
         """Return all indexed pod rows, possibly with duplicates."""

@@ -43,8 +43,9 @@ def as_priorities(values: npt.ArrayLike, count: int) -> npt.NDArray[np.int32]:
     if isinstance(values, int) and -(2**31) <= values < 2**31:
         return np.full(count, values, dtype=np.int32)
     array = np.broadcast_to(np.asarray(values), (count,))
-    for invalid in array[(array < -(2**31)) | (array >= 2**31)][:1].tolist():  # the first invalid value, if any
-        raise InputError(f"priority {invalid:,} is out of range; expected an int32, as in Kubernetes")
+    invalid = array[(array < -(2**31)) | (array >= 2**31)]
+    if len(invalid):
+        raise InputError(f"priority {invalid.item(0):,} is out of range; expected an int32, as in Kubernetes")
     return array.astype(np.int32)
 
 

@@ -22,7 +22,8 @@ def check_invariants(state: StateColumns) -> None:
         expected = state.foreign.copy()
         np.add.at(expected.T, state.pod_node[bound], state.pod_request[bound])
         mismatches = np.argwhere(expected != state.requested)
-        for resource, node_row in mismatches[:1].tolist():  # the first mismatch, if any
+        if len(mismatches):
+            resource, node_row = mismatches[0].tolist()
             raise AssertionError(
                 f"node row {node_row} should have {expected[resource, node_row]:,} of "
                 f"{state.schema.columns[resource]} requested but the column has "

@@ -55,24 +55,34 @@ class SeenPods:
             if change.event_type == "POD_ADDED":
                 self._add(state, change.pod_rows)
         self._version = self.journal.entries
-        if self._estimate is None and self._included[0]:
-            self._estimate = state.pod_columns(self._rows.view[: self._included[0]].copy())
+        included_pods, _ = self._included
+        if self._estimate is None and included_pods:
+            self._estimate = state.pod_columns(self._rows.view[:included_pods].copy())
         return self._estimate
 
     def first_to_renew(self, state: Any, rows: Ints) -> int:
         """Return the first of these future arrivals, in their order, that renews the estimate, or -1."""
         self.estimate(state)
+        arrived_pods, arrived_gpu_pods = self._arrived
+        included_pods, included_gpu_pods = self._included
+        is_gpu_pod = device_requests(state.schema.names, state.pod_request[rows]) != 0
         # The numbers of pods and GPU pods after each of these arrivals.
-        pods = self._arrived[0] + np.arange(1, len(rows) + 1)
-        gpu_pods = self._arrived[1] + np.cumsum(device_requests(state.schema.names, state.pod_request[rows]) != 0)
-        renews = (pods > self._GROWTH * self._included[0]) | (gpu_pods > self._GROWTH * self._included[1])
+        pods = arrived_pods + np.arange(1, len(rows) + 1)
+        gpu_pods = arrived_gpu_pods + np.cumsum(is_gpu_pod)
+        renews = (pods > self._GROWTH * included_pods) | (gpu_pods > self._GROWTH * included_gpu_pods)
         return int(rows[renews.argmax()]) if renews.any() else -1
 
     def _add(self, state: Any, rows: Ints) -> None:
+        """Count pods that have arrived, and renew the estimate if either number has grown enough."""
         self._rows.extend(len(rows), rows)
+        _, earlier_gpu_pods = self._arrived
         new_gpu_pods = np.count_nonzero(device_requests(state.schema.names, state.pod_request.take(rows, axis=0)))
-        pods, gpu_pods = self._arrived = len(self._rows.view), self._arrived[1] + int(new_gpu_pods)
-        if pods > self._GROWTH * self._included[0] or gpu_pods > self._GROWTH * self._included[1]:
+        pods = len(self._rows.view)
+        gpu_pods = earlier_gpu_pods + int(new_gpu_pods)
+        self._arrived = (pods, gpu_pods)
+
+        included_pods, included_gpu_pods = self._included
+        if pods > self._GROWTH * included_pods or gpu_pods > self._GROWTH * included_gpu_pods:
             self._included = self._arrived
             self._estimate = None
 
@@ -86,7 +96,8 @@ class PodArrays:
     def set(self, rows: Ints, arrays: Mapping[str, npt.NDArray[Any]]) -> None:
         """Write the values of some pods."""
         for name, values in arrays.items():
-            _grown(self._columns.setdefault(name, Column(np.float64, fill=np.nan)), rows)[rows] = values
+            column = self._columns.setdefault(name, Column(np.float64, fill=np.nan))
+            _grown(column, rows)[rows] = values
 
     def get(self, rows: Ints) -> dict[str, Floats]:
         """Return the values of some pods."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
 from k8slab.datasets.kubernetes.requests import effective_requests
@@ -91,55 +91,79 @@ def _recommended(resources: Fields, target: ExactAmounts, policy: Fields) -> dic
     return {"requests": requests, "limits": limits}
 
 
+class _ContainerVersions(NamedTuple):
+    """The same container in three places.
+
+    new     : in the template of new pods
+    old     : in the template from which a running pod was created
+    running : in that running pod, after admission
+    """
+
+    new: Fields
+    old: Fields
+    running: Fields
+
+
 def with_running_requests(template: ApiObject, running: ApiObject, earlier: ApiObject, has_defaults: bool) -> ApiObject:
-    """Return a template with the requests by which a running pod differs from `earlier`, the running pod's template.
+    """Return a template with the requests that admission gave to a running pod, or the same template if it gave none.
 
-    Returns the same template if no request differs.
-
+    template     : the template of new pods
+    running      : the running pod
+    earlier      : the template from which the running pod was created
     has_defaults : a LimitRange fills in the requests that a template lacks, and may have changed since the pod started
     """
-    has_defaults = has_defaults and not running.metadata.inside("annotations").get(_VPA_ANNOTATION)
-    in_running = _containers(running)
-    in_earlier = _containers(earlier)
+    # If a VerticalPodAutoscaler has changed the pod, a request that its template lacks need not be a default.
+    ignores_added = has_defaults and not running.metadata.inside("annotations").get(_VPA_ANNOTATION)
+    running_containers = _containers(running)
+    old_containers = _containers(earlier)
     resources = {}
     for name, container in _containers(template).items():
-        if name in in_running and name in in_earlier:
-            changed = _mutated(container, in_running[name], in_earlier[name], has_defaults)
+        if name in running_containers and name in old_containers:
+            versions = _ContainerVersions(new=container, old=old_containers[name], running=running_containers[name])
+            changed = _mutated(versions, ignores_added)
             if changed is not None:
                 resources[name] = changed
     return _with_resources(template, resources)
 
 
-def _mutated(new: Fields, running: Fields, earlier: Fields, has_defaults: bool) -> dict[str, Any] | None:
+def _mutated(container: _ContainerVersions, ignores_added: bool) -> dict[str, Any] | None:
     """Return the resources of a new container, or None if the resources in its template apply.
 
-    new     : the container in the current template
-    running : the same container in a running pod
-    earlier : the same container in the template of the running pod
-
-    Where `running` differs from `earlier`, admission has changed the request. The new container gets that request too
-    if the template still has the same request and image, or if it exceeds the request of the edited template.
+    ignores_added : whether a request that the old template lacks counts as the default of a LimitRange
     """
-    if running.get("resources") == earlier.get("resources"):
+    if container.running.get("resources") == container.old.get("resources"):
         return None
-    written = effective_requests(new.inside("resources"))
-    before = effective_requests(earlier.inside("resources"))
-    # With another image, the pod may come from an older template instead, so the larger request is the safe one.
-    is_of_earlier = running.text("image") == earlier.text("image")
-    requests = dict(written)
-    limits = new.inside("resources").quantities("limits")
-    for resource, actual in effective_requests(running.inside("resources")).items():
-        # Admission has not changed this request, or the request is only the default of a LimitRange.
-        if actual == before.get(resource) or (resource not in before and has_defaults):
+    new_requests = effective_requests(container.new.inside("resources"))
+    old_requests = effective_requests(container.old.inside("resources"))
+    has_same_image = container.running.text("image") == container.old.text("image")
+    requests = dict(new_requests)
+    limits = container.new.inside("resources").quantities("limits")
+    for resource, running_request in effective_requests(container.running.inside("resources")).items():
+        old_request = old_requests.get(resource)
+        if old_request is None and ignores_added:
             continue
-        is_unchanged = written.get(resource) == before.get(resource)
-        exceeds_edit = resource in before and actual > written.get(resource, Fraction())
-        if (is_unchanged and is_of_earlier) or exceeds_edit:
-            requests[resource] = actual
+        if _is_inherited(running_request, old_request, new_requests.get(resource), has_same_image):
+            # The new container takes both the request and the limit of the running one, which may have no limit.
+            requests[resource] = running_request
             limits.pop(resource, None)
-            if (limit := running.inside("resources").quantities("limits").get(resource)) is not None:
-                limits[resource] = limit
-    return None if requests == written else {"requests": requests, "limits": limits}
+            running_limit = container.running.inside("resources").quantities("limits").get(resource)
+            if running_limit is not None:
+                limits[resource] = running_limit
+    return None if requests == new_requests else {"requests": requests, "limits": limits}
+
+
+def _is_inherited(running: Fraction, old: Fraction | None, new: Fraction | None, has_same_image: bool) -> bool:
+    """Return whether a new container gets the running container's request. None means that a template has no request.
+
+    has_same_image : whether the running container has the image of the old template
+    """
+    if running == old:
+        return False  # Admission has not changed the request.
+    if new == old and has_same_image:
+        return True  # Admission gets the same request again, so it is assumed to make the same change.
+    # The request was edited, or the other image suggests that the pod comes from an even older template. What admission
+    # will do is unknown, so the larger request is the safe one.
+    return old is not None and running > (new or 0)
 
 
 def _containers(pod: ApiObject) -> dict[str, Fields]:

@@ -17,8 +17,9 @@ _PROVIDER_PREFIXES: Final = ("karpenter.k8s.", "karpenter.azure.", "eks.amazonaw
 TYPE_PROPERTY: Final = re.compile(r"(?:karpenter\.(?:k8s\.\w+|azure\.com)|eks\.amazonaws\.com)/(instance|sku)-(.+)")
 _AWS_NAME: Final = re.compile(r"(?P<family>(?P<category>[a-z]+)(?:-\d+tb)?(?P<generation>\d+)[\w-]*)\.(?P<size>.+)")
 _AZURE_NAME: Final = re.compile(r"(?P<name>Standard_(?P<family>[A-Z])\w+?(?:_v(?P<version>\d+))?)")
-# By the family of a type in the example catalog, two letters: the category on AWS, and the family on Azure.
-_CATEGORIES: Final = {"general": "mD", "compute": "cF", "memory": "rE", "gpu": "gN"}
+# By the family of a type in the example catalog: its category on AWS, and its family on Azure.
+_AWS_CATEGORIES: Final = {"general": "m", "compute": "c", "memory": "r", "gpu": "g"}
+_AZURE_FAMILIES: Final = {"general": "D", "compute": "F", "memory": "E", "gpu": "N"}
 
 
 def is_provider_label(key: str) -> bool:
@@ -36,7 +37,11 @@ def with_provider_labels(instance_type: InstanceType, keys: Collection[str]) -> 
     """Add the provider labels among `keys` that a type lacks and that follow from its name and size."""
     derived = {}
     for key in keys:
-        if (match := TYPE_PROPERTY.fullmatch(key)) and (value := _properties(instance_type, match[1]).get(match[2])):
+        match = TYPE_PROPERTY.fullmatch(key)
+        if match is None:
+            continue
+        scheme, property_name = match.groups()
+        if value := _properties(instance_type, scheme).get(property_name):
             derived[key] = value
     return replace(instance_type, labels={**derived, **instance_type.labels}) if derived else instance_type
 
@@ -55,11 +60,13 @@ def _properties(instance_type: InstanceType, scheme: str) -> dict[str, str]:
     name = type_name(instance_type)
     is_azure = scheme == "sku"
     if parts := (_AZURE_NAME if is_azure else _AWS_NAME).fullmatch(name):
-        return found | parts.groupdict("1")  # an Azure size without a version is version 1
+        return found | parts.groupdict(default="1")  # an Azure size without a version is version 1
 
     # The name is not one of the provider's names, so derive the category and the size from the family and the cores.
-    if letters := _CATEGORIES.get(instance_type.family):
-        found["family" if is_azure else "category"] = letters[is_azure]  # the second letter is Azure's
+    if is_azure and instance_type.family in _AZURE_FAMILIES:
+        found["family"] = _AZURE_FAMILIES[instance_type.family]
+    if not is_azure and instance_type.family in _AWS_CATEGORIES:
+        found["category"] = _AWS_CATEGORIES[instance_type.family]
     size = {1: "medium", 2: "large", 4: "xlarge"}.get(cores, f"{cores // 4}xlarge")
     return found | {"size": name.partition(".")[2] or size}
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from k8slab.application.workloads.spec import Kind, Strategy
 from k8slab.datasets.kubernetes import templates
@@ -26,6 +26,8 @@ from k8slab.simulation.adoption.pod_templates import created_at, newest
 ROLLING_KINDS: Final[dict[str, Kind]] = {kind: kind for kind in ("Deployment", "StatefulSet", "DaemonSet")}
 # The status fields that count all pods of a controller, and its updated pods, for kinds with their own field names.
 _STATUS_COUNTS: Final = {"DaemonSet": ("currentNumberScheduled", "updatedNumberScheduled")}
+# The name of the revision that has the pods without a hash label.
+_NO_HASH: Final = ""
 
 
 @dataclass(eq=False)
@@ -63,6 +65,13 @@ class Revision:
         return pod is not None and templates.matches_template(pod, template)
 
 
+class _History(NamedTuple):
+    """The revisions of a controller, oldest first, and the current one among them, or None if none is current."""
+
+    revisions: list[Revision]
+    current: Revision | None
+
+
 class RevisionFinder:
     """Finds the revisions of the controllers in a dump."""
 
@@ -80,34 +89,10 @@ class RevisionFinder:
         opposed to a manifest. If a manifest is applied over a live controller, `controller.previous` is the live one.
         """
         template = templates.template_pod(controller)
-        live = controller.previous or controller
-        revisions = self._revisions(controller, pods)
-
-        # Step 1: find the revision that is current before any manifest replaces the live template.
-        if controller.previous is None and is_applied(controller, pods):
-            # Only a manifest is known, so the newest revision whose pods match its template is current.
-            current = next((revision for revision in reversed(revisions) if revision.matches(template)), None)
-        elif controller.kind in ROLLING_KINDS and live.is_live:
-            # The controller exists in the cluster, so its status and its ReplicaSets tell which revision is current.
-            current = _current_of_live(live, revisions)
-        else:
-            # Without rollouts or a live status, all pods count as one revision.
-            revisions = [Revision(revisions[-1].name, pods)] if revisions else []
-            current = next(iter(revisions), None)
-
-        # Step 2: if a manifest is applied over the live controller, its template may change the current revision. A Job
-        # has no rollouts.
-        if controller.previous is not None and controller.kind != "Job":
-            earlier = templates.template_pod(controller.previous)
-            # An applied template that differs from the live one starts a rollout, or returns to an earlier revision.
-            if not templates.same_template(template, earlier):
-                if current is not None:
-                    # The replaced revision keeps the live template, even if the input lacks its ReplicaSet.
-                    current.template = current.template or earlier
-                current = _rolled_back(template, earlier, revisions)
-
-        # Step 3: if no revision has the template, a new revision starts without pods.
-        if current is None:
+        revisions, current = _before_manifest(controller, template, self._revisions(controller, pods), pods)
+        if controller.previous is not None and controller.kind != "Job":  # A Job has no rollouts.
+            current = _after_manifest(controller.previous, template, revisions, current)
+        if current is None:  # No revision has the template, so a new revision starts without pods.
             current = Revision(digest([controller.full_name, *(revision.name for revision in revisions)]))
         current.template = template
         earlier_in_use = [
@@ -119,7 +104,7 @@ class RevisionFinder:
         """Group the pods by the hash in their labels, add the ReplicaSets, and return the revisions, oldest first."""
         found: dict[str, Revision] = {}
         for pod in pods:
-            name = pod.labels.get(TEMPLATE_HASH if controller.kind == "Deployment" else REVISION_HASH, "")
+            name = pod.labels.get(TEMPLATE_HASH if controller.kind == "Deployment" else REVISION_HASH, _NO_HASH)
             found.setdefault(name, Revision(name)).pods.append(pod)
         for item in self.replica_sets[controller]:
             if name := _template_hash(item):
@@ -139,42 +124,89 @@ def _has_template(replica_set: ApiObject) -> bool:
     return bool(replica_set.spec.inside("template", "spec").content)
 
 
-def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | None:
-    """Return the revision that has the template of a live controller, or None if it has no pods yet.
+def _before_manifest(
+    controller: ApiObject, template: ApiObject, revisions: list[Revision], pods: list[ApiObject]
+) -> _History:
+    """Find the revision that is current before any manifest replaces the template of the live controller."""
+    if controller.previous is None and is_applied(controller, pods):
+        # Only a manifest is known, so the newest revision whose pods match its template is current.
+        matching = (revision for revision in reversed(revisions) if revision.matches(template))
+        return _History(revisions, next(matching, None))
+    live = controller.previous or controller
+    if controller.kind in ROLLING_KINDS and live.is_live:
+        return _History(revisions, _current_of_live(live, revisions))
+    if not revisions:
+        return _History([], None)
+    # Without rollouts or a live status, all pods count as one revision.
+    only = Revision(revisions[-1].name, pods)
+    return _History([only], only)
 
-    The first evidence that applies decides: the revision that the status names, a ReplicaSet's template or a
-    DaemonSet's generation, the counts in the status, and last a comparison of the pods with the template.
-    """
+
+def _after_manifest(
+    live: ApiObject, template: ApiObject, revisions: list[Revision], live_revision: Revision | None
+) -> Revision | None:
+    """Return the current revision after `template` is applied over a live controller, or None if it is a new one."""
+    live_template = templates.template_pod(live)
+    if templates.same_template(template, live_template):
+        return live_revision
+    if live_revision is not None:
+        # The replaced revision keeps the live template, even if the input lacks its ReplicaSet.
+        live_revision.template = live_revision.template or live_template
+    return _rolled_back(template, live_template, revisions)
+
+
+def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | None:
+    """Return the revision that has the template of a live controller, or None if it has no pods yet."""
     template = templates.template_pod(live)
     used = [revision for revision in revisions if revision.pods or revision.size]
 
-    # 1. The status of a StatefulSet names its current revision. The revision "" has the pods without a hash label.
+    # The status of a StatefulSet names its current revision. Pods without a hash label are assumed to belong to it.
     if updated := live.status.text("updateRevision"):
-        return next((revision for revision in used if revision.name in (updated, "")), None)
+        return next((revision for revision in used if revision.name in (updated, _NO_HASH)), None)
 
-    # 2. A ReplicaSet has the controller's template, or a DaemonSet's pod has the controller's generation. The
-    # revisions in use are tried first.
     generation = str(live.metadata.inside("annotations").get(DAEMON_GENERATION) or "")
-    for revision in (*used, *revisions):
-        if revision.template is not None and templates.same_template(revision.template, template):
-            # If some pods lack the hash label, they are not matched to their ReplicaSet, which then seems to have no
-            # pods. In that case, the oldest revision in use is returned instead of the ReplicaSet's revision.
-            return revision if revision.pods or all(other.name for other in used) else used[0]
-        if generation and any(pod.labels.get("pod-template-generation") == generation for pod in revision.pods):
-            return revision
+    if (proven := _proven_current(template, generation, used, revisions)) is not None:
+        return proven
 
-    # 3. A single revision in use is current, unless the controller is paused or its status says that no pod is
-    # updated. Its pods may differ from the template, but that does not show a rollout, because webhooks change pods.
-    total_field, updated_field = _STATUS_COUNTS.get(live.kind, ("replicas", "updatedReplicas"))
-    none_updated = live.spec.flag("paused") or (live.status.get(total_field) and not live.status.get(updated_field))
-    if len(used) == 1 and not none_updated:
+    # A single revision in use is current even if its pods differ from the template, because webhooks change pods.
+    may_have_updated_pods = not _has_no_updated_pods(live)
+    if len(used) == 1 and may_have_updated_pods:
         return used[0]
 
-    # 4. The newest revision whose pods match the template is current, unless step 2 has ruled that revision out.
-    candidates = [
-        revision for revision in used if revision.template is None and not generation and revision.matches(template)
-    ]
-    return candidates[-1] if candidates else None
+    # As a last resort, compare the pods with the template. A revision with a known generation or template is ruled out,
+    # because `_proven_current` would have found it.
+    if generation:
+        return None
+    matching = [revision for revision in used if revision.template is None and revision.matches(template)]
+    return matching[-1] if matching else None
+
+
+def _proven_current(
+    template: ApiObject, generation: str, used: list[Revision], revisions: list[Revision]
+) -> Revision | None:
+    """Return the revision whose ReplicaSet has the template, or whose pods have the generation of their DaemonSet.
+
+    The revisions in use, `used`, are tried first. `generation` is "" if the controller has none.
+    """
+    for revision in (*used, *revisions):
+        if revision.template is not None and templates.same_template(revision.template, template):
+            has_unlabeled_pods = any(other.name == _NO_HASH for other in used)
+            if has_unlabeled_pods and not revision.pods:
+                # The ReplicaSet may only seem empty, since pods without a hash label cannot be matched to it. The
+                # oldest revision in use is taken to have its pods.
+                return used[0]
+            return revision
+        if generation and any(pod.labels.get("pod-template-generation") == generation for pod in revision.pods):
+            return revision
+    return None
+
+
+def _has_no_updated_pods(live: ApiObject) -> bool:
+    """Return whether a controller is paused, or its status counts some pods but no updated ones."""
+    if live.spec.flag("paused"):
+        return True
+    total_field, updated_field = _STATUS_COUNTS.get(live.kind, ("replicas", "updatedReplicas"))
+    return bool(live.status.get(total_field)) and not live.status.get(updated_field)
 
 
 def _rolled_back(template: ApiObject, replaced: ApiObject, revisions: list[Revision]) -> Revision | None:

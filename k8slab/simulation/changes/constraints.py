@@ -73,6 +73,7 @@ def without_constraint(simulation: RunInputs, constraint: str, workloads: Sequen
     if constraint not in list(Constraint):
         raise UnknownName("constraint", constraint, [kind.value for kind in Constraint])
     kind = Constraint(constraint)
+    # Gang topology is the only constraint that is a label of the pod. The key "" matches no label.
     label = TOPOLOGY_KEY if kind is Constraint.GANG_TOPOLOGY else ""
 
     def change_pods(pods: Workload, chosen: Mask) -> Workload:
@@ -191,10 +192,11 @@ def _without_label(pods: Workload, chosen: Mask, key: str) -> Workload:
 
 def _mapped(column: Codes[V], chosen: Mask, change: Callable[[V], V]) -> Codes[V]:
     """Apply a function to the values of the rows in `chosen`. A row without a value (code -1) stays without one."""
-    count = len(column.values)
-    # The changed values follow the original ones, so a chosen row's code grows by `count`. The last entry is code -1.
-    values = Codes.of([*column.values, *map(change, column.values), None])
-    return values.take(np.where(chosen & (column.codes >= 0), column.codes + count, column.codes))
+    # This table has the original values, then the changed values, and last None, which the code -1 selects.
+    table = Codes.of([*column.values, *map(change, column.values), None])
+    is_changed = chosen & (column.codes >= 0)
+    index_in_table = np.where(is_changed, column.codes + len(column.values), column.codes)
+    return table.take(index_in_table)
 
 
 def _changed(
@@ -215,9 +217,12 @@ def _changed(
     def change_listed(pods: Workload) -> Workload:
         """Change the rows of a table of pods that belong to the chosen workloads."""
         owners = pods.labels.get(WORKLOAD) or Codes.none(len(pods))
-        # One entry per code of `owners`. The last entry is for code -1, a pod without a workload.
-        is_chosen = [owner in names if names else owner not in daemon_sets for owner in (*owners.values, None)]
-        return change_pods(pods, np.array(is_chosen)[owners.codes])
+        owner_by_code = (*owners.values, None)  # The last entry is for code -1, a pod without a workload.
+        if names:
+            is_chosen_by_code = [owner in names for owner in owner_by_code]
+        else:
+            is_chosen_by_code = [owner not in daemon_sets for owner in owner_by_code]
+        return change_pods(pods, np.array(is_chosen_by_code)[owners.codes])
 
     def change_part(part: Part) -> Part:
         if isinstance(part, Workload):

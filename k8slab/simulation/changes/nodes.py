@@ -98,7 +98,7 @@ def larger_nodes(simulation: RunInputs, factor: float) -> dict[str, Any]:
 
 def _enlarged(resource: str, amounts: Ints | int, factor: float) -> Ints:
     unit = 1000 if resource in (CPU, GPU) else 1
-    # Rounding first keeps 10 * (1.1 - 1) from becoming 2.
+    # In floating point, 10 * (1.1 - 1) is slightly above 1. Rounding to six decimals keeps `ceil` from making it 2.
     added = np.ceil(np.round(amounts * (factor - 1) / unit, 6)) * unit
     largest = MAX_PODS.maximum if resource == PODS else _LARGEST_AMOUNT
     return np.asarray(np.minimum(amounts + added, largest), dtype=np.int64)

@@ -206,12 +206,13 @@ def _with_fallback_groups(
     ]
     # The new groups get the lowest priority. Patterns become exact names, because they might match a new group too.
     by_priority = autoscaler.priorities or {1: [".*"]}
-    priorities = {
-        priority: _patterns([group for group in present if any(re.search(item, group.name) for item in patterns)])
-        for priority, patterns in by_priority.items()
-    }
-    priorities = {priority: patterns for priority, patterns in priorities.items() if patterns}
+    priorities = {}
+    for priority, patterns in by_priority.items():
+        matching = [group for group in present if any(re.search(pattern, group.name) for pattern in patterns)]
+        if matching:
+            priorities[priority] = _patterns(matching)
     priorities[min(by_priority) - 1] = _patterns(added)
+
     expander = autoscaler.expander
     chain = [name.strip() for name in expander.split(",")] if isinstance(expander, str) else list(expander)
     if "priority" not in chain:

@@ -138,20 +138,23 @@ def draw_renewals(
     """
     FAULTS.check(count * (until_ns / max(uptime.mean_ns + downtime.mean_ns, 1)), "expected faults (until / mtbf)")
     parts = []
-    now = np.zeros(count, dtype=np.int64)
-    # `now` has the time at which each process was last repaired. `running` lists the processes that have not ended.
+    repaired_ns = np.zeros(count, dtype=np.int64)  # by process
+    # The processes that may fail again before the end.
     running = np.arange(count)
     while len(running):
-        start = now[running] + uptime.draw(len(running), rng)
-        within = start < until_ns
-        if not np.count_nonzero(within):
+        next_failure_ns = repaired_ns[running] + uptime.draw(len(running), rng)
+        is_in_run = next_failure_ns < until_ns
+        if not np.count_nonzero(is_in_run):
             break
-        running, start = running[within], start[within]
+        running = running[is_in_run]
+        start = next_failure_ns[is_in_run]
         duration = downtime.draw(len(running), rng)
         parts.append((running, start, duration))
-        now[running] = start + duration
-    process, start, duration = (np.concatenate(column) for column in zip(*parts, strict=True)) if parts else _NOTHING
-    return process, start, duration
+        repaired_ns[running] = start + duration
+    if not parts:
+        return _NONE, _NONE, _NONE
+    processes, starts, durations = zip(*parts, strict=True)
+    return np.concatenate(processes), np.concatenate(starts), np.concatenate(durations)
 
 
 def draw_poisson_times(rate_per_ns: float, until_ns: int, rng: np.random.Generator) -> Ints:
@@ -237,8 +240,5 @@ def _running_end(node: Ints, end: Ints) -> Ints:
     by_end = np.lexsort((end, node))
     rank = np.empty(len(end), dtype=np.int64)
     rank[by_end] = np.arange(len(end))
-    return end[by_end][np.maximum.accumulate(rank)]
-
-
-# The result of `draw_renewals` if no failure occurs.
-_NOTHING: Final = (_NONE,) * 3
+    end_by_rank = end[by_end]
+    return end_by_rank[np.maximum.accumulate(rank)]

@@ -13,6 +13,7 @@ import numpy as np
 from k8slab.application.jobs.queue_policy import Order, QueuePolicy
 from k8slab.application.jobs.queued_job import OrderInputs, order_keys
 from k8slab.application.jobs.table import JobTable
+from k8slab.domain.arrays import Mask
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs.accounts import WAIT_S
@@ -34,6 +35,9 @@ NO_AGING: Final = AgingOrder(
 )
 # A recording is checked against the function for this many single jobs.
 _CHECKED_JOBS: Final = 8
+# Columns of `Program.code`, which has one row per instruction.
+_OPERATION: Final = 0
+_FIRST_OPERAND: Final = 1
 
 
 def aging_order(queue: QueuePolicy, table: JobTable) -> AgingOrder:
@@ -41,11 +45,20 @@ def aging_order(queue: QueuePolicy, table: JobTable) -> AgingOrder:
     program = record(queue.order, table) if queue.backfill_order is None else None
     if program is None:
         return NO_AGING
-    # Column 0 of an instruction is its operation. For INPUT, column 1 tells which changing attribute it loads.
-    inputs = program.code[program.code[:, 0] == INPUT, 1]
-    if inputs.tolist() != [WAIT_S] or not _holds_for_single_jobs(program, queue.order, table):
+    changing_attributes = program.code[_loads_input(program), _FIRST_OPERAND]
+    reads_only_wait = changing_attributes.tolist() == [WAIT_S]
+    if not reads_only_wait or not _holds_for_single_jobs(program, queue.order, table):
         return NO_AGING
-    return AgingOrder(program, table.submit_ns[: table.count].copy(), np.zeros(table.count, dtype=np.int64))
+    return AgingOrder(
+        program=program,
+        submit_ns=table.submit_ns[: table.count].copy(),
+        positions=np.zeros(table.count, dtype=np.int64),
+    )
+
+
+def _loads_input(program: Program) -> Mask:
+    """Return bool[instructions]: whether each loads a changing attribute of the job, which its first operand names."""
+    return np.asarray(program.code[:, _OPERATION] == INPUT)
 
 
 def _holds_for_single_jobs(program: Program, order: Order, table: JobTable) -> bool:
@@ -55,13 +68,16 @@ def _holds_for_single_jobs(program: Program, order: Order, table: JobTable) -> b
     """
     now_ns = int(table.submit_ns[: table.count].max()) + SECOND_NS
     inputs = OrderInputs(table, now_ns, lambda: np.ones(len(table.tenants)))
-    # `job` is an array with one job number. The program reads its wait from, and writes its keys to, register column 0.
-    for job in np.linspace(0, table.count - 1, _CHECKED_JOBS).astype(np.int64)[:, None]:
-        program.registers[program.code[:, 0] == INPUT, :1] = (now_ns - table.submit_ns[job]) / SECOND_NS
+    # `registers` has one row per instruction, for its result, and one column per job that is evaluated. The only input
+    # of this program is the wait, and a single job uses only the first column.
+    is_wait_register = _loads_input(program)
+    for job in np.linspace(0, table.count - 1, _CHECKED_JOBS).astype(np.int64):
+        single_job = np.array([job])
+        program.registers[is_wait_register, :1] = (now_ns - table.submit_ns[single_job]) / SECOND_NS
         with np.errstate(all="ignore"):
-            evaluate_in_numpy(program, job)
+            evaluate_in_numpy(program, single_job)
         try:
-            keys = order_keys(order, inputs, job)
+            keys = order_keys(order, inputs, single_job)
         except PluginError:  # the made-up time may be the cause; a real pass reports a real error
             return False
         if not np.array_equal(keys, program.registers[program.results, :1]):

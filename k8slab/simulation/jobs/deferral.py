@@ -33,19 +33,30 @@ class Deferral:
         """Return the next time at which a deferred job may start, or None if the run should end."""
         world = self._world
         planned_ns = getattr(world.scheduler, "planned_ns", NEVER)
-        keeps_waiting = world.clock.now() - self._since_ns < _PATIENCE_NS
+        has_planned_call = planned_ns < NEVER
         # Waiting helps only if the queue has asked to be called again, or if a filter depends on the time.
-        if planned_ns < NEVER:
+        if has_planned_call:
             self._planned_ns.add(planned_ns)
-            keeps_waiting |= len(self._planned_ns) <= _PATIENCE_CALLS
-        elif not any(isinstance(item, NodeFilter) and TIME in item.source.node.names for item in _filters(world)):
+        elif not any(_reads_time(item) for item in _filters(world)):
             return None
+
+        has_time_left = world.clock.now() - self._since_ns < _PATIENCE_NS
+        has_calls_left = has_planned_call and len(self._planned_ns) <= _PATIENCE_CALLS
         next_ns = world.calendar.next_ns()
-        return next_ns if keeps_waiting and next_ns < NEVER and _has_room(world) else None
+        if (has_time_left or has_calls_left) and next_ns < NEVER and _has_room(world):
+            return next_ns
+        return None
+
+
+def _reads_time(plugin: Filter) -> bool:
+    return isinstance(plugin, NodeFilter) and TIME in plugin.source.node.names
 
 
 def deferring_parts(world: World) -> str:
-    """Name the user's filters and the allocation function if a waiting job has room, as a noun phrase; else ""."""
+    """Return a phrase for what may be deferring jobs, such as "the filter night or the queue elastic".
+
+    It names the user's filters, and a queue with an allocation function. It is "" if no waiting job has room.
+    """
     names = [f"the filter {name}" for name in dict.fromkeys(item.name for item in _filters(world))]
     if isinstance(world.scheduler, JobScheduler) and world.scheduler.parts.queue.allocate is not None:
         names.append(f"the queue {world.scheduler.parts.queue.name}")

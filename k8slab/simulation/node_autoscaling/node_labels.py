@@ -129,25 +129,32 @@ def warn_of_missing_labels(parts: Iterable[Part], cluster: Cluster, launched: Ma
 
 def _missing_labels(spec: PodSpec, labels: Mapping[str, Set[str]]) -> list[str]:
     """Return the labels that a pod needs and no node can have. `labels` has the possible values of each key."""
-
-    def absent(required: Iterable[tuple[str, tuple[str, ...]]]) -> list[str]:
-        """Format the required labels that no node has. Each item is a key and its accepted values, or () for any."""
-        # Host names are not known before the launch.
-        return [
-            f"{key}={'|'.join(values)}" if values else key
-            for key, values in required
-            if key != HOSTNAME and (key not in labels or (values and labels[key].isdisjoint(values)))
-        ]
-
-    missing = absent((key, (value,)) for key, value in spec.node_selector)
-    missing += absent((constraint.topology_key, ()) for constraint in spec.spread if constraint.hard)
-    terms = [
-        absent(
-            (rule.key, rule.values if rule.operator == "In" else ())
-            for rule in term.expressions
-            if rule.operator in ("In", "Exists", "Gt", "Lt")
-        )
-        for term in spec.node_required or ()
-    ]
+    missing = [f"{key}={value}" for key, value in spec.node_selector if _no_node_has(labels, key, (value,))]
+    for constraint in spec.spread:
+        if constraint.hard and _no_node_has(labels, constraint.topology_key, ()):
+            missing.append(constraint.topology_key)
     # Node affinity terms are alternatives, so their labels count only if every term lacks some.
-    return missing + ([label for term in terms for label in term] if all(terms) else [])
+    missing_by_term = [_missing_for_term(term.expressions, labels) for term in spec.node_required or ()]
+    if all(missing_by_term):
+        missing += [label for of_term in missing_by_term for label in of_term]
+    return missing
+
+
+def _missing_for_term(rules: Iterable[Requirement], labels: Mapping[str, Set[str]]) -> list[str]:
+    """Return the labels that a term of node affinity needs and no node can have, as "key" or "key=a|b"."""
+    missing = []
+    for rule in rules:
+        needs_label = rule.operator in ("In", "Exists", "Gt", "Lt")
+        accepted = rule.values if rule.operator == "In" else ()
+        if needs_label and _no_node_has(labels, rule.key, accepted):
+            missing.append(f"{rule.key}={'|'.join(accepted)}" if accepted else rule.key)
+    return missing
+
+
+def _no_node_has(labels: Mapping[str, Set[str]], key: str, accepted: tuple[str, ...]) -> bool:
+    """Return whether no node can have a label with one of the accepted values. () accepts any value."""
+    if key == HOSTNAME:  # Host names are not known before the launch.
+        return False
+    if key not in labels:
+        return True
+    return bool(accepted) and labels[key].isdisjoint(accepted)

@@ -75,32 +75,53 @@ class ContainerShares:
 
     def at(self, moments: Moments) -> Floats:
         """Return float64[n, C]: the shares of each pod's containers in the order of `names`, and then NaN."""
-        from k8slab.kernels.runtime.usage_samples import current_samples
-
         if self._series is None:
             return np.zeros((len(moments.pod_rows), 0))
+        first_function, container_count = self._functions_of_pods(moments.pod_rows, self._series.of_pods)
 
-        # For each pod, find its first step function and its number of containers. The flags of `unique` are
-        # return_index and return_inverse, so `example` has one pod of each series.
-        series, example, inverse = np.unique(self._series.of_pods[moments.pod_rows], True, True)
-        listed = zip(series.tolist(), moments.pod_rows[example].tolist(), strict=True)
-        by_series = np.array([self._functions(*pair) for pair in listed], dtype=np.int64).reshape(-1, 2)
-        first, counts = by_series[inverse].T
+        # List the containers of all pods. Each is one cell of the result, in the row of its pod.
+        width = container_count.max(initial=0)
+        is_container = np.arange(width) < container_count[:, None]
+        pod_of_cell, position_of_cell = is_container.nonzero()
+        function_of_cell = first_function[pod_of_cell] + position_of_cell
 
-        # List the cells of the result that stand for a container, and look up the current sample of each.
-        shares = np.full((len(counts), counts.max(initial=0)), np.nan)
-        pod, position = (np.arange(shares.shape[1]) < counts[:, None]).nonzero()
-        # The kernel takes one time for all pods, so shift each pod's origin to make its own time 0.
-        origin_ns = (moments.started_ns if self._series.source.follows_age else 0) - moments.at_ns
-        sample, until_ns = np.empty((2, len(pod)), dtype=np.int64)
-        current_samples(
-            self._first.view, self._at_ns.view, 0, first[pod] + position, origin_ns[pod], 0, sample, until_ns
-        )
-        shares[pod, position] = self._shares.view[sample]
+        # The times of a series count from the start of the pod's containers, or else from the start of the run.
+        series_start_ns = moments.started_ns if self._series.source.follows_age else 0
+        time_in_series_ns = moments.at_ns - series_start_ns
+
+        shares = np.full((len(container_count), width), np.nan)
+        shares[pod_of_cell, position_of_cell] = self._evaluate(function_of_cell, time_in_series_ns[pod_of_cell])
         return shares
 
+    def _functions_of_pods(self, pod_rows: Ints, series_by_row: Ints) -> tuple[Ints, Ints]:
+        """Return the result of `_functions` for each pod, as two arrays. It is called once for each distinct series."""
+        distinct, first_use, index_in_distinct = np.unique(
+            series_by_row[pod_rows], return_index=True, return_inverse=True
+        )
+        example_rows = pod_rows[first_use]
+        first_function = np.empty(len(distinct), dtype=np.int64)
+        container_count = np.empty(len(distinct), dtype=np.int64)
+        for index, (series, pod_row) in enumerate(zip(distinct.tolist(), example_rows.tolist(), strict=True)):
+            first_function[index], container_count[index] = self._functions(series, pod_row)
+        return first_function[index_in_distinct], container_count[index_in_distinct]
+
+    def _evaluate(self, functions: Ints, times_ns: Ints) -> Floats:
+        """Return the value of each of these step functions at its entry of `times_ns`."""
+        from k8slab.kernels.runtime.usage_samples import current_samples
+
+        # The kernel evaluates function i at `now_ns - origin_ns[i]`, with one `now_ns` for all functions.
+        now_ns = 0
+        origin_ns = -times_ns
+        period_ns = 0  # The functions do not repeat.
+        sample, until_ns = np.empty((2, len(functions)), dtype=np.int64)
+        current_samples(self._first.view, self._at_ns.view, period_ns, functions, origin_ns, now_ns, sample, until_ns)
+        return np.asarray(self._shares.view[sample])
+
     def _functions(self, series: int, pod_row: int) -> tuple[int, int]:
-        """Return the index of the first step function of a series, and their number. The pod follows the series."""
+        """Return the index of the first step function of a series, and its number of containers.
+
+        `pod_row` is any pod that follows the series. The functions are appended at the first call for the series.
+        """
         if series not in self._first_function:
             self._first_function[series] = len(self._first.view) - 1
             if (samples := self.samples(pod_row)) is not None:

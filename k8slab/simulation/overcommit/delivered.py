@@ -70,7 +70,7 @@ class DeliveredUsage:
     def _within_containers(self, pod_rows: Ints, resource: str, demand: Ints | Floats, now_ns: int) -> Floats:
         """Return float64[n]: the demand of pods, without what each container wants above its own limit."""
         allowed = demand.astype(np.float64)
-        # Only the pods above their safe demand can have a container above its limit.
+        # The safe demand is the demand up to which none of a pod's containers can be above its limit.
         chosen = demand > self.containers.safe_demand(pod_rows, resource)
         if chosen.any():
             moments = self.containers.now(pod_rows[chosen], resource, now_ns)

@@ -76,21 +76,31 @@ class PodLimits:
 
     def _read_new_pods(self) -> None:
         """Store the declared limits of the pods that were created since the last call, with 0 for none."""
-        state = self._state
-        rows = np.arange(len(self._declared.view), state.pod_count)
+        rows = np.arange(len(self._declared.view), self._state.pod_count)
         if not len(rows):
             return
-        specs = state.pod_specs(rows).compact()
-        # In this array and in `defaults`, the final 0 is for code -1.
-        limits = np.array([*(dict(spec.limits).get(self._resource, 0) for spec in specs.values), 0.0])[specs.codes]
+        limits = self._limits_in_specs(rows)
         if self._defaults:
-            namespaces = state.pod_columns(rows).namespaces
-            defaults = np.array([*(self._defaults.get(name, 0.0) for name in namespaces.values), 0.0])
             # Admission does not change the pods that the cluster starts with.
-            limits = np.where((limits > 0) | (rows < self._initial_pods), limits, defaults[namespaces.codes])
-        # A pod of a dump's workload has a limit only for the resources that its template caps, unless the user sets
-        # one.
+            keeps_own_limit = (limits > 0) | (rows < self._initial_pods)
+            limits = np.where(keeps_own_limit, limits, self._default_limits(rows))
+        # A pod of a dump's workload takes its limit from the template. `capped` has the resources for which every
+        # container has a limit, since only these limits bound the whole pod. A limit that the user sets overrides them.
         for index, template in templates_of(self._world, self._imported, rows).items():
             capped = {name: limit for name, limit in template.own.constraints.limits if name in template.own.capped}
             limits[index] = (capped | template.workload.limit_amounts()).get(self._resource, 0)
         self._declared.extend(len(rows), limits)
+
+    def _limits_in_specs(self, rows: Ints) -> Floats:
+        """Return float64[n]: the limit in each pod's spec, or 0."""
+        specs = self._state.pod_specs(rows).compact()
+        limit_by_code = [dict(spec.limits).get(self._resource, 0) for spec in specs.values]
+        # The appended 0 is for the code -1, a pod without a spec.
+        return np.asarray(np.array([*limit_by_code, 0.0])[specs.codes])
+
+    def _default_limits(self, rows: Ints) -> Floats:
+        """Return float64[n]: the default limit of each pod's namespace, or 0."""
+        namespaces = self._state.pod_columns(rows).namespaces
+        default_by_code = [self._defaults.get(name, 0.0) for name in namespaces.values]
+        # The appended 0 is for the code -1, a pod without a namespace.
+        return np.asarray(np.array([*default_by_code, 0.0])[namespaces.codes])

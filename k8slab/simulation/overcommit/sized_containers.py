@@ -75,7 +75,10 @@ class WorkloadContainers:
         for resource, axis in AXES.items():
             measured = self._measured(pod_rows, resource, used[:, axis].astype(np.float64), now_ns).tolist()
             for index, row in enumerate(pod_rows.tolist()):
-                if by_name := dict(zip(self._pods.shares[resource].names(row), measured[index], strict=False)):
+                # A row of `measured` is padded to the largest number of containers of any of the pods.
+                recorded_names = self._pods.shares[resource].names(row)
+                by_name = dict(zip(recorded_names, measured[index], strict=False))
+                if by_name:
                     split[index, :, axis] = [by_name.get(name, np.nan) for name in self.names]
                 else:
                     split[index, :, axis] = np.rint(used[index, axis] * self._fractions[axis])
@@ -87,10 +90,15 @@ class WorkloadContainers:
         moments = self._pods.now(pod_rows, resource, now_ns)
         if not pods.may_exceed(pod_rows, resource).any():
             return pods.demand(moments, resource, used)
-        wanted = self._world.usage.by_resource(pod_rows, [self._columns[AXES[resource]]], now_ns)[0].astype(np.float64)
+
+        # Some container may be above its limit, so `used` is split by what each container is allowed to use.
+        column = self._columns[AXES[resource]]
+        wanted = self._world.usage.by_resource(pod_rows, [column], now_ns)[0].astype(np.float64)
         allowed = pods.demand(moments, resource, wanted) - pods.excess(moments, resource, wanted)
-        # A node that lacks CPU slows all containers of a pod alike.
-        return np.asarray(np.rint(allowed * (used / np.maximum(np.nansum(allowed, axis=1), 1))[:, None]))
+        # A pod uses less than it is allowed if its node lacks CPU, which slows all its containers alike.
+        allowed_by_pod = np.maximum(np.nansum(allowed, axis=1), 1)
+        used_fraction = used / allowed_by_pod
+        return np.asarray(np.rint(allowed * used_fraction[:, None]))
 
     def requests(self, pod_rows: Ints) -> Ints:
         """Return int64[n, C, 2]: the requests that the autoscaler gave, or else the declared ones, or else a split."""
@@ -109,9 +117,10 @@ class WorkloadContainers:
 
     def given_requests(self, pod_row: int, axis: int, pod_request: int) -> dict[str, int] | None:
         """Return the requests that the autoscaler last gave to the containers of a pod with this request, if any."""
-        created = bisect_right(self._first_rows, pod_row)
-        # The size with which the pod was created, if any, followed by its resizes.
-        sizes = [*self._created[max(created - 1, 0) : created], *self._resized.get(pod_row, ())]
+        # The pod was created with the last size that was set before its row existed, if there is such a size.
+        earlier_count = bisect_right(self._first_rows, pod_row)
+        at_creation = [self._created[earlier_count - 1]] if earlier_count else []
+        sizes = [*at_creation, *self._resized.get(pod_row, ())]
         for size in reversed(sizes):
             if size.pod[axis] == pod_request:
                 return dict(zip(self.names, size.containers[:, axis].tolist(), strict=True))

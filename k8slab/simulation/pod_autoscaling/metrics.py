@@ -155,13 +155,11 @@ class SimulatedMetrics:
     def steady_until_ns(self, now_ns: int) -> int:
         """Return NEVER if the metrics cannot change unless the state does, and otherwise `now_ns`."""
         usage_varies = self._delivered is not None or any(load.varies for load in self._usage.loads_by_owner.values())
-        sources_vary = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
+        sources_vary = not all(isinstance(source, Series) and not source.swing for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.
-        return (
-            now_ns
-            if usage_varies or sources_vary or self._has_node_faults() or self._next_scrape_differs(now_ns)
-            else NEVER
-        )
+        if usage_varies or sources_vary or self._has_node_faults() or self._next_scrape_differs(now_ns):
+            return now_ns
+        return NEVER
 
     def _next_scrape_differs(self, now_ns: int) -> bool:
         """Return whether a pod has changed too recently for the last scrape to show it."""
@@ -169,7 +167,10 @@ class SimulatedMetrics:
         at_ns = now_ns - now_ns % RESOLUTION_NS
         rows = np.flatnonzero((state.pod_owner >= 0) & (state.pod_node >= 0))
         runs_ns = state.pod_runs_ns[rows]
-        changes_ns = np.concatenate([*self._usage.serving_times(rows), runs_ns[runs_ns < NEVER] + RESOLUTION_NS])
+        # A pod's metrics change when it starts or stops serving, and when it has run long enough for its first sample.
+        serves_from_ns, serves_until_ns = self._usage.serving_times(rows)
+        first_sample_ns = runs_ns[runs_ns < NEVER] + RESOLUTION_NS
+        changes_ns = np.concatenate([serves_from_ns, serves_until_ns, first_sample_ns])
         return bool(((changes_ns > at_ns) & (changes_ns <= now_ns)).any())
 
     def _sample_times(self, pod_rows: Ints, at_ns: int) -> Ints:

@@ -69,35 +69,37 @@ class ScalingRecord:
     def record_threshold(self, sync: ThresholdSync) -> None:
         """Record a sync of a `ThresholdScaler`."""
         if sync.time_ns >= self._next_ns:
-            self._add(sync.time_ns, sync.spec, sync.spec, sync.ready, np.stack([sync.cpu, sync.memory], axis=1).ravel())
+            # Each autoscaler has two metrics, so the values alternate between CPU and memory.
+            observed = np.stack([sync.cpu, sync.memory], axis=1).ravel()
+            self._add(sync.time_ns, spec=sync.spec, desired=sync.spec, ready=sync.ready, values=observed)
 
     def columns(self) -> dict[str, npt.NDArray[Any]]:
         """Return the columns of the `autoscaling` frame, ordered by time, autoscaler and metric."""
         sample_count = len(self._times)
         metric_count = len(self._flat)
-        # The frame has one row per sample and metric, so each autoscaler's replicas are repeated for each of its
-        # metrics.
-        owner = np.repeat(np.arange(len(self.autoscalers)), [len(each) for each in self.metrics])
-        replicas = np.array(self._replicas, dtype=np.int64).reshape(sample_count, 3, len(self.autoscalers))[:, :, owner]
-        scale = np.array([_scale(metric) for metric in self._flat])
+        # The frame has one row per sample and metric, so an autoscaler's replicas repeat for each of its metrics.
+        autoscaler_of_metric = np.repeat(np.arange(len(self.autoscalers)), [len(own) for own in self.metrics])
+        by_autoscaler = np.array(self._replicas, dtype=np.int64).reshape(sample_count, 3, len(self.autoscalers))
+        by_metric = by_autoscaler[:, :, autoscaler_of_metric]
+        divisors = [_scale(metric) for metric in self._flat]
+        observed = np.array(self._values).reshape(sample_count, metric_count) / np.array(divisors)
+        targets = [metric.target / divisor for metric, divisor in zip(self._flat, divisors, strict=True)]
 
-        def each(values: Sequence[str | float]) -> npt.NDArray[Any]:
+        def for_all_samples(values: Sequence[str | float]) -> npt.NDArray[Any]:
             """Repeat one value per metric for all samples."""
             return np.tile(np.array(values, dtype=object if isinstance(values[0], str) else np.float64), sample_count)
 
         return {
             "time_ns": np.repeat(np.array(self._times, dtype=np.int64), metric_count),
-            "autoscaler": each([self.autoscalers[index] for index in owner]),
-            "workload": each([self.workloads[index] for index in owner]),
-            "replicas": replicas[:, 0].ravel(),
-            "desired": replicas[:, 1].ravel(),
-            "ready": replicas[:, 2].ravel(),
-            "metric": each([metric_label(metric) for metric in self._flat]),
-            "value": (np.array(self._values).reshape(sample_count, metric_count) / scale).ravel(),
-            "target": each(
-                [metric.target / divisor for metric, divisor in zip(self._flat, scale.tolist(), strict=True)]
-            ),
-            "unit": each([metric_unit(metric) for metric in self._flat]),
+            "autoscaler": for_all_samples([self.autoscalers[index] for index in autoscaler_of_metric]),
+            "workload": for_all_samples([self.workloads[index] for index in autoscaler_of_metric]),
+            "replicas": by_metric[:, 0].ravel(),
+            "desired": by_metric[:, 1].ravel(),
+            "ready": by_metric[:, 2].ravel(),
+            "metric": for_all_samples([metric_label(metric) for metric in self._flat]),
+            "value": observed.ravel(),
+            "target": for_all_samples(targets),
+            "unit": for_all_samples([metric_unit(metric) for metric in self._flat]),
         }
 
     def _add(self, time_ns: int, spec: Ints, desired: Ints, ready: Ints, values: npt.NDArray[np.float64]) -> None:

@@ -145,14 +145,16 @@ def _kill_reader(world: World) -> Callable[[], list[MemoryKill]]:
         nonlocal seen
         events = world.sink.since("healing", seen)
         seen += len(events["time_ns"])
+        # The details of the kills and evictions by the `MemoryEnforcer`, by pod row, time and reason.
         stops = {} if world.memory is None else world.memory.stops
+        rows = events["pod_row"].tolist()
+        times_ns = events["time_ns"].tolist()
+        reasons = events["reason"].tolist()
         kills = []
-        for row, at_ns, reason in zip(
-            *(events[name].tolist() for name in ("pod_row", "time_ns", "reason")), strict=True
-        ):
+        for row, at_ns, reason in zip(rows, times_ns, reasons, strict=True):
             if (row, at_ns, reason) in stops:
                 kills.append(stops[row, at_ns, reason])
-            elif reason == "OOMKilled":  # by the fault `OomKills`
+            elif reason == "OOMKilled":  # The fault `OomKills` has killed the pod, and it records no details.
                 kills.append(MemoryKill(row, at_ns, None, {}))
         return kills
 

@@ -247,14 +247,15 @@ def _next_steps(
         next_state, answer = model(state, operation)
         if operation.returned is not None and operation.answer is not None and operation.answer != answer:
             continue
-        if next_state == state and operation.returned is not None:
-            if _is_read_only(operation):
-                # A read-only operation cannot invalidate any other, so no other order needs to be tried.
-                return [(index, next_state)]
+        has_no_effect = next_state == state and operation.returned is not None
+        if not has_no_effect:
+            steps.append((index, next_state))
+        elif _is_read_only(operation):
+            # A read-only operation cannot invalidate any other, so no other order needs to be tried.
+            return [(index, next_state)]
+        else:
             # A write that has no effect here may be needed later, after another value is written.
             no_ops.append((index, next_state))
-        else:
-            steps.append((index, next_state))
     return steps + no_ops
 
 

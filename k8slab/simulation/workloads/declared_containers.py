@@ -59,6 +59,7 @@ class DeclaredPod(NamedTuple):
     @classmethod
     def from_label(cls, text: str) -> DeclaredPod:
         """Read the value of the label `CONTAINERS`."""
+        # JSON holds each named tuple as a list of its fields.
         containers, *amounts = json.loads(text)
         listed = (
             DeclaredContainer(name, kind, tuple(requests), tuple(limits)) for name, kind, requests, limits in containers

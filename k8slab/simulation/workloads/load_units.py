@@ -13,9 +13,10 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 
-# A column such as cpu_total may be a sum, so only the forms of Prometheus count.
+# The name of a Prometheus counter. The suffix _total alone is not enough, since a column cpu_total may be a sum.
 _COUNTER_NAME: Final = re.compile(r"\w+(?:_seconds_total|_total\{.*\})")
-# A sum of counters has no name. It rises in most steps, and falls when a pod ends.
+# A sum of counters has no metric name, so it is recognized by rising in at least this share of its steps. It does not
+# rise in all steps, because it falls when a pod ends.
 _COUNTER_RISING_SHARE: Final = 0.8
 _MAX_PLAUSIBLE_CORES: Final = 1000
 
@@ -27,11 +28,14 @@ def as_cores(name: str, times_ns: Ints, values: Floats, given_cores: float) -> F
         return _rates(name, times_ns, values) * given_cores
     named_cores = cores_per_unit(name)
     # The default of 1 means that the caller gave no unit, so the unit in the name applies.
-    if given_cores == 1 and (unit := other_unit(name)):
-        _warn(f"{name!r} seems to hold {unit}, but was read as cores. Give the CPU for one unit as cpu_per_unit.")
-    if given_cores != 1 and named_cores not in (1, given_cores):
-        _warn(f"cpu_per_unit applies to the numbers of {name!r} as they are, instead of the unit in that name.")
-    cores = values * (named_cores if given_cores == 1 else given_cores)
+    if given_cores == 1:
+        if unit := other_unit(name):
+            _warn(f"{name!r} seems to hold {unit}, but was read as cores. Give the CPU for one unit as cpu_per_unit.")
+        cores = values * named_cores
+    else:
+        if named_cores not in (1, given_cores):
+            _warn(f"cpu_per_unit applies to the numbers of {name!r} as they are, instead of the unit in that name.")
+        cores = values * given_cores
     if _looks_like_counter(cores[~np.isnan(cores)]):
         _warn(f"The series keeps rising, to {np.nanmax(cores):,.0f} cores. If it is a counter, query its rate(...).")
     return cores

@@ -18,9 +18,12 @@ _SUFFIX_LENGTH: Final = 5
 _SUFFIX: Final = r"[b-df-hj-np-tv-xz0-9]{5}"
 # The time for which a CronJob has scheduled a Job: minutes since 1970, or seconds before Kubernetes 1.21.
 _SCHEDULED: Final = r"(?:[23]\d{7}|1\d{9})"
-# The hash of a Deployment's template. The lookahead at the start rules out a CronJob's time. Real hashes have only the
-# characters of the first alternative. The other forms, which need a digit, occur in old clusters and edited dumps.
-_HASH: Final = r"(?![23]\d{7}-)(?:[4-9bcdf]{4,10}|(?=[a-z]*\d)(?:[b-df-hj-np-tv-xz0-9]{5,10}|[0-9a-f]{5,10}))"
+# The hash of a Deployment's template. Real hashes have only these characters.
+_REAL_HASH: Final = r"[4-9bcdf]{4,10}"
+# Old clusters and edited dumps also have hashes without vowels, or in hexadecimal. The lookahead requires a digit.
+_OTHER_HASH: Final = r"(?=[a-z]*\d)(?:[b-df-hj-np-tv-xz0-9]{5,10}|[0-9a-f]{5,10})"
+_NOT_A_CRON_JOB_TIME: Final = r"(?![23]\d{7}-)"
+_HASH: Final = rf"{_NOT_A_CRON_JOB_TIME}(?:{_REAL_HASH}|{_OTHER_HASH})"
 _CRON_JOB_RUN: Final = re.compile(rf"(.+)-{_SCHEDULED}")
 # What follows "NAME-" in the name of a pod.
 _ENDINGS: Final = {
@@ -65,14 +68,18 @@ def match_pods(names: Iterable[str], owners: Iterable[PodOwner], known: Mapping[
     matched = {}
     for full_name in names:
         namespace, _, name = full_name.rpartition("/")
-        # The best evidence that gives any match decides, even if it is ambiguous.
-        for candidates in index.candidates(name):
-            keys = {match.key for match in candidates if namespace in ("", match.namespace)}
-            if len(keys) == 1 and (key := next(iter(keys))) is not None:
-                matched[full_name] = key
-            if keys:
-                break
+        if (key := _only_workload(index, namespace, name)) is not None:
+            matched[full_name] = key
     return matched
+
+
+def _only_workload(index: _Index, namespace: str, name: str) -> str | None:
+    """Return the key of a pod's workload, or None. The best evidence with any match decides, even if it has several."""
+    for candidates in index.candidates(name):
+        keys = {match.key for match in candidates if namespace in ("", match.namespace)}
+        if keys:
+            return keys.pop() if len(keys) == 1 else None
+    return None
 
 
 class _Match(NamedTuple):
@@ -106,17 +113,26 @@ class _Index:
 
     def candidates(self, name: str) -> Iterator[Iterable[_Match]]:
         """Yield the workloads that a pod may belong to, from the best evidence to the weakest."""
+        # 1. The pod still exists, so its workload is known.
         yield self._pods.get(name, ())
+
+        # 2. The prefix has the maximum length, so it may be the cut name of a workload.
         prefix = name[:-_SUFFIX_LENGTH]
         is_generated = bool(_OTHER_ENDING.fullmatch(name[-_SUFFIX_LENGTH:]))
         if is_generated and len(prefix) == _PREFIX_LENGTH:
             yield [_Match(owner.namespace, owner.key) for owner in self._long if _is_cut_prefix(prefix, owner)]
-        # The longest name comes first, so that web-api takes its pods before web is asked.
-        for dash in reversed([at for at, character in enumerate(name) if character == "-"]):
-            owners, ending = self._by_name.get(name[:dash], ()), name[dash + 1 :]
+
+        # 3. The name is NAME-ENDING, with an ending that suits the kind of the workload NAME. The last dash is tried
+        # first, so that web-api takes its pods before web is asked.
+        dashes = [at for at, character in enumerate(name) if character == "-"]
+        for dash in reversed(dashes):
+            owners = self._by_name.get(name[:dash], ())
+            ending = name[dash + 1 :]
             fitting = (owner for owner in owners if _ENDINGS.get(owner.kind, _OTHER_ENDING).fullmatch(ending))
             yield [_Match(owner.namespace, owner.key) for owner in fitting]
-        # An existing pod also shows the prefix of a ReplicaSet that is not named after its Deployment.
+
+        # 4. An existing pod has the same prefix. This finds the pods of a ReplicaSet that is not named after its
+        # Deployment.
         if is_generated:
             yield self._prefixes.get(prefix, ())
 
@@ -135,9 +151,12 @@ def _is_cut_prefix(prefix: str, owner: PodOwner) -> bool:
     if owner.kind == "StatefulSet":
         return False
     start = f"{owner.name}-"
-    # An indexed Job cuts its name instead, to keep the index.
-    indexed = _CUT_INDEXED.fullmatch(prefix) if owner.kind == "Job" else None
-    if start.startswith(prefix) or (indexed and owner.name.startswith(indexed[1])):
+    if start.startswith(prefix):  # The cut was within the name.
         return True
+    # An indexed Job cuts its name and keeps the index, so the prefix is CUTNAME-INDEX-.
+    indexed = _CUT_INDEXED.fullmatch(prefix) if owner.kind == "Job" else None
+    if indexed and owner.name.startswith(indexed[1]):
+        return True
+    # The name is whole, and the cut was within the hash of a Deployment or the time of a CronJob.
     ending = _CUT_ENDINGS.get(owner.kind)
     return bool(ending and prefix.startswith(start) and ending.fullmatch(prefix.removeprefix(start)))

@@ -97,11 +97,14 @@ class RandomSeries:
         names = world.state.pod_columns(pod_rows).names
         digests = b"".join(hashlib.blake2b(name.encode(), digest_size=12, key=self._key).digest() for name in names)
         # Each digest gives three 32-bit numbers: the position, and a uniform draw for CPU and for memory.
-        position, *draws = np.frombuffer(digests, dtype="<u4").reshape(-1, 3).T.astype(np.int64)
+        numbers_by_pod = np.frombuffer(digests, dtype="<u4").reshape(-1, 3).astype(np.int64)
+        position, cpu_draw, memory_draw = numbers_by_pod.T
         weights = {}
         if self._spread:
-            for resource, draw in zip((CPU, MEMORY), draws, strict=True):
-                normal = np.array([*map(NormalDist().inv_cdf, ((draw + 0.5) / 2**32).tolist())])
+            for resource, draw in ((CPU, cpu_draw), (MEMORY, memory_draw)):
+                uniform = (draw + 0.5) / 2**32  # strictly between 0 and 1
+                normal = np.array([*map(NormalDist().inv_cdf, uniform.tolist())])
+                # Subtracting sigma**2 / 2 gives the log-normal factor the mean 1.
                 weights[world.state.schema.index(resource)] = np.exp(self._spread * normal - self._spread**2 / 2)
         return Assignment(np.zeros(len(pod_rows), dtype=np.int64), position % _STEPS * self._step_ns, weights)
 

@@ -32,18 +32,27 @@ class RecordedUsage:
     last sample until the pod ends. The rows of a workload apply to each of its pods. The rows of a job are totals,
     which its pods share in proportion to their requests.
 
-    The containers of a name are added up, without the pause container and the total of the pod. If the samples have
-    dates or a regular step, a container counts only while it has samples. Usage by pod also applies to the other pods
-    of its workload, and the CPU of a workload with a horizontal autoscaler is a total that its replicas share.
+    If the source lists containers, the usage of a pod is the sum of its containers. The pause container is left out,
+    and so is a series with the total of the pod. If the samples have dates or a regular step, a container counts only
+    while it has samples.
+
+    Usage that is given by pod also applies to the other pods of the same workload. If a workload has a horizontal
+    autoscaler, its CPU usage is a total that its replicas share.
 
     Parameters
     ----------
     source : path, pandas.DataFrame or mapping
-        A table with the column `pod`, `job` or `workload`, any of `cpu`, `memory` and `gpu`, and optionally `time` or
-        `age`. It may also be a file in one of the named formats, or a mapping of "cpu", "memory" and "gpu" to the
-        answers of Prometheus range queries, or to CSV files with a column for each series, as Grafana exports them, or
-        with the columns time, value and one for each label. A series has the labels namespace, pod and optionally
-        container, or it is the mean of a pod by workload.
+        One of the following:
+
+        - A table. It has the column `pod`, `job` or `workload`, any of `cpu`, `memory` and `gpu`, and optionally `time`
+          or `age`.
+        - A file in one of the formats that are listed under `format`.
+        - A mapping of "cpu", "memory" and "gpu" to the result of one query each. A result is the answer of a
+          Prometheus range query, or a CSV file. The CSV file has a column for each series, as Grafana exports it, or
+          it has the columns time, value and one for each label.
+
+        In a mapping, each series has the labels namespace, pod and optionally container. A series may instead be
+        labeled with a workload. Its values are then the usage of one average pod, and not the total of the workload.
     format : {"table", "opendc", "prometheus", "google-2011", "sacct", "swf"}, optional
         The format of the source. By default it is detected.
     start : str or datetime, optional
@@ -79,7 +88,7 @@ class RecordedUsage:
         from k8slab.simulation.workloads.usage_sources import read_usage_samples
 
         sources = read_usage_samples(source, format)
-        common = sources[0]
+        common = sources[0]  # The sources differ in their resource, but have the same subject, names and clock.
         # The private attributes are also read by `RecordedSeries`. `_tracks` has the series of each resource, in the
         # order of `names`, and `_follows_age` tells whether their times count from the start of a pod.
         self._origin = " and ".join(dict.fromkeys(samples.origin for samples in sources))
@@ -88,8 +97,12 @@ class RecordedUsage:
             raise InputError(f"{self._origin} has no usage that can be read")
         if start is not None and common.clock != "date":
             raise InputError(f"usage: start={start!r} needs dates by pod or workload, which {self._origin} lacks")
-        start_s = min(samples.seconds.min() for samples in sources) if common.clock == "date" else 0.0
-        start_s = start_s if start is None else seconds_since_1970(start, "usage")
+        if start is not None:
+            start_s = seconds_since_1970(start, "usage")
+        elif common.clock == "date":
+            start_s = min(samples.seconds.min() for samples in sources)
+        else:
+            start_s = 0.0
         notices = [notice for samples in sources for notice in samples.notices]
         found = {name: sort_usage(samples, name, start_s) for samples in sources for name in samples.amounts}
         self._tracks = {resource: usage.track for resource, usage in found.items() if len(usage.track.value)}

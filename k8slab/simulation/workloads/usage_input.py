@@ -122,12 +122,13 @@ def build_usage(
     elif isinstance(usage, RecordedUsage):
         source = RecordedSeries(usage)
         source.add_workloads(world, parts)
-        source.share_cpu(world, parts, {part.name for part in parts if _has_assumed_load(part)} - {*loaded}, scaled)
+        with_assumed_load = {part.name for part in parts if _has_assumed_load(part)} - set(loaded)
+        source.share_cpu(world, parts, with_assumed_load, scaled)
         world.usage.series = PodSeries(world, source)
 
 
 def _has_assumed_load(part: Part) -> TypeGuard[Deployment | StatefulSet]:
-    """Return whether a workload has a load that stands for the status of its autoscaler in a dump."""
+    """Return whether a workload of a dump has a load, which was estimated from the status of its autoscaler."""
     return isinstance(part, Deployment | StatefulSet) and isinstance(part, Imported) and part.load is not None
 
 

@@ -55,13 +55,8 @@ def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
     for resource, answer in answers.items():
         if resource not in RESOURCES:
             raise UnknownName("resource", str(resource), RESOURCES, "In usage, give one range query by resource.")
-        is_file = isinstance(answer, str | PathLike)
-        origin = origins[resource] = source_name(answer) if is_file else f"the query of {resource}"
-        with collected_warnings() as warned:
-            found, skipped = _read_file(answer, origin, resource) if is_file else (labeled_series([answer], origin), [])
-        skipped += [Notice("prometheus-warning", message) for message in warned]
-        results[resource] = container_series(_in_units(found, resource, origin), origin)
-        results[resource].notices.extend(skipped)
+        origins[resource] = source_name(answer) if isinstance(answer, str | PathLike) else f"the query of {resource}"
+        results[resource] = _read_answer(answer, origins[resource], resource)
     if len({result.subject for result in results.values()}) != 1:
         raise InputError("usage: expected range queries that are all by pod, or all by workload")
     # A notice about all queries is attached to the first one.
@@ -69,6 +64,20 @@ def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
     names = list(dict.fromkeys(series.name for result in results.values() for series in result.series))
     # Each result is dropped as soon as it is converted.
     return [_as_samples(results.pop(resource), resource, names, origin) for resource, origin in origins.items()]
+
+
+def _read_answer(answer: Any, origin: str, resource: str) -> QueriedUsage:
+    """Read the file or the parsed JSON of one query. The warnings of the reader become notices of the result."""
+    skipped: list[Notice] = []
+    with collected_warnings() as warned:
+        if isinstance(answer, str | PathLike):
+            found, skipped = _read_file(answer, origin, resource)
+        else:
+            found = labeled_series([answer], origin)
+    skipped += [Notice("prometheus-warning", message) for message in warned]
+    result = container_series(_in_units(found, resource, origin), origin)
+    result.notices.extend(skipped)
+    return result
 
 
 def _period_notices(results: Mapping[str, QueriedUsage]) -> list[Notice]:
@@ -179,8 +188,10 @@ def _without_holes(series: ContainerSeries) -> ContainerSeries:
     is_nan = np.isnan(series.values)
     if not (series.container and is_nan.any()):
         return series
-    # The running maximum gives the index of the last sample that is not NaN.
-    return series._replace(values=series.values[np.maximum.accumulate(np.where(is_nan, 0, np.arange(len(is_nan))))])
+    # For the values [5, 6, NaN, 7], these two arrays are [0, 1, 0, 3] and [0, 1, 1, 3].
+    index_if_valid = np.where(is_nan, 0, np.arange(len(is_nan)))
+    last_valid_index = np.maximum.accumulate(index_if_valid)
+    return series._replace(values=series.values[last_valid_index])
 
 
 def _nan_notices(found: Sequence[ContainerSeries], origin: str) -> list[Notice]:

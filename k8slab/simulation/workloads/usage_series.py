@@ -41,13 +41,17 @@ class Track(NamedTuple):
 
         # Each sample lasts until the next. The last sample of a series has no next one, so its entry is replaced.
         length_ns = np.diff(self.at_ns, append=0).astype(np.float64)
-        starts = self.first[:-1][counts > 0]
-        lasts = self.first[1:][counts > 0] - 1
-        length_ns[lasts] = np.maximum((self.at_ns[lasts] - self.at_ns[starts]) / np.maximum(lasts - starts, 1), 1)
+        has_samples = counts > 0
+        first_sample = self.first[:-1][has_samples]
+        last_sample = self.first[1:][has_samples] - 1
+        span_ns = self.at_ns[last_sample] - self.at_ns[first_sample]
+        interval_count = np.maximum(last_sample - first_sample, 1)
+        length_ns[last_sample] = np.maximum(span_ns / interval_count, 1)
 
         # Weight the values by these lengths, and sum by series.
-        totals = np.bincount(series_of_sample, length_ns * self.value, len(counts))
-        return np.asarray(totals / np.maximum(np.bincount(series_of_sample, length_ns, len(counts)), 1))
+        totals = np.bincount(series_of_sample, weights=length_ns * self.value, minlength=len(counts))
+        total_ns = np.bincount(series_of_sample, weights=length_ns, minlength=len(counts))
+        return np.asarray(totals / np.maximum(total_ns, 1))
 
     def peaks(self) -> Floats:
         """Return float64[K]: the highest value of each series, or 0 for an empty one."""
@@ -154,7 +158,8 @@ class PodSeries:
         series = self.of_pods[pod_rows]
         first = self.resources[resource].first
         state = self._world.state
-        covered: Mask = (series >= 0) & (first[series + 1] > first[series])
+        has_samples = first[series + 1] > first[series]
+        covered: Mask = (series >= 0) & has_samples
         name = state.schema.names[resource]
         if name == CPU and self._world.usage.loads_by_owner:
             covered &= ~np.isin(state.pod_owner[pod_rows], list(self._world.usage.loads_by_owner))
@@ -204,25 +209,46 @@ class PodSeries:
         return {row: track.peaks() for row, track in self.resources.items()}
 
     def steps(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints, resource: int) -> tuple[Ints, Ints, Floats]:
-        """Return the number of steps of each container, and the times and the amounts of all of them."""
+        """Return the steps of pods whose containers run from `start_ns` to `end_ns`.
+
+        The first array has the number of steps of each pod. The other two have the time and the amount of each step,
+        pod after pod.
+        """
         track = self.resources[resource]
+        series = self.of_pods[pod_rows]
+        origin_ns = self._origin_ns(pod_rows, start_ns)
+        stop_ns = np.minimum(end_ns, self._world.until_ns)
+        inputs = track.first, track.at_ns, self.source.period_ns, series, origin_ns, start_ns, stop_ns
+
+        # With empty output arrays, the kernel only counts the steps. The second call then fills arrays of that size.
         counts = np.empty(len(pod_rows), dtype=np.int64)
-        functions = track.first, track.at_ns, self.source.period_ns, self.of_pods[pod_rows]
-        containers = self._origin_ns(pod_rows, start_ns), start_ns, np.minimum(end_ns, self._world.until_ns)
-        # The first call only counts the steps, and the second call fills the arrays.
-        list_steps(*functions, *containers, counts, counts[:0], counts[:0])
-        at_ns, sample = np.empty((2, counts.sum()), dtype=np.int64)
-        list_steps(*functions, *containers, counts, at_ns, sample)
-        return counts, at_ns, track.value[sample] * np.repeat(self._scale(pod_rows, resource), counts)
+        no_output = np.empty(0, dtype=np.int64)
+        list_steps(*inputs, counts, no_output, no_output)
+        step_ns, sample_of_step = np.empty((2, counts.sum()), dtype=np.int64)
+        list_steps(*inputs, counts, step_ns, sample_of_step)
+
+        scale_of_step = np.repeat(self._scale(pod_rows, resource), counts)
+        return counts, step_ns, track.value[sample_of_step] * scale_of_step
 
     def integrals(self, spans: Spans, resource: int, edges: Ints, groups: int) -> Floats:
-        """Return float64[groups, B]: the usage in the spans of each group, by time bin, in amount * ns."""
+        """Return float64[groups, B]: the usage in the spans of each group, in amount * ns, in the bins of `edges`."""
         track = self.resources[resource]
         rows = spans.pod_rows
         integrals = np.zeros((groups, len(edges) - 1))
-        functions = track.first, track.at_ns, track.value, self.source.period_ns, self.of_pods[rows]
-        containers = self._origin_ns(rows, spans.started_ns), self._scale(rows, resource)
-        add_integrals(*functions, *containers, spans.from_ns, spans.until_ns, spans.group, edges, integrals)
+        add_integrals(
+            track.first,
+            track.at_ns,
+            track.value,
+            self.source.period_ns,
+            self.of_pods[rows],
+            self._origin_ns(rows, spans.started_ns),
+            self._scale(rows, resource),
+            spans.from_ns,
+            spans.until_ns,
+            spans.group,
+            edges,
+            integrals,
+        )
         return integrals
 
     def _origin_ns(self, pod_rows: Ints, started_ns: Ints) -> Ints:

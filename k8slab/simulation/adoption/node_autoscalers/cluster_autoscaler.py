@@ -107,18 +107,24 @@ def label_members(dump: Dump, cluster: Cluster, given: ClusterAutoscaler) -> Clu
 
 
 def _find_installation(dump: Dump) -> _Installation | None:
-    candidates = (item for kind in components.COMPONENT_KINDS if kind != "Job" for item in dump.of(kind))
-    workloads = [item for item in candidates if _runs_autoscaler(item)]
-    # A bare pod counts only if no controller runs the autoscaler. Controllers with replicas come first.
-    controllers = [item for item in workloads if item.kind != "Pod"] or workloads[:1]
-    controllers.sort(key=lambda item: item.spec.get("replicas") == 0)
-    for other in controllers[1:]:
-        dump.report.add("second-autoscaler", other.title)
-    workload = controllers[0] if controllers else None
+    workload = _autoscaler_workload(dump)
     flags = None if workload is None else components.autoscaler_flags(workload.content)
     status_name = components.autoscaler_config_maps(flags or Flags())[0]
     status = _config_map(dump, status_name)
     return _Installation(workload, flags, status) if workload or status else None
+
+
+def _autoscaler_workload(dump: Dump) -> ApiObject | None:
+    """Return the controller that runs the autoscaler, or else a bare pod that does. Other controllers are reported."""
+    candidates = (item for kind in components.COMPONENT_KINDS if kind != "Job" for item in dump.of(kind))
+    workloads = [item for item in candidates if _runs_autoscaler(item)]
+    controllers = [item for item in workloads if item.kind != "Pod"]
+    if not controllers:
+        return workloads[0] if workloads else None
+    controllers.sort(key=lambda item: item.spec.get("replicas") == 0)  # Those with replicas come first.
+    for other in controllers[1:]:
+        dump.report.add("second-autoscaler", other.title)
+    return controllers[0]
 
 
 def _runs_autoscaler(item: ApiObject) -> bool:
@@ -180,11 +186,11 @@ def _configured(
 
     # The group label differs between any two groups. If k8slab adds the label, it must not make similar groups look
     # different. If the real nodes have the label, it is ignored only if a flag says so.
+    ignored_labels = settings.get("balancing_ignore_labels", ())
     if not has_group_label:
-        settings["balancing_ignore_labels"] = (GROUP_LABEL, *settings.get("balancing_ignore_labels", ()))
+        settings["balancing_ignore_labels"] = (GROUP_LABEL, *ignored_labels)
     elif GROUP_LABEL not in flags.values.get("balancing-ignore-label", ()):
-        ignored = settings.get("balancing_ignore_labels", ())
-        settings["balancing_ignore_labels"] = tuple(key for key in ignored if key != GROUP_LABEL)
+        settings["balancing_ignore_labels"] = tuple(key for key in ignored_labels if key != GROUP_LABEL)
 
     # The flag lists the expanders in the order in which they apply.
     chain = settings.get("expander", "").split(",")

@@ -68,27 +68,38 @@ def find_members(
     members = defaultdict(list)
     unmatched = defaultdict(list)
     for pool, pool_nodes in pools.items():
-        named = [name for name, other in pool_of_group.items() if pool and other == pool]
+        groups_of_pool = [group for group, its_pool in pool_of_group.items() if pool and its_pool == pool]
         for node in pool_nodes:
-            if name := _group_of_machine(node, pool_of_group) or _only_group_for(node, named):
+            if name := _group_of_machine(node, pool_of_group.keys()) or _only_group_for(node, groups_of_pool):
                 members[name].append(node)
             else:
                 unmatched[pool].append(node)
 
-    # Guess the rest: a group gets the unmatched nodes of a pool if only this pool and this group have that size. A
-    # group of unknown size could have any size.
     without_members = [group for group in inhabited if group.name not in members]
-    for group in without_members:
-        same_size = [pool for pool in unmatched.values() if group.registered in (None, len(pool))]
-        rivals = [
-            other
-            for other in without_members
-            if group.registered is None or other.registered in (None, group.registered)
-        ]
-        if len(same_size) == 1 and len(rivals) == 1:
-            members[group.name] = same_size[0]
+    return dict(members) | _guess_by_size(without_members, list(unmatched.values()), report)
+
+
+def _guess_by_size(
+    groups: list[ListedGroup], pools: list[list[ApiObject]], report: Report
+) -> dict[str, list[ApiObject]]:
+    """Give a group the nodes of a pool if no other pool and no other group can have the same number of nodes.
+
+    `groups` have no members yet, and `pools` has the nodes of each pool that have no group yet.
+    """
+    guessed = {}
+    for group in groups:
+        similar_pools = [nodes for nodes in pools if _may_be_equal(group.registered, len(nodes))]
+        similar_groups = [other for other in groups if _may_be_equal(group.registered, other.registered)]
+        # The group itself is among the similar groups.
+        if len(similar_pools) == 1 and len(similar_groups) == 1:
+            guessed[group.name] = similar_pools[0]
             report.add("guessed-group", group.name)
-    return dict(members)
+    return guessed
+
+
+def _may_be_equal(size: int | None, other: int | None) -> bool:
+    """Compare two numbers of nodes. None is unknown, so it may be any number."""
+    return size is None or other is None or size == other
 
 
 def _is_worker(node: ApiObject) -> bool:

@@ -77,17 +77,23 @@ class GroupReader:
         return [taint for taint in shared if not taint.key.startswith(TRANSIENT_TAINTS)]
 
     def _without_static_pods(self, observed: InstanceType, row: int) -> InstanceType:
-        """Reserve the requests of a node's static pods, which its successors have too, but no controller creates."""
+        """Subtract the requests of a node's static pods from its type.
+
+        A real new node would run the same static pods, but no simulated controller creates them.
+        """
         cluster = self._cluster
         if cluster.bound is None:
             return observed
         amounts = observed.amounts()
         for pod in np.flatnonzero(cluster.bound_node == row).tolist():
             spec = cluster.bound.specs[pod]
-            if spec is not None and spec.owner is not None and spec.owner.kind == "Node":
-                for name, request in zip(cluster.bound.schema.names, cluster.bound.requests[pod].tolist(), strict=True):
-                    # A resource that the node has keeps at least one unit.
-                    amounts[name] = max(amounts[name] - request, min(amounts[name], 1))
+            is_static = spec is not None and spec.owner is not None and spec.owner.kind == "Node"
+            if not is_static:
+                continue
+            for name, request in zip(cluster.bound.schema.names, cluster.bound.requests[pod].tolist(), strict=True):
+                # A resource that the node has keeps at least one unit.
+                least = min(amounts[name], 1)
+                amounts[name] = max(amounts[name] - request, least)
         return replace(observed, resources=as_quantities(amounts), capacity=observed.capacity or observed.resources)
 
     def _priced(self, observed: InstanceType, group: str, labels: Mapping[str, str]) -> InstanceType:
