@@ -186,18 +186,24 @@ def format_duration(span_ns: int) -> str:
     seconds = abs(int(span_ns)) / 10**9
     sign = "-" if span_ns < 0 else ""
     if seconds < 60:
-        # The largest unit in which the value is at least 1, and the number of that unit in a second.
-        scales = (("s", 1.0), ("ms", 1e3), ("µs", 1e6))
-        unit, scale = next(((name, factor) for name, factor in scales if seconds * factor >= 1), ("ns", 1e9))
-        return f"{sign}{_format_number(seconds * scale)}{unit}" if seconds else "0s"
+        return sign + _format_short_duration(seconds) if seconds else "0s"
     # From one day on, round to whole minutes.
     remaining = round(seconds) if seconds < 86_400 else 60 * round(seconds / 60)
     parts: list[str] = []
     for unit, size in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
         count, remaining = divmod(remaining, size)
-        if count or (parts and remaining):
+        is_between_units = bool(parts) and remaining > 0
+        if count or is_between_units:
             parts.append(f"{count}{unit}")
     return sign + " ".join(parts)
+
+
+def _format_short_duration(seconds: float) -> str:
+    """Format a positive duration as a decimal, in the largest unit in which it is at least 1."""
+    for unit, per_second in (("s", 1.0), ("ms", 1e3), ("µs", 1e6)):
+        if seconds * per_second >= 1:
+            return f"{_format_number(seconds * per_second)}{unit}"
+    return f"{_format_number(seconds * 1e9)}ns"
 
 
 def format_cpu(milli: int) -> str:

@@ -154,22 +154,36 @@ class DeviceLedger:
             assigned = self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
         if assigned is not None and slicings is None:
             return DeviceAllocations(assigned, np.zeros_like(assigned))
+        return self._choose_in_turn(nodes, requested, slicings, slices, assigned)
 
-        # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.
-        # The copies have one row per distinct node, and `inverse` gives that row for each pod.
-        touched, inverse = _distinct(nodes)
+    def _choose_in_turn(
+        self,
+        nodes: Ints,
+        requested: Ints,
+        slicings: Codes[str] | None,
+        slices: Sequence[str | None] | None,
+        assigned: Ints | None,
+    ) -> DeviceAllocations:
+        """Allocate devices pod by pod, so that each pod sees the allocations of the earlier pods in the batch.
+
+        requested : int64[n]     the units that each pod needs
+        assigned  : int64[n, D]  the validated units that the caller chose, or None
+        """
+        # Work on copies, since the batch may still fail. They have one row per distinct node.
+        touched, copy_row_of_pod = _distinct(nodes)
         capacity, used, slots = (column[touched] for column in self.nodes)
         width = self._capacity.width
         held = DeviceAllocations(np.zeros((len(nodes), width), np.int64), np.zeros((len(nodes), width), np.int64))
         for row in np.flatnonzero(requested > 0).tolist():
-            index = int(inverse[row])
+            index = int(copy_row_of_pod[row])
             node = int(nodes[row])
             request = int(requested[row])
-            slicing = SLICINGS.get((slicings[node] if slicings is not None else None) or "")
+            slicing_name = None if slicings is None else slicings[node]
+            slicing = SLICINGS.get(slicing_name or "")
             pod_units = None if assigned is None else assigned[row]
             # There are three cases: a MIG slice, units that the caller chose, or the default rule.
             if slicing is not None:
-                profile = (slices[row] if slices is not None else None) or ""
+                profile = "" if slices is None else slices[row] or ""
                 # If the caller chose devices, the slice must be on one of them.
                 eligible = capacity[index] if pod_units is None else np.where(pod_units > 0, capacity[index], 0)
                 device, bits = allocate_slice(slicing, slots[index], eligible, profile, request)
@@ -188,6 +202,8 @@ class DeviceLedger:
 
     def _choose_for_few(self, nodes: Ints, requests: Ints) -> DeviceAllocations | None:
         """Return `choose` by the default rule, in plain Python. Return None unless each pod fits its milli-GPU."""
+        # By node, the free units of each device after the earlier pods. `map(sub, a, b)` is a - b for lists, and
+        # `sum(map(mul, a, b))` is their dot product.
         free: dict[int, list[int]] = {}
         amounts = []
         for node, request in zip(nodes.tolist(), requests.tolist(), strict=True):

@@ -13,9 +13,10 @@ from bisect import bisect_left
 from copy import deepcopy
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Final, Never
+from typing import Any, Final, NamedTuple, Never
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, NOT_STARTED
@@ -52,6 +53,29 @@ _CODED: Final = ("_node_taints", "_pod_tolerations", "_pod_specs")
 @cache
 def _type_mask(event_types: tuple[str, ...]) -> Mask:
     return np.isin(EVENT_TYPES, event_types)
+
+
+class _Events(NamedTuple):
+    """The columns of consecutive journal rows. `code` is an index into EVENT_TYPES."""
+
+    time_ns: Ints
+    code: npt.NDArray[Any]
+    pod: Ints
+    node: Ints
+    value: Ints
+
+    def indices_of(self, *event_types: str) -> Ints:
+        """Return the indices of the events of these types, ascending."""
+        return np.flatnonzero(_type_mask(event_types).take(self.code))
+
+    def net_moves(self) -> tuple[Ints, Ints]:
+        """Return the pods that get or leave a node, and the indices of the bindings that still hold at the end."""
+        latest_first = self.indices_of("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")[::-1]
+        # `np.unique` finds the first occurrence of each pod, which is its latest move.
+        moved_pods, occurrence = np.unique(self.pod[latest_first], return_index=True)
+        latest_moves = np.sort(latest_first[occurrence])
+        is_binding = self.code[latest_moves] == _CODES["BOUND"]
+        return moved_pods, latest_moves[is_binding]
 
 
 class NotRecorded(StateConflict):
@@ -178,51 +202,64 @@ class PastState(ResourceAccounting):
 
     def _apply(self, start: int, stop: int) -> None:
         """Apply the net effect of the journal rows from `start` to `stop`."""
-        time_ns, event, pod, node, value = (
-            self._rows[name][start:stop] for name in ("time_ns", "verb", "pod_row", "node_row", "value")
+        events = _Events(
+            time_ns=self._rows["time_ns"][start:stop],
+            code=self._rows["verb"][start:stop],
+            pod=self._rows["pod_row"][start:stop],
+            node=self._rows["node_row"][start:stop],
+            value=self._rows["value"][start:stop],
         )
+        self._append_to_journal(events, start, stop)
+        self._set_latest_values(events)
 
-        # Append the rows to this state's journal. `first_rows` has the first row of each mutation, so the mutations
-        # that start inside the range, and the range's first row, begin the new entries.
-        entries = self._rows["first_rows"]
-        entries = entries[entries.searchsorted(start, side="right") : entries.searchsorted(stop)]
-        self.journal.append_many(np.append(start, entries) - start, time_ns, event, pod, node, value)
-
-        def rows_of(*event_types: str) -> Ints:
-            return np.flatnonzero(_type_mask(event_types).take(event))
-
-        # Set the columns that depend only on the latest event of each node or pod. `rows` has positions in the range.
-        # Where an index repeats, NumPy keeps the last value, which is that of the latest event.
-        rows = rows_of("NODE_ADDED", "NODE_REMOVED")
-        self.node_alive[node[rows]] = event[rows] == _CODES["NODE_ADDED"]
-        rows = rows_of("NODE_STATE")
-        self.node_state[node[rows]] = value[rows]
-        rows = rows_of("POD_ADDED", "POD_REMOVED")
-        self.pod_alive[pod[rows]] = event[rows] == _CODES["POD_ADDED"]
-        rows = rows_of("LEAVING")
-        self.pod_leaving[pod[rows]] = value[rows]
-        rows = rows_of("NOMINATED", "BOUND", "FINISHED", "POD_REMOVED")
-        self.pod_nominated[pod[rows]] = np.where(event[rows] == _CODES["NOMINATED"], node[rows], -1)
-        rows = rows_of("BOUND", "UNBOUND", "FINISHED", "PHASE")
-        phases = np.where(event[rows] == _CODES["UNBOUND"], PENDING, value[rows])
-        self.pod_phase[pod[rows]] = np.where(event[rows] == _CODES["BOUND"], RUNNING, phases)
-
-        # Find the latest event that moves each pod. `np.unique` gives first occurrences, so the events are reversed.
-        moves = rows_of("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")[::-1]
-        moved, latest = np.unique(pod[moves], return_index=True)
-
-        # Take all these pods off their nodes, apply the updates, and bind the pods whose latest move is a binding.
-        self._free(moved)
+        # Take all pods that move off their nodes, apply the updates, and bind the pods whose latest move is a binding.
+        moved_pods, bindings = events.net_moves()
+        bound_pods = events.pod[bindings]
+        self._free(moved_pods)
         self._apply_updates(start, stop)
-        rows = np.sort(moves[latest])
-        rows = rows[event[rows] == _CODES["BOUND"]]
-        self._hold(pod[rows], node[rows], value[rows])
-        self.pod_started[moved] = NOT_STARTED
-        self.pod_started[pod[rows]] = time_ns[rows]
+        self._hold(bound_pods, events.node[bindings], device_masks=events.value[bindings])
+        self.pod_started[moved_pods] = NOT_STARTED
+        self.pod_started[bound_pods] = events.time_ns[bindings]
 
         # Containers run from the time of a binding, or from the time in the value of a restart.
-        rows = rows_of("BOUND", "RESTARTED")
-        self.pod_runs_ns[pod[rows]] = np.where(event[rows] == _CODES["BOUND"], time_ns[rows], value[rows])
+        starts = events.indices_of("BOUND", "RESTARTED")
+        is_binding = events.code[starts] == _CODES["BOUND"]
+        self.pod_runs_ns[events.pod[starts]] = np.where(is_binding, events.time_ns[starts], events.value[starts])
+
+    def _append_to_journal(self, events: _Events, start: int, stop: int) -> None:
+        """Append the rows from `start` to `stop` to this state's journal, grouped into their original mutations."""
+        first_rows = self._rows["first_rows"]  # by mutation
+        inside_range = first_rows[first_rows.searchsorted(start, side="right") : first_rows.searchsorted(stop)]
+        # The first row of the range begins a mutation too, even if the range cuts one in two.
+        first_indices = np.append(start, inside_range) - start
+        self.journal.append_many(first_indices, events.time_ns, events.code, events.pod, events.node, events.value)
+
+    def _set_latest_values(self, events: _Events) -> None:
+        """Set the columns that depend only on the latest event of each node or pod.
+
+        If an index repeats in an assignment, NumPy keeps the last value, which is that of the latest event.
+        """
+        _, code, pod, node, value = events
+        chosen = events.indices_of("NODE_ADDED", "NODE_REMOVED")
+        self.node_alive[node[chosen]] = code[chosen] == _CODES["NODE_ADDED"]
+
+        chosen = events.indices_of("NODE_STATE")
+        self.node_state[node[chosen]] = value[chosen]
+
+        chosen = events.indices_of("POD_ADDED", "POD_REMOVED")
+        self.pod_alive[pod[chosen]] = code[chosen] == _CODES["POD_ADDED"]
+
+        chosen = events.indices_of("LEAVING")
+        self.pod_leaving[pod[chosen]] = value[chosen]
+
+        # The last three of these events end a nomination.
+        chosen = events.indices_of("NOMINATED", "BOUND", "FINISHED", "POD_REMOVED")
+        self.pod_nominated[pod[chosen]] = np.where(code[chosen] == _CODES["NOMINATED"], node[chosen], -1)
+
+        # The last two of these events have the new phase as their value.
+        chosen = events.indices_of("BOUND", "UNBOUND", "FINISHED", "PHASE")
+        phases = np.where(code[chosen] == _CODES["UNBOUND"], PENDING, value[chosen])
+        self.pod_phase[pod[chosen]] = np.where(code[chosen] == _CODES["BOUND"], RUNNING, phases)
 
     def _free(self, pods: Ints) -> None:
         """Take pods off their nodes, if they have any."""
@@ -241,13 +278,18 @@ class PastState(ResourceAccounting):
             self._write(update.row, update.after)
 
     def _hold(self, pods: Ints, nodes: Ints, device_masks: Ints) -> None:
-        """Charge pods to their nodes. The journal names their devices, over which a request is spread evenly."""
+        """Charge pods to their nodes, and to the devices that the journal names in a bit mask."""
         self.pod_node[pods] = nodes
         np.add.at(self.requested.T, nodes, self.pod_request[pods])
-        pods, nodes, device_masks = (column[device_masks != 0] for column in (pods, nodes, device_masks))
-        if len(pods):
-            requests = self.pod_request[pods]
-            # Unpack each mask into one 0 or 1 per device, and divide the request among the devices with a 1.
-            holds = device_masks[:, None] >> np.arange(self.node_devices.capacity.shape[1]) & 1
-            units = holds * (device_requests(self.schema.names, requests) // holds.sum(axis=1))[:, None]
-            self._devices.hold(pods, nodes, self._choose_devices(pods, nodes, requests, units, force=True))
+        has_devices = device_masks != 0
+        if has_devices.any():
+            self._hold_devices(pods[has_devices], nodes[has_devices], device_masks[has_devices])
+
+    def _hold_devices(self, pods: Ints, nodes: Ints, device_masks: Ints) -> None:
+        """Spread each pod's request evenly over its devices. Bit d of a mask is set if the pod holds device d."""
+        requests = self.pod_request[pods]
+        device_numbers = np.arange(self.node_devices.capacity.shape[1])
+        holds = (device_masks[:, None] >> device_numbers) & 1  # [pod, device], 0 or 1
+        units_per_device = device_requests(self.schema.names, requests) // holds.sum(axis=1)
+        units = holds * units_per_device[:, None]
+        self._devices.hold(pods, nodes, self._choose_devices(pods, nodes, requests, units, force=True))

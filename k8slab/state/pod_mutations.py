@@ -218,12 +218,15 @@ class PodMutations(SinglePodMutations):
             if self._unbind_one(pod_rows):
                 return
             pods = self._alive_pods(pod_rows)
-            for pod in pods[self.pod_node[pods] < 0][:1].tolist():  # the first unbound pod, if any
+            unbound = pods[self.pod_node[pods] < 0]
+            if len(unbound):
+                pod = int(unbound[0])
                 raise StateConflict(
                     f"cannot unbind pod {self.pod_name(pod)!r}: {self._describe_status(pod)}, not bound"
                 )
             if len(pods):
-                self._log("UNBOUND", pod_rows=pods, node_rows=self._release(pods))
+                nodes = self._release(pods)
+                self._log("UNBOUND", pod_rows=pods, node_rows=nodes)
                 self.pod_phase[pods] = PENDING
                 self._pod_started.view[pods] = NOT_STARTED
                 self._pod_restarts.view[pods] = 0
@@ -247,8 +250,9 @@ class PodMutations(SinglePodMutations):
             pods = self._alive_pods(pod_rows)
             nodes = np.full(len(pods), node_rows, dtype=np.int64)
             self._alive_nodes(nodes[nodes >= 0])
-            # Report the first pod that is not pending, if there is any.
-            for pod in pods[(self.pod_phase[pods] != PENDING) | (self.pod_node[pods] >= 0)][:1].tolist():
+            not_pending = pods[(self.pod_phase[pods] != PENDING) | (self.pod_node[pods] >= 0)]
+            if len(not_pending):
+                pod = int(not_pending[0])
                 raise StateConflict(
                     f"cannot nominate pod {self.pod_name(pod)!r}: {self._describe_status(pod)}; "
                     "expected an unbound pending pod"
@@ -395,7 +399,8 @@ class PodMutations(SinglePodMutations):
                 return
             pods = self._alive_pods(pod_rows)
             if len(pods):
-                self._log("FINISHED", pod_rows=pods, node_rows=self._release(pods), value=code)
+                nodes = self._release(pods)
+                self._log("FINISHED", pod_rows=pods, node_rows=nodes, value=code)
                 self.pod_phase[pods] = code
                 self.pod_nominated[pods] = -1
 
@@ -415,7 +420,8 @@ class PodMutations(SinglePodMutations):
         with self.lock:
             pods = self._alive_pods(pod_rows)
             if len(pods):
-                self._log("POD_REMOVED", pod_rows=pods, node_rows=self._release(pods))
+                nodes = self._release(pods)
+                self._log("POD_REMOVED", pod_rows=pods, node_rows=nodes)
                 self.pod_alive[pods] = False
                 self.pod_nominated[pods] = -1
 

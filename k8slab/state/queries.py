@@ -196,10 +196,11 @@ class StateQueries(StateColumns):
             Pod rows, ascending.
         """
         with self.lock:
-            # A single node is looked up in the index, and several nodes are filtered from all bound pods. The second
-            # attempt validates the argument and accepts other forms of a single node, such as a NumPy integer.
-            if (node := self._only_node(node_row)) < 0:
+            node = self._only_node(node_row)
+            if node < 0:
+                # Validate the argument. This also converts other forms of a single node, such as a NumPy integer.
                 node = self._only_node(self._check_node_rows(node_row))
+            # A single node is looked up in the index, and several nodes are filtered from all bound pods.
             if node >= 0:
                 pod_node = self.pod_node
                 self._bound.sync(self.journal, pod_node)
@@ -416,7 +417,8 @@ class StateQueries(StateColumns):
         pods = self._check_pod_rows(pod_rows)
         if removed := _removed(pods, self.pod_alive):
             raise StateConflict(f"pod {self.pod_name(removed[0])!r} was removed")
-        if len(set(pods.tolist()) if len(pods) <= SMALL_BATCH else np.unique(pods)) != len(pods):
+        distinct_count = len(set(pods.tolist())) if len(pods) <= SMALL_BATCH else len(np.unique(pods))
+        if distinct_count != len(pods):
             values, counts = np.unique(pods, return_counts=True)
             raise StateConflict(f"pod {self.pod_name(int(values[np.argmax(counts)]))!r} appears twice in one call")
         return pods

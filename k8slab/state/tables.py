@@ -213,8 +213,10 @@ class CodeColumn(Generic[V]):
         """Drop all but these rows, and drop the values that become unused."""
         self._codes.keep(rows)
         codes = self._codes.view
-        # Renumber the codes in place, so that they are consecutive.
-        used, codes[codes >= 0] = np.unique(codes[codes >= 0], return_inverse=True)
+        # Renumber the codes in place, so that they are consecutive. For example, [5, -1, 2, 5] becomes [1, -1, 0, 1].
+        has_value = codes >= 0
+        used, new_codes = np.unique(codes[has_value], return_inverse=True)
+        codes[has_value] = new_codes
         self.restore(Codes(codes, tuple(self._values[code] for code in used.tolist())))
 
     def export(self) -> Codes[V]:
@@ -282,9 +284,9 @@ class LabelTable:
         return self._length, {key: column.export() for key, column in self._columns.items()}
 
     def restore(self, table: tuple[int, Mapping[str, Codes[str]]]) -> None:
-        self._length = table[0]
+        self._length, columns = table
         self._columns = {}
-        for key, column in table[1].items():
+        for key, column in columns.items():
             self._column(key).restore(column)
 
 
@@ -359,8 +361,10 @@ class NameTable:
             return self._first.take(rows)
         # A view of the cluster selects all bound pods, but reads few of their names. So a large selection is taken
         # lazily from the snapshot, unless the snapshot would first have to list over 8 new names per selected row.
-        if len(rows) > _FEW_NAMES and 8 * len(rows) > len(self) - len(self._listed):
-            return self.snapshot().take(rows.copy())
+        if len(rows) > _FEW_NAMES:
+            unlisted_count = len(self) - len(self._listed)
+            if unlisted_count < 8 * len(rows):
+                return self.snapshot().take(rows.copy())
         return Names([self[row] for row in rows.tolist()])
 
     def keep(self, rows: Ints) -> None:
@@ -383,7 +387,9 @@ class NameTable:
             return self._first
         if len(self._all) != len(self):
             # Thousands of nodes may join one by one, so the earlier names are listed only once.
-            listed = self._listed = self._listed or list(self._first)
-            listed += self._later[len(listed) - len(self._first) :]
-            self._all = Names.beginning(listed)
+            if not self._listed:
+                self._listed = list(self._first)
+            listed_later_count = len(self._listed) - len(self._first)
+            self._listed.extend(self._later[listed_later_count:])
+            self._all = Names.beginning(self._listed)
         return self._all

@@ -207,11 +207,13 @@ class NodeDescriptions:
         if providers.provider_of(name) is not providers.Provider.AWS:
             return limit
 
-        # If the samples cannot use some interfaces, the new node cannot use them either. `full` is its limit with all
-        # interfaces.
-        if full := providers.interface_pod_limit(name) or (PODS in listed.resources and amounts[PODS]):
+        # If the samples cannot use some interfaces, the new node cannot use them either.
+        listed_pods = amounts[PODS] if PODS in listed.resources else 0
+        with_all_interfaces = providers.interface_pod_limit(name) or listed_pods
+        if with_all_interfaces:
             for shortfall in self._shortfalls:
-                pods = max(full - shortfall.interfaces * providers.pods_per_interface(full) - shortfall.pods, 0)
+                lacking = shortfall.interfaces * providers.pods_per_interface(with_all_interfaces) + shortfall.pods
+                pods = max(with_all_interfaces - lacking, 0)
                 if pods < limit.pods:
                     limit = _PodLimit(pods, Assumption.PODS_BY_FEWER_INTERFACES)
         if self._has_managed_limits:
@@ -243,9 +245,11 @@ class NodeDescriptions:
         for machine, _, listed in self._samples:
             if listed is None or PODS not in listed.resources:
                 continue
-            if machine.pods > listed.amounts()[PODS]:
+            listed_pods = listed.amounts()[PODS]
+            is_managed_cap = machine.pods == _managed_limit(machine.cpu_milli)
+            if machine.pods > listed_pods:
                 assumption = Assumption.PODS_AS_LISTED
-            elif machine.pods < min(listed.amounts()[PODS], pods) and machine.pods != _managed_limit(machine.cpu_milli):
+            elif machine.pods < min(listed_pods, pods) and not is_managed_cap:
                 lower.append(machine.pods)
         return _PodLimit(min(lower), Assumption.PODS_LIKE_NODES) if lower else _PodLimit(pods, assumption)
 
@@ -267,12 +271,7 @@ class NodeDescriptions:
         if by_interfaces is None:
             return _PodLimit(lowest, Assumption.PODS_LIKE_NODES)
         known = self._interface_limits
-        unexplained = {
-            machine: limit
-            for machine, limit in known.items()
-            if machine.pods != min(limit, _managed_limit(machine.cpu_milli))
-        }
-        if all(machine.pods == limit for machine, limit in unexplained.items()):
+        if all(_follows_interfaces(machine, limit) for machine, limit in known.items()):
             return _PodLimit(by_interfaces, Assumption.PODS_BY_INTERFACES)
         # Limits that are this high indicate prefix delegation, with which the interfaces allow many more pods.
         if all(machine.pods > limit or machine.pods >= DEFAULT_PODS for machine, limit in known.items()):
@@ -306,9 +305,11 @@ class NodeDescriptions:
         """
         if listed.capacity is not None or listed.amounts()[CPU] % 1000:
             return False
-        return providers.provider_of(providers.type_name(listed)) is not None or any(
-            other is not None and reserved.cpu_milli > 0 and other.amounts()[CPU] == machine.cpu_milli
-            for machine, reserved, other in self._samples
+        if providers.provider_of(providers.type_name(listed)) is not None:
+            return True
+        return any(
+            entry is not None and reserved.cpu_milli > 0 and entry.amounts()[CPU] == machine.cpu_milli
+            for machine, reserved, entry in self._samples
         )
 
     def _reported_memory(self, nominal_bytes: int) -> int:
@@ -369,6 +370,12 @@ def _sample(observed: InstanceType, listed: InstanceType | None) -> _Sample:
 
 def _without_hidden_memory(nominal_bytes: int) -> int:
     return int(nominal_bytes * (1 - _HIDDEN_MEMORY))
+
+
+def _follows_interfaces(machine: Machine, interface_limit: int) -> bool:
+    """Return whether a node's pod limit is that of its interfaces, with or without the cap of managed node groups."""
+    capped_limit = min(interface_limit, _managed_limit(machine.cpu_milli))
+    return machine.pods in (interface_limit, capped_limit)
 
 
 def _managed_limit(cpu_milli: int) -> int:

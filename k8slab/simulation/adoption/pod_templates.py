@@ -19,7 +19,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.requests import pod_total
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, with_recommendation, with_running_requests
-from k8slab.simulation.adoption.server_admission import admission_of
+from k8slab.simulation.adoption.server_admission import ServerAdmission, admission_of
 
 _DRY_RUN: Final = "the API server's dry run"
 _PER_POD_LABELS: Final = (POD_NAME_LABEL, POD_INDEX_LABEL, "batch.kubernetes.io/job-completion-index")
@@ -66,34 +66,47 @@ def next_pod(
     model_template : the template that `model` was created from, if it is known
     autoscaler     : the VerticalPodAutoscaler of the workload
     """
-
-    # Start from the pod that the dry run returned, or else from the template, with the additions that the model shows.
     on_server = admission_of(template)
     if on_server is not None and on_server.has_pod:
-        pod = on_server.applied_to(template)
-        resized = "" if pod_total(pod) == pod_total(template) else _DRY_RUN
-        pod = _in_revision_of(pod, model) if model is not None and model_template is template else pod
-        result = _admitted(NextPod(pod, resized=resized), admission)
+        result = _like_dry_run(template, on_server, model if model_template is template else None, admission)
     elif model is None:
         result = _admitted(NextPod(template), admission)
     else:
         result = _like_model(template, model, model_template, admission)
-
-    # A dry run that returned no pod still gives a rejection, or the amounts that exceeded a quota.
     if on_server is not None:
-        pod = on_server.enlarged(result.pod)
-        resized = result.resized if pod is result.pod else _DRY_RUN
-        result = result._replace(pod=pod, rejection=on_server.rejection or result.rejection, resized=resized)
-
-    # Last, apply the recommendation of the VerticalPodAutoscaler.
+        result = _with_failure_of_dry_run(result, on_server)
     if autoscaler is None or result.rejection:
         return result
-    # Webhooks run after the LimitRanger plugin has filled in the defaults.
-    recommended = with_recommendation(result.pod, autoscaler, admission.limit_ranges(template.namespace))
+    return _resized_by_autoscaler(result, autoscaler, admission, template.namespace)
+
+
+def _like_dry_run(
+    template: ApiObject, on_server: ServerAdmission, sibling: ApiObject | None, admission: Admission
+) -> NextPod:
+    """Return the next pod as a dry run has returned it. `sibling` is an existing pod of the same template, if any."""
+    pod = on_server.applied_to(template)
+    resized = "" if pod_total(pod) == pod_total(template) else _DRY_RUN
+    if sibling is not None:
+        pod = _in_revision_of(pod, sibling)
+    return _admitted(NextPod(pod, resized=resized), admission)
+
+
+def _with_failure_of_dry_run(result: NextPod, on_server: ServerAdmission) -> NextPod:
+    """Apply what a dry run tells even without returning a pod: a rejection, or the amounts that exceeded a quota."""
+    pod = on_server.enlarged(result.pod)
+    resized = result.resized if pod is result.pod else _DRY_RUN
+    return result._replace(pod=pod, rejection=on_server.rejection or result.rejection, resized=resized)
+
+
+def _resized_by_autoscaler(result: NextPod, autoscaler: ApiObject, admission: Admission, namespace: str) -> NextPod:
+    """Apply the recommendation of a VerticalPodAutoscaler.
+
+    Its webhook runs after the LimitRanger plugin has filled in the defaults, and before that plugin validates the pod.
+    """
+    recommended = with_recommendation(result.pod, autoscaler, admission.limit_ranges(namespace))
     if recommended is result.pod:
         return result
     resized = f"the recommendation of VerticalPodAutoscaler {autoscaler.name}"
-    # The plugin validates the pod after the webhooks.
     return result._replace(pod=recommended, rejection=admission.rejection(recommended), resized=resized)
 
 
@@ -142,15 +155,20 @@ def _admitted(next_one: NextPod, admission: Admission) -> NextPod:
 def _injected(model: ApiObject, model_template: ApiObject | None, template: ApiObject) -> dict[str, list[Fields]]:
     """Return the containers of a pod that neither template has, unless the new template turns injection off."""
     template_names = _container_names(model_template or template)
-    settings = {**template.labels, **template.metadata.inside("annotations").content}
-    turned_off = model_template is not template and any(
-        str(key).endswith("inject") and str(value).lower() in ("false", "disabled") for key, value in settings.items()
-    )
+    turned_off = model_template is not template and _turns_injection_off(template)
     # A model that shares no container with its template is not comparable with it.
     if turned_off or not template_names & _container_names(model):
         return {key: [] for key in CONTAINER_LISTS}
     known = template_names | _container_names(template)
     return {key: [item for item in model.spec.items(key) if item.text("name") not in known] for key in CONTAINER_LISTS}
+
+
+def _turns_injection_off(template: ApiObject) -> bool:
+    """Return whether a template has a label or annotation such as sidecar.istio.io/inject: "false"."""
+    settings = {**template.labels, **template.metadata.inside("annotations").content}
+    return any(
+        str(key).endswith("inject") and str(value).lower() in ("false", "disabled") for key, value in settings.items()
+    )
 
 
 def _container_names(pod: ApiObject) -> set[str]:
@@ -172,13 +190,18 @@ def _with_additions(
     is_daemon = template.controller is not None and template.controller.kind == "DaemonSet"
     for key in _ADDED_FIELDS:
         is_node_pin = key == "affinity" and is_daemon  # The controller pins each daemon pod to its node.
-        if model.spec.get(key) and not (earlier.spec.get(key) or template.spec.get(key) or is_node_pin):
+        is_in_template = earlier.spec.get(key) or template.spec.get(key)
+        if model.spec.get(key) and not is_in_template and not is_node_pin:
             spec[key] = model.spec.get(key)
-    if selector := _without(model.spec.pairs("nodeSelector") or {}, earlier.spec.pairs("nodeSelector") or {}):
-        spec["nodeSelector"] = {**selector, **(template.spec.pairs("nodeSelector") or {})}
-    tolerated = {entry.text("key") for pod in (earlier, template) for entry in pod.spec.items("tolerations")}
-    tolerations = [entry for entry in model.spec.items("tolerations") if entry.text("key") not in tolerated]
-    spec["tolerations"] = [entry.content for entry in (*template.spec.items("tolerations"), *tolerations)]
+
+    added_selector = _without(model.spec.pairs("nodeSelector") or {}, earlier.spec.pairs("nodeSelector") or {})
+    if added_selector:
+        spec["nodeSelector"] = {**added_selector, **(template.spec.pairs("nodeSelector") or {})}
+
+    keys_in_templates = {entry.text("key") for pod in (earlier, template) for entry in pod.spec.items("tolerations")}
+    added = [entry for entry in model.spec.items("tolerations") if entry.text("key") not in keys_in_templates]
+    spec["tolerations"] = [entry.content for entry in (*template.spec.items("tolerations"), *added)]
+
     if not admission.has_limit_ranges(template.namespace):  # The input may lack the LimitRange.
         spec["containers"] = [_with_defaults(item, model, earlier) for item in template.spec.items("containers")]
     labels = _without(model.labels, {*earlier.labels, *template.labels, *_PER_POD_LABELS, *HASH_LABELS})

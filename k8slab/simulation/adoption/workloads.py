@@ -181,11 +181,8 @@ class _Converter:
         if is_draft:
             current.name = str(len(old) + 1)  # See `rollouts.is_draft`.
 
-        # Build the workload of the current revision. `model` is the revision whose pods show what admission adds: the
-        # current revision if it has pods, and otherwise preferably the newest old revision with pods.
-        model = current
-        if old and not current.pods:
-            model = max(old, key=lambda item: (bool(item.pods), item.created_at))
+        # Build the workload of the current revision.
+        model = _model_revision(old, current)
         pod = self._next_pod(controller, current, model, created, is_rollout)
         fields = {**self._pod_fields(pod), "strategy": strategy}
         self._add_controller_fields(fields, controller, unfinished)
@@ -199,7 +196,10 @@ class _Converter:
             return adopted
 
         # During a rollout, each old revision becomes a workload of its own in `earlier`.
-        old_pods = {item.name: self._next_pod(controller, item, item, [], True) for item in old}
+        old_pods = {
+            item.name: self._next_pod(controller, revision=item, model=item, created=[], is_rollout=True)
+            for item in old
+        }
         earlier = tuple(replace(part, **self._pod_fields(pod), revision=key) for key, pod in old_pods.items())
         rollout = _rollout(controller, old, current, number=len(old) if is_draft else len(old) + 1)
         part = replace(part, revision=current.name, earlier=earlier, rollout=rollout)
@@ -236,7 +236,7 @@ class _Converter:
         revision.template = template_pod(live)
         if same_template(template_pod(controller), template_pod(live)):
             return None
-        fields = self._pod_fields(self._next_pod(live, revision, revision, [], True))
+        fields = self._pod_fields(self._next_pod(live, revision, model=revision, created=[], is_rollout=True))
         return self._part(name, live, [], {**fields, "strategy": read_strategy(live)})
 
     def _next_pod(
@@ -304,6 +304,14 @@ class _Converter:
         return max(replicas, sum(not is_finished(pod) and not pod.metadata.get("deletionTimestamp") for pod in pods))
 
 
+def _model_revision(old: list[Revision], current: Revision) -> Revision:
+    """Return the revision whose pods show what admission adds: the current one, or if it has no pods, an old one."""
+    if current.pods or not old:
+        return current
+    with_pods = [revision for revision in old if revision.pods]
+    return max(with_pods or old, key=lambda revision: revision.created_at)
+
+
 def _rollout(controller: ApiObject, old: list[Revision], current: Revision, number: int) -> Rollout:
     """Return the state of a rollout, without its templates.
 
@@ -314,7 +322,8 @@ def _rollout(controller: ApiObject, old: list[Revision], current: Revision, numb
     sizes = [revision.size for revision in (*old, current)]
     replicas = live.spec.integer("replicas", 0, MAX_INT32, sum(sizes)) if live.is_live else sum(sizes)
     # A manifest has just replaced the only revision with pods, and no ReplicaSet gives that revision's size.
-    if sum(map(bool, sizes)) == 1 and len(old) == 1 and old[0].replica_set is None and controller.previous:
+    has_one_revision_in_use = sum(size != 0 for size in sizes) == 1
+    if controller.previous and has_one_revision_in_use and len(old) == 1 and old[0].replica_set is None:
         sizes = [replicas, 0]  # The controller replaces any missing pods.
     # The stable revision is the one from before the rollout. Only the status of a StatefulSet names it.
     stable = live.status.text("currentRevision")

@@ -166,8 +166,9 @@ class NodeTimelines:
 
     def _draw(self, row: int, name: str, at_ns: int, labels: Mapping[str, str] | None = None) -> FaultTimes:
         """Return an added node's faults, by start. Pass `labels` if the node is not yet in the state."""
-        key, drawn = self._predrawn.pop(row, (None, NO_FAULTS))
-        if key == (name, at_ns) or not self._enabled:
+        # Faults that were drawn in advance apply if the node has joined with the predicted name and time.
+        predicted, drawn = self._predrawn.pop(row, (None, NO_FAULTS))
+        if predicted == (name, at_ns) or not self._enabled:
             return drawn
         labels = self._world.state.node_labels(row) if labels is None else labels
         node = AddedNode(row, name, labels, at_ns, partial(self._neighbors, row))
@@ -186,31 +187,30 @@ class NodeTimelines:
 
     def _recompute_suspicions(self, rows: Ints, now_ns: int) -> None:
         """Recompute the detector's suspicions for these nodes only. `rows` must be ascending."""
+        heartbeats = self._heartbeats_of(rows)
+        suspicions = heartbeats.suspicions(self._detector, exhaustive=self._exhaustive)
+        # The suspicions identify each node by its position in `rows`.
+        self.suspicion_feed.renew(rows, suspicions._replace(node_rows=rows[suspicions.node_rows]), now_ns)
+
+    def _heartbeats_of(self, rows: Ints) -> Heartbeats:
+        """Return the heartbeats of some nodes as a cluster of their own, numbered by their positions in `rows`."""
         initial = self._initial
         initial_count = len(initial.phase_ns)
         is_initial = rows < initial_count
 
-        # Collect the faults of these nodes.
         parts = [part for row in rows.tolist() for part in self._by_node.get(row, ())]
         if is_initial.any():
-            parts.append(self._drawn[0].take(np.isin(self._drawn[0].node_row, rows[is_initial])))
+            initial_faults = self._drawn[0]
+            parts.append(initial_faults.take(np.isin(initial_faults.node_row, rows[is_initial])))
         faults = _by_start(parts)
+        renumbered = faults._replace(node_row=np.searchsorted(rows, faults.node_row))
 
-        # Describe the nodes as a cluster of their own, in which a node's number is its position in `rows`. An initial
-        # node has its phase and the join time -1. An added node has the phase 0 and its join time.
-        index = np.searchsorted(rows, faults.node_row)
-        joined = np.array(
-            [-1 if row < initial_count else self._joined[row - initial_count] for row in rows.tolist()], dtype=np.int64
-        )
-        if initial_count:
-            phase = np.where(is_initial, initial.phase_ns[np.where(is_initial, rows, 0)], 0)
-        else:
-            phase = np.zeros_like(rows)
-        heartbeats = Heartbeats(phase, faults._replace(node_row=index), initial.until_ns, initial.interval_ns, joined)
-
-        # Evaluate the detector, and convert the positions back to rows.
-        suspicions = heartbeats.suspicions(self._detector, exhaustive=self._exhaustive)
-        self.suspicion_feed.renew(rows, suspicions._replace(node_rows=rows[suspicions.node_rows]), now_ns)
+        # An initial node has its phase and the join time -1. An added node has the phase 0 and its join time.
+        phase_ns = np.zeros(len(rows), dtype=np.int64)
+        phase_ns[is_initial] = initial.phase_ns[rows[is_initial]]
+        joined_ns = np.full(len(rows), -1, dtype=np.int64)
+        joined_ns[~is_initial] = [self._joined[row - initial_count] for row in rows[~is_initial].tolist()]
+        return Heartbeats(phase_ns, renumbered, initial.until_ns, initial.interval_ns, joined_ns)
 
 
 def _with_initial_suspicions(world: World, faults: FaultTimes, found: Suspicions) -> Suspicions:

@@ -53,7 +53,8 @@ def earliest_end_ns(parts: Sequence[Part]) -> int:
     for part in parts:
         if isinstance(part, Workload) and part.duration_ns is not None:
             finite = np.where(part.duration_ns < LATEST_NS, part.duration_ns, 0)
-            end_ns = max(end_ns, int((finite + (0 if part.arrival_ns is None else part.arrival_ns)).max(initial=0)))
+            arrival_ns = 0 if part.arrival_ns is None else part.arrival_ns
+            end_ns = max(end_ns, int((finite + arrival_ns).max(initial=0)))
     return min(end_ns, LATEST_NS)
 
 
@@ -123,7 +124,11 @@ class _RestartCheck:
         if saved != self._saved or len(stops) != len(self._stops):
             self._saved = saved
             self._stops = stops
-        elif progress.running and (stops - self._stops)[list(progress.running)].min() >= _MAX_FUTILE_STOPS:
+            return
+        if not progress.running:
+            return
+        futile_stops_by_job = stops - self._stops
+        if futile_stops_by_job[list(progress.running)].min() >= _MAX_FUTILE_STOPS:
             raise InputError(
                 f"the run does not end: the queue has stopped each running job {_MAX_FUTILE_STOPS} times in a row "
                 "before it saved any work. Let jobs run for longer than the restart cost plus the checkpoint interval, "
@@ -139,7 +144,7 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
     """Yield the times to which the caller must advance the world. Return what `run_to_completion` returns."""
     parts = world.workload_parts
     has_jobs = any(isinstance(part, Job) for part in parts)
-    rows = _finite_trace_pods(world)
+    trace_pods = _finite_trace_pods(world)
     check = _RestartCheck(world)
     stall = _Stall(world)
     target_ns = max(last_arrival_ns(parts), world.clock.now(), 1)
@@ -150,22 +155,20 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
         if steps % _STEPS_PER_RESTART_CHECK == 0:  # the check reads all pods
             check()
 
-        # `active` has the pods that wait or run. `rows` shrinks to the trace pods that may still finish, which include
-        # those that wait for a parent job. `next_ns` is the next planned action of a Job's controller.
+        # Keep only the trace pods that may still finish: those that wait or run, and those held for a parent job.
         now_ns = world.clock.now()
-        active = _unfinished(world, rows)
-        rows = np.concatenate([active, _held(world, rows)])
-        next_ns = None
+        active = _unfinished(world, trace_pods)
+        trace_pods = np.concatenate([active, _held(world, trace_pods)])
+
+        # Jobs add their own pods, and their controller may have planned to create further pods.
+        job_controller_ns = None
         if has_jobs:
             active = np.concatenate([active, _unfinished(world, _finite_job_pods(world))])
-            next_ns = world.workloads.next_ns(now_ns)
-        if not len(active) and next_ns is None:
+            job_controller_ns = world.workloads.next_ns(now_ns)
+        if not len(active) and job_controller_ns is None:
             return True
 
-        # The next target is the latest end of a running pod, or a controller's next action if that is later.
-        if world.parts.kueue is not None:
-            next_ns = next_ns or world.parts.kueue.kueue.next_ns
-        target_ns = max(_latest_end_ns(world, active), next_ns or 0)
+        target_ns = _next_target_ns(world, active, job_controller_ns)
         if now_ns >= world.until_ns:
             return target_ns <= now_ns
         if target_ns > now_ns:
@@ -176,6 +179,14 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
         if retry_ns is None:
             return True
         target_ns = retry_ns
+
+
+def _next_target_ns(world: World, active: Ints, job_controller_ns: int | None) -> int:
+    """Return the latest end of a running pod, or a later action of the Job controller or else of Kueue; 0 if none."""
+    action_ns = job_controller_ns
+    if not action_ns and world.parts.kueue is not None:
+        action_ns = world.parts.kueue.kueue.next_ns
+    return max(_latest_end_ns(world, active), action_ns or 0)
 
 
 def _finite_job_pods(world: World) -> Ints:
@@ -214,6 +225,7 @@ class _Stall:
         """Return the time at which to look at the waiting pods again, or None if they can never start."""
         world = self._world
         now_ns = world.clock.now()
+        # Only `_last_chance_ns` reads the idle time, and only in a run with Kueue.
         if world.parts.kueue is not None and _expects_room(world):
             self._idle_since_ns = None
         elif self._idle_since_ns is None:
@@ -221,7 +233,9 @@ class _Stall:
         if unfinished != self._unfinished:
             self._deferral = None
         self._unfinished = unfinished
-        if self._stalled_ns < max(self._timeout_ns, _planned_timeout_ns(world)) or _expects_room(world):
+
+        is_before_timeout = self._stalled_ns < max(self._timeout_ns, _planned_timeout_ns(world))
+        if is_before_timeout or _expects_room(world):
             return self._next_poll_ns(now_ns)
         return self._last_chance_ns(now_ns)
 

@@ -43,7 +43,7 @@ _NO_GATE: Final = CFUNCTYPE(None)(lambda: None)
 # Events per call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 32_768
 # Loading the loop costs as much as _LEAST_EVENTS events in Python, and one more for every _PODS_PER_EVENT pods. After
-# each load that is followed by fewer events, one more load is skipped, up to _MAX_SKIPS in a row.
+# n loads in a row that are followed by fewer events, the next n // 2 loads are skipped, but at most _MAX_SKIPS.
 _LEAST_EVENTS: Final = 3
 _PODS_PER_EVENT: Final = 1000
 _MAX_SKIPS: Final = 32
@@ -121,7 +121,10 @@ class QueueFastForwarder:
 
         # Load the loop again if anything but harmless taints has changed since the last interval.
         conditions = self._current_conditions(watched_nodes)
-        if conditions != self._conditions or (self._version != world.state.version and not self._follow_taints()):
+        is_current = conditions == self._conditions
+        if is_current and self._version != world.state.version:
+            is_current = self._follow_taints()
+        if not is_current:
             self._loaded = self._load(watched_nodes) if self._is_worth_loading() else None
         self._conditions = conditions
         self._version = world.state.version
@@ -138,8 +141,9 @@ class QueueFastForwarder:
 
     def _follow_taints(self) -> bool:
         """Update the loaded loop after state changes. Return False if they affect more than the score index."""
-        changes = self._world.state.changes(self._version) if self._loaded is not None else []
-        if self._loaded is None or any(change.event_type != "NODE_UPDATED" for change in changes):
+        if self._loaded is None:
+            return False
+        if any(change.event_type != "NODE_UPDATED" for change in self._world.state.changes(self._version)):
             return False
         if not self._scheduler.can_fast_forward() or self._node_inputs() != self._nodes:
             return False
@@ -183,11 +187,7 @@ class QueueFastForwarder:
         if view is None:
             return None
 
-        # Judge the previous load, and skip more loads the longer they have not paid off.
-        paid_off = self._events >= _LEAST_EVENTS + state.pod_count // _PODS_PER_EVENT
-        self._failures = 0 if paid_off else self._failures + 1
-        self._skips = min(self._failures // 2, _MAX_SKIPS)
-        self._events = 0
+        self._judge_previous_load()
         progress = self._scheduler.progress
         plain_loop = self._new_loop(watched_nodes)
         loop = plain_loop if progress is None else self._inputs.with_progress(plain_loop, progress)
@@ -201,6 +201,13 @@ class QueueFastForwarder:
         sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler, loop))
         placing = self._inputs.new_placing(view, loop.running, chooser)
         return Loaded(loop=loop, placing=placing, sort=sort, gate=_NO_GATE, waiting=waiting)
+
+    def _judge_previous_load(self) -> None:
+        """Set the number of loads to skip: none if the previous load paid off, and more the longer none has."""
+        paid_off = self._events >= _LEAST_EVENTS + self._world.state.pod_count // _PODS_PER_EVENT
+        self._failures = 0 if paid_off else self._failures + 1
+        self._skips = min(self._failures // 2, _MAX_SKIPS)
+        self._events = 0
 
     def _new_loop(self, watched_nodes: Collection[int]) -> loop_state.Loop:
         return self._inputs.new_loop(watched_nodes, MAX_EVENTS)
@@ -216,7 +223,9 @@ class QueueFastForwarder:
         count = counts.item(loop_state.EVENTS)
         end_ns = self._end_ns(loop)
         if end_ns >= 0:
-            self._apply(loop, end_ns, placing.chooser.devices[:count] if placing.chooser.address else None)
+            # A `NodeChooser`, if the loop has one, has also chosen the GPU of each pod that shares one.
+            shared_devices = placing.chooser.devices[:count] if placing.chooser.address else None
+            self._apply(loop, end_ns, shared_devices)
             # The loop stores 1 + the job whose turn it is, so that 0 means none.
             self._scheduler.parts.tracker.turn = counts.item(loop_state.TURN) - 1
             if placing.scans:

@@ -14,12 +14,12 @@ from __future__ import annotations
 from ctypes import CFUNCTYPE, c_void_p, cast
 from dataclasses import replace
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import SPEC_LABEL
 from k8slab.domain.resources import CPU
 from k8slab.kernels.jobs.chooser import DEVICE, NODE, POD, Chooser
@@ -37,6 +37,11 @@ from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.node_plugins.inputs import reads_other_pods, reads_usage
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.runtime.world import World
+
+# Each plugin has one row of parameters, and this column of it holds the current time in seconds.
+_TIME_S: Final = 0
+# In place of a node's row: score every node.
+_ALL_NODES: Final = -1
 
 
 class _Scores(Protocol):
@@ -75,22 +80,22 @@ class _PluginScores:
         self._inputs = inputs
         self._allocatable = allocatable
         self._offset = offset
-        # The plugins read a matrix whose first R rows are the allocatable amounts, and whose next R rows are the
-        # requested amounts. This is a view of the requested amounts.
-        self._requested = inputs.nodes[len(allocatable) : 2 * len(allocatable)]
+        # The plugins read `inputs.nodes`, which has one column per node. It starts with one row per resource for the
+        # allocatable amounts, followed by as many rows for the requested amounts. `total` writes to this view.
+        resource_count = len(allocatable)
+        self._requested = inputs.nodes[resource_count : 2 * resource_count]
 
     def total(self, loop: Loop, sample: int, encoded: Floats) -> Floats:
         inputs = self._inputs
         total = inputs.total[: len(encoded)]
         np.add(encoded, self._offset, out=total)
 
-        # Copy the loop's state to the plugins' inputs: the requested amounts, each GPU's free fraction and the time in
-        # s.
+        # Copy the loop's state to the plugins' inputs: the requested amounts, each GPU's free fraction and the time.
         np.subtract(self._allocatable, loop.free.resources.T, out=self._requested)
         if inputs.gpus.shape[1]:
             np.divide(loop.free.gpus, np.maximum(loop.needs.gpu_size, 1)[:, None], out=inputs.gpus)
-        inputs.parameters[:, 0] = loop.state.counts.item(NOW) / 1e9
-        node_plugins.add_scores(inputs, -1, sample, len(total))
+        inputs.parameters[:, _TIME_S] = loop.state.counts.item(NOW) / 1e9
+        node_plugins.add_scores(inputs, _ALL_NODES, sample, len(total))
         return total
 
     def device(self, loop: Loop, sample: int, pod: int, node: int) -> int:
@@ -102,7 +107,9 @@ class _PluginScores:
             request=np.array([loop.needs.gpu_request[pod]], dtype=np.float64),
             held=np.zeros((1, loop.free.gpus.shape[1]), dtype=np.int64),
         )
-        if not node_plugins.report_binding(self._inputs, trial, node, 0, sample, 0):
+        # `trial` describes only this pod, so the pod and its class of requests both have the index 0 there.
+        trial_pod = trial_class = 0
+        if not node_plugins.report_binding(self._inputs, trial, node, trial_pod, sample, trial_class):
             loop.state.counts[STOPPED] = True  # Python repeats the time step, and reports the plugin's error.
         return int(trial.held.argmax()) if trial.held.any() else -1
 
@@ -121,7 +128,7 @@ class NodeChooser:
         self._indexed = indexed
         self.service = PlacementService(indexed, world.state, seed=world.streams.seed)
         self.error: BaseException | None = None
-        # A declared input can read any attribute.
+        # A plugin may declare functions of its own that compute its inputs, and these can read any attribute of a node.
         self.reads_taints = any(item.source.declared for item in node_plugins_of(world.policy))
         self._scores: _Scores | None = None
         # Whether the scores depend on the estimate of the workload; see `load`.
@@ -149,9 +156,10 @@ class NodeChooser:
             return None
         scored_nodes = _scored_attributes(nodes, loop, with_taints=self.reads_taints)
 
-        # The scores are reused while their inputs stay the same. The index has a new `bonus` array whenever it is
-        # replaced or resized, so the identity of that array tells whether the index is still the same.
-        if scored_nodes != self._nodes or estimate is not self._estimate or view.scores.bonus is not self._index:
+        # The scores are reused while their inputs stay the same. `bonus` is the index's array with the fixed part of
+        # each node's score. It is allocated anew whenever the index is replaced or resized, so it identifies the index.
+        is_same_index = view.scores.bonus is self._index
+        if scored_nodes != self._nodes or estimate is not self._estimate or not is_same_index:
             self._scores = self._new_scores(replace(nodes, bound=None), rows, view, loop)
         self._estimate = estimate
         self._index = view.scores.bonus
@@ -162,8 +170,11 @@ class NodeChooser:
         # The scores become stale when the estimate is renewed, so the loop must stop at the pod that renews it.
         if self._follows_estimate and (pod := state.first_to_renew_estimate(loop.conditions.arriving)) >= 0:
             loop.conditions.stop_pods[pod] = True
+        return self._new_chooser(loop, rows, scores)
 
-        # Build the arrays that the loop shares with `_call`, and give the loop the address of the callback.
+    def _new_chooser(self, loop: Loop, rows: Ints, scores: _Scores) -> Chooser:
+        """Build the arrays that the loop shares with `_call`, and give the loop the address of that callback."""
+        state = self._world.state
         sample_of = np.zeros(state.pod_count, dtype=np.int64)
         sample_of[rows] = np.arange(len(rows))
         chooser = Chooser(
@@ -179,40 +190,46 @@ class NodeChooser:
 
     def _new_scores(self, nodes: NodeColumns, rows: Ints, view: IndexView, loop: Loop) -> _Scores | None:
         """Build the scores that the index lacks, or return None if they cannot be computed from the loop's state."""
-        world = self._world
-        policy = world.policy
-        pods = world.state.pod_columns(rows)
-        if node_plugins_of(policy):
-            self._follows_estimate = prepares(policy)
-            # If pods name GPU models, least-stranded prices them by the nodes that a job may use, which vary.
-            if self._follows_estimate and SPEC_LABEL in pods.labels:
-                return None
-            return self._plugin_scores(policy.snapshot(nodes, pods), view, loop)
+        policy = self._world.policy
+        pods = self._world.state.pod_columns(rows)
+        if not node_plugins_of(policy):
+            return self._device_scores(nodes, pods, loop)
+        self._follows_estimate = prepares(policy)  # A plugin's `prepare` derives its parameters from the workload.
+        # SPEC_LABEL restricts a pod to some GPU models. The parameters of the plugin least-stranded then depend on the
+        # nodes that a job may use, which differ from job to job.
+        if self._follows_estimate and SPEC_LABEL in pods.labels:
+            return None
+        return self._plugin_scores(policy.snapshot(nodes, pods), view, loop)
 
-        # Without per-node plugins, the policy has GPU scores.
-        if cannot_score_devices(nodes, split_device_plugins(policy, nodes)[2]):
+    def _device_scores(self, nodes: NodeColumns, pods: PodColumns, loop: Loop) -> _Scores | None:
+        """Like `_new_scores`, for a policy with GPU scores."""
+        policy = self._world.policy
+        _, _, gpu_scores = split_device_plugins(policy, nodes)
+        if cannot_score_devices(nodes, gpu_scores):  # such as sliced GPUs, or a score without a kernel
             return None
         _, _, devices = scan_inputs(policy, nodes, pods)
+        # The loop's free GPU capacity is copied into the table of devices, so both must have the same shape.
         if devices is None or devices.nodes.milli.shape != loop.free.gpus.shape:
             return None
         self._follows_estimate = devices.follows_estimate
-        return _DeviceScores(devices, nodes.schema.index(CPU), world.streams.seed)
+        return _DeviceScores(devices, nodes.schema.index(CPU), self._world.streams.seed)
 
     def _plugin_scores(self, snapshot: SchedulingSnapshot, view: IndexView, loop: Loop) -> _Scores | None:
+        """Like `_new_scores`, for a policy with per-node plugins."""
         problem = EncodedProblem.from_snapshot(self._indexed, snapshot)
         encoder = PluginEncoder(self._world.policy, snapshot)
-        # With checkpoints, the expected run time of a pod changes.
-        if problem is None or (self._world.parts.progress is not None and encoder.layout.pod_attributes):
+        if problem is None:  # The amounts or scores are not exact integers in float64, as the kernels need.
+            return None
+        # The attributes of pods are encoded only once. If jobs keep their progress, one of them changes during the
+        # run: the expected run time.
+        if self._world.parts.progress is not None and encoder.layout.pod_attributes:
             return None
         inputs = encoder.encode(problem)
         # The plugins must read either no GPUs, or as many GPUs per node as the loop tracks.
         if inputs.gpus.shape[1] not in (0, loop.free.gpus.shape[1]):
             return None
-        # Find the constant in the encoded scores. It is 1, because the index stores 0 for an infeasible node, plus a
-        # shift that keeps scores from being negative. `bonus` is a fixed part of each node's score, and the index has
-        # added the shift to it. So the shift is the difference of the two `bonus` arrays at any node.
-        added = 1.0 + view.scores.bonus[0] - problem.bonus[view.node_rows[0]]
-        return _PluginScores(inputs, snapshot.nodes.allocatable.copy(), inputs.offset - added)
+        offset = inputs.offset - _encoding_constant(view, problem)
+        return _PluginScores(inputs, snapshot.nodes.allocatable.copy(), offset)
 
     def _call(self, loop: Loop, chooser: Chooser, scores: _Scores, sample_of: Ints) -> None:
         """Answer one call of the loop: read the pod from `chooser.message`, and write its node and GPU there, or -1."""
@@ -235,6 +252,18 @@ class NodeChooser:
             loop.state.counts[STOPPED] = True
 
 
+def _encoding_constant(view: IndexView, problem: EncodedProblem) -> float:
+    """Return the constant that the index adds to the sum of the built-in scores.
+
+    It is 1, because the index stores 0 for an infeasible node, plus a shift that keeps scores from being negative.
+    """
+    # The index has added the shift to `bonus`, the fixed part of each node's score. So any node shows the shift.
+    first_node = view.node_rows[0]
+    shifted_bonus: float = view.scores.bonus[0]
+    plain_bonus: float = problem.bonus[first_node]
+    return 1.0 + shifted_bonus - plain_bonus
+
+
 def _scored_attributes(nodes: NodeColumns, loop: Loop, *, with_taints: bool) -> list[object]:
     """Return a copy of what `_Scores` can read of the nodes.
 
@@ -249,16 +278,22 @@ def _scored_attributes(nodes: NodeColumns, loop: Loop, *, with_taints: bool) -> 
 def node_chooser(world: World) -> NodeChooser | None:
     """Return the chooser for a run's policy, or None if the policy needs none or has scores that it cannot compute."""
     policy = world.policy
-    if len(policy.profiles) > 1:
+    if len(policy.profiles) > 1:  # A chooser scores all pods by the same profile.
         return None
     indexed, device_filter, device_scores = split_device_plugins(policy, world.state.node_columns())
     functions = [item.source for item in node_plugins_of(policy)]
+
+    # A chooser computes either GPU scores or per-node plugins, and only from the free capacity of the nodes.
     if device_filter is not None:
         # GpuClustering reads the pods on each node.
         reads_pods = any(isinstance(score, plugins.GpuClustering) for score, _ in device_scores)
-        return None if reads_pods or functions else NodeChooser(world, indexed)
+        if reads_pods or functions:
+            return None
+        return NodeChooser(world, indexed)
+    if not functions:  # The index computes the whole policy.
+        return None
     for function in functions:
         # A user's `prepare` can read which nodes a job may use.
         if reads_usage(function) or reads_other_pods(function) or (function.prepare and not function.is_shipped):
             return None
-    return NodeChooser(world, without_node_plugins(policy)) if functions else None
+    return NodeChooser(world, without_node_plugins(policy))

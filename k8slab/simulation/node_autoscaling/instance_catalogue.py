@@ -320,17 +320,24 @@ def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
     arguments[BURSTABLE] = bool(cells[BURSTABLE])
     arguments[SPOT_PRICE] = parse_spot_cell(cells.get(SPOT_PRICE, ""))
     if cells.get("labels"):
-        pairs = [item.partition("=") for item in cells["labels"].split(",")]
-        for key, equals, _ in pairs:
-            if not equals or not key.strip():
-                raise InputError(f"{where}: instance type {name!r}, labels: {key!r}; expected key=value pairs")
-        arguments["labels"] = {key.strip(): value.strip() for key, _, value in pairs}
+        arguments["labels"] = _parse_labels(cells["labels"], f"{where}: instance type {name!r}, labels")
     if cells.get("boot"):
         sigma = _parse(float, cells.get("boot_sigma") or "0", f"{where}: instance type {name!r}, boot_sigma")
-        arguments["boot"] = (
-            _parse(lambda text: LogNormal(text, sigma), cells["boot"], where) if sigma else cells["boot"]
-        )
+        arguments["boot"] = cells["boot"]
+        if sigma:
+            arguments["boot"] = _parse(lambda median: LogNormal(median, sigma), cells["boot"], where)
     return arguments
+
+
+def _parse_labels(text: str, where: str) -> dict[str, str]:
+    """Parse key=value pairs that are separated by commas."""
+    labels = {}
+    for pair in text.split(","):
+        key, equals, value = pair.partition("=")
+        if not equals or not key.strip():
+            raise InputError(f"{where}: {key!r}; expected key=value pairs")
+        labels[key.strip()] = value.strip()
+    return labels
 
 
 def _to_cells(entry: InstanceType) -> dict[str, Any]:

@@ -247,22 +247,9 @@ class MemoryEnforcer:
         if requests.any():
             self.highest_overuse = max(self.highest_overuse, float(used.sum() / requests.sum()))
 
-        # Choose the victims. `order` has indices into `rows`, in the order of eviction. Each step narrows it, and the
-        # first step drops the critical pods, which are never evicted.
-        order = eviction_order(used, requests, state.pod_priority[rows].astype(np.int64))
-        order = order[~self._is_critical(rows)[order]]
-        excess = used.sum() - capacity
-        if used[order].sum() < excess:
-            self.unrelieved.add(node)
-        # A pod must go if the pods before it in the order do not free enough.
-        freed_before = np.cumsum(used[order]) - used[order]
-        order = order[freed_before < excess]
-        # A terminating pod frees its memory without being evicted again.
-        order = order[~is_terminating(state, rows[order])]
-
-        # Record the evictions, and carry them out.
-        victims = rows[order]
-        for row, amount in zip(victims.tolist(), used[order].tolist(), strict=True):
+        victim_indices = self._choose_victims(node, rows, used, requests, capacity)
+        victims = rows[victim_indices]
+        for row, amount in zip(victims.tolist(), used[victim_indices].tolist(), strict=True):
             by_container = self._containers.memory_by_name(row, amount, now_ns)
             self.stops[row, now_ns, LOW_ON_MEMORY] = MemoryKill(row, now_ns, int(amount), by_container)
         self.evictions.update(victims.tolist())
@@ -270,6 +257,21 @@ class MemoryEnforcer:
         fails = self._count_retry(victims, now_ns) | pods_of_kind(self._world, "Job", victims)
         self._fail(victims[fails], "evict", LOW_ON_MEMORY, "", now_ns)
         self._evictor.delete(victims[~fails], LOW_ON_MEMORY, now_ns, grace_ns=0)
+
+    def _choose_victims(self, node: int, rows: Ints, used: Floats, requests: Ints, capacity: float) -> Ints:
+        """Return the pods to evict, in order, as indices into `rows`. Note the node if they cannot free enough."""
+        state = self._state
+        ranked = eviction_order(used, requests, state.pod_priority[rows].astype(np.int64))
+        is_critical = self._is_critical(rows)
+        evictable = ranked[~is_critical[ranked]]
+        shortfall = used.sum() - capacity
+        if used[evictable].sum() < shortfall:
+            self.unrelieved.add(node)
+        # A pod must go if the pods before it in the order do not free enough.
+        freed_before = np.cumsum(used[evictable]) - used[evictable]
+        needed = evictable[freed_before < shortfall]
+        # A terminating pod frees its memory without being evicted again.
+        return np.asarray(needed[~is_terminating(state, rows[needed])])
 
     def _is_critical(self, rows: Ints) -> Mask:
         """Return bool[n]: static pods, which their node owns, and pods with a system priority."""

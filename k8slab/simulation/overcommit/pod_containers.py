@@ -51,9 +51,10 @@ def templates_of(world: World, workloads: Mapping[int, ImportedWorkload], pod_ro
     revisions = world.state.pod_columns(pod_rows).labels.get(REVISION)
     templates = {}
     for index, owner in enumerate(world.state.pod_owner[pod_rows].tolist()):
-        if (part := workloads.get(owner)) is not None:
+        if (workload := workloads.get(owner)) is not None:
             revision = "" if revisions is None else revisions[index] or ""
-            templates[index] = Template(part, next((item for item in part.earlier if item.revision == revision), part))
+            own = next((earlier for earlier in workload.earlier if earlier.revision == revision), workload)
+            templates[index] = Template(workload, own)
     return templates
 
 
@@ -110,22 +111,32 @@ class PodContainers:
     def excess(self, moments: Moments, resource: str, pod_demand: Floats) -> Floats:
         """Return float64[n, C]: what each container wants above its limit."""
         demand = self.demand(moments, resource, pod_demand)
-        # `moments` may list a pod at many consecutive times. Its limits are looked up once for each run of entries with
-        # the same pod and request. `is_first` marks the first entry of each run, and `limits` has one row per run.
-        is_first = (np.diff(moments.pod_rows, prepend=-1) != 0) | (np.diff(moments.requests, prepend=-1) != 0)
-        limits = np.full((is_first.sum(), demand.shape[1]), np.inf)
-        listed = zip(moments.pod_rows[is_first].tolist(), moments.requests[is_first].tolist(), strict=True)
-        for index, (row, request) in enumerate(listed):
-            container_limits = self._measured_limits(row, resource, request)
-            limits[index, : len(container_limits)] = container_limits
-        run_of_entry = is_first.cumsum() - 1
-        return np.asarray(np.fmax(demand - limits[run_of_entry], 0))  # fmax turns the NaN of the padding into 0
+        limits = self._limits_at(moments, resource, width=demand.shape[1])
+        return np.asarray(np.fmax(demand - limits, 0))  # fmax turns the NaN of the padding into 0
+
+    def _limits_at(self, moments: Moments, resource: str, width: int) -> Floats:
+        """Return float64[n, width]: the limit of each container, or infinity."""
+        # `moments` may list a pod at many consecutive times. Consecutive entries with the same pod and request form a
+        # group, whose limits are looked up once.
+        has_new_pod = np.diff(moments.pod_rows, prepend=-1) != 0
+        has_new_request = np.diff(moments.requests, prepend=-1) != 0
+        starts_group = has_new_pod | has_new_request
+        group_rows = moments.pod_rows[starts_group].tolist()
+        group_requests = moments.requests[starts_group].tolist()
+
+        limits_by_group = np.full((len(group_rows), width), np.inf)
+        for group, (row, request) in enumerate(zip(group_rows, group_requests, strict=True)):
+            limits = self._measured_limits(row, resource, request)
+            limits_by_group[group, : len(limits)] = limits
+        group_of_entry = starts_group.cumsum() - 1
+        return np.asarray(limits_by_group[group_of_entry])
 
     def memory_by_name(self, pod_row: int, used: float, now_ns: int) -> dict[str, int]:
         """Split the memory of a pod among its running containers. The result is empty if its usage names none."""
         if not (names := self.shares[MEMORY].names(pod_row)):
             return {}
-        (amounts,) = self.demand(self.now(np.array([pod_row]), MEMORY, now_ns), MEMORY, np.array([used])).tolist()
+        moments = self.now(np.array([pod_row]), MEMORY, now_ns)
+        (amounts,) = self.demand(moments, MEMORY, np.array([used])).tolist()
         return {name: int(amount) for name, amount in zip(names, amounts, strict=True) if not math.isnan(amount)}
 
     def killed(self, pod_row: int, used: float, now_ns: int) -> dict[str, int]:
@@ -136,9 +147,12 @@ class PodContainers:
         by_name = self.memory_by_name(pod_row, used, now_ns)
         request = self._state.pod_request.item(pod_row, self._state.schema.index(MEMORY))
         limits = dict(zip(names, self._measured_limits(pod_row, MEMORY, request), strict=True))
-        above = [name for name, amount in by_name.items() if amount > limits[name]]
-        # Above the limit of the whole pod, the kernel chooses the largest process.
-        return {name: by_name[name] for name in above or sorted(by_name, key=by_name.__getitem__)[-1:]}
+        above_own_limit = {name: amount for name, amount in by_name.items() if amount > limits[name]}
+        if above_own_limit or not by_name:
+            return above_own_limit
+        # Above the limit of the whole pod, the kernel chooses the largest process. Of equal ones, the last is taken.
+        largest = max(reversed(by_name), key=lambda name: by_name[name])
+        return {largest: by_name[largest]}
 
     # -- Requests and limits ---------------------------------------------------------------
 

@@ -299,14 +299,15 @@ def run_elections(
     ended = np.empty(trials)
     served = np.empty(trials)
     term, candidacies, leaders = (np.empty(trials, dtype=np.int64) for _ in range(3))
+    crashed_leader = 0 if crash else -1  # the number of the member, or -1 for none
+    first_trial = 0
     dropped = kernels.run_elections(
         setup.model(),
-        # The member that is the crashed leader, or -1 for none.
-        0 if crash else -1,
+        crashed_leader,
         _UNTIL[until],
         float(horizon),
         np.uint64(seed),
-        0,
+        first_trial,
         ended,
         term,
         served,

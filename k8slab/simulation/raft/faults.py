@@ -414,7 +414,10 @@ def random_schedule(seed: int, members: int = 0, *, churn: bool = True) -> Sched
     names = tuple(f"n{number}" for number in range(1, count + 1))
     spares = ("n8", "n9") if churn and rng.chance(0.5) else ()
     network = NetworkModel(
-        (1 * MS, rng.pick((2, 10, 60)) * MS), rng.pick((0.0, 0.02, 0.2)), rng.pick((0.0, 0.1)), rng.pick((0.0, 0.1))
+        delay_ns=(1 * MS, rng.pick((2, 10, 60)) * MS),
+        loss=rng.pick((0.0, 0.02, 0.2)),
+        duplicate=rng.pick((0.0, 0.1)),
+        late=rng.pick((0.0, 0.1)),
     )
     disk = DiskModel((0, rng.pick((0, 5, 50)) * MS), torn=0.5)
     clocks = ClockModel(drift=rng.pick((0.0, 0.05, 0.3)))

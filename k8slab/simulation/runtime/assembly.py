@@ -58,26 +58,10 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
     delays         : False leaves out what only delays a steady state: the grace period of a scale-down, the backoff
                      after a rejection, and the timers of a dump
     """
-
-    # Choose the policy, and apply the settings that change the workload.
     templates = [pod_templates(part) for part in inputs.parts if may_need_filters(part)]
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *templates)
-    parts = with_overrides(inputs.parts, inputs.loads, _startups(inputs))
-    if inputs.usage is not None:
-        from k8slab.simulation.workloads.usage_input import with_usage
-
-        parts = with_usage(parts, inputs.usage)
-    if inputs.continues_dump:
-        from k8slab.simulation.adoption.node_autoscalers.pod_ages import in_queue_order
-
-        parts = in_queue_order(parts, inputs.autoscalers)
-    parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
-
-    # Kueue and progress tracking need the job scheduler. `needs_job_scheduler` chooses that scheduler for any queue
-    # that is not equal to KUBERNETES. So such a run gets a copy of KUBERNETES that differs only in its name.
-    needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
-    queue_policy = replace(KUBERNETES, name="default") if inputs.queue == KUBERNETES and needs_jobs else inputs.queue
-    queue = QueueSettings(queue_policy, inputs.tenant_weights)
+    parts = _effective_parts(inputs)
+    queue = _queue_settings(inputs)
 
     # Build the basic world, and add the optional features.
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
@@ -89,20 +73,7 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
         world.workloads.add_delays(partial(_terminate_surplus, world))
     for component in COMPONENTS:
         component(world, inputs)
-
-    # Choose how the run skips ahead, now that all its controllers are known.
-    if isinstance(world.scheduler, JobScheduler):
-        from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
-
-        world.scheduler.has_autoscaler = world.has_node_autoscaler
-        if inputs.kueue is None:
-            world.calendar.fast_forwarder = queue_fast_forwarder(world)
-        else:
-            from k8slab.simulation.kueue.fast_forward import KueueFastForwarder
-
-            world.calendar.fast_forwarder = queue_fast_forwarder(world, KueueFastForwarder)
-    elif FAST_FORWARD.unsupported(world.settings):
-        world.calendar.fast_forwarder = None
+    _choose_fast_forwarder(world, inputs)
 
     # Last, restore what was in progress when the dump was taken.
     if continues_dump or inputs.continues_dump:
@@ -112,6 +83,47 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
         if delays:
             resume_timers(world)
     return world
+
+
+def _effective_parts(inputs: RunInputs) -> list[Part]:
+    """Return the parts of the workload after all settings that change them."""
+    parts = with_overrides(inputs.parts, inputs.loads, _startups(inputs))
+    if inputs.usage is not None:
+        from k8slab.simulation.workloads.usage_input import with_usage
+
+        parts = with_usage(parts, inputs.usage)
+    if inputs.continues_dump:
+        from k8slab.simulation.adoption.node_autoscalers.pod_ages import in_queue_order
+
+        parts = in_queue_order(parts, inputs.autoscalers)
+    return with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
+
+
+def _queue_settings(inputs: RunInputs) -> QueueSettings:
+    """Return the queue of a run, which also decides whether the run gets the job scheduler."""
+    # Kueue and progress tracking need the job scheduler. `needs_job_scheduler` chooses that scheduler for any queue
+    # that is not equal to KUBERNETES. So such a run gets a copy of KUBERNETES that differs only in its name.
+    needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
+    if inputs.queue == KUBERNETES and needs_jobs:
+        return QueueSettings(replace(KUBERNETES, name="default"), inputs.tenant_weights)
+    return QueueSettings(inputs.queue, inputs.tenant_weights)
+
+
+def _choose_fast_forwarder(world: World, inputs: RunInputs) -> None:
+    """Choose the compiled loop with which a run skips ahead. All its controllers must be known."""
+    if not isinstance(world.scheduler, JobScheduler):
+        if FAST_FORWARD.unsupported(world.settings):
+            world.calendar.fast_forwarder = None
+        return
+    from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
+
+    world.scheduler.has_autoscaler = world.has_node_autoscaler
+    if inputs.kueue is None:
+        world.calendar.fast_forwarder = queue_fast_forwarder(world)
+    else:
+        from k8slab.simulation.kueue.fast_forward import KueueFastForwarder
+
+        world.calendar.fast_forwarder = queue_fast_forwarder(world, KueueFastForwarder)
 
 
 def completion_limits(inputs: RunInputs) -> Iterator[int]:

@@ -130,6 +130,7 @@ class Checkpoint:
             for value in table.accessed.values():
                 _truncate(value, lengths.get(id(value), 0))
             table.accessed.clear()
+        # Few of these lists change, so `map` and `compress` find them without a Python step per list.
         has_changed = map(ne, self._value_lists, self._value_copies)
         for listed, contents in compress(zip(self._value_lists, self._value_copies, strict=True), has_changed):
             listed[:] = contents
@@ -180,7 +181,8 @@ class Checkpoint:
 
     def _record_collection(self, item: Any) -> list[Any]:
         if isinstance(item, list):
-            (self._value_lists if _holds_values(item) else self._lists).append(item)
+            similar_lists = self._value_lists if _holds_values(item) else self._lists
+            similar_lists.append(item)
         else:
             self._others.append((item, copy(item)))
         return [*item, *item.values()] if isinstance(item, OrderedDict) else [*item]

@@ -266,7 +266,10 @@ class FastForwarder:
 
     def _is_eligible(self, rows: Ints, lifetime_ns: Ints) -> npt.NDArray[np.bool_]:
         """Return bool[n]: the pods that can be fast-forwarded."""
-        return (lifetime_ns > 0) & ~self._uses_devices(rows) if self._excludes_devices else lifetime_ns > 0
+        has_lifetime = lifetime_ns > 0
+        if self._excludes_devices:
+            return has_lifetime & ~self._uses_devices(rows)
+        return has_lifetime
 
     def _next_arrivals(self, before_ns: int) -> tuple[Ints, Ints, int]:
         """Return the times and rows of the next arrivals, and the latest end of the interval that they allow."""
@@ -323,7 +326,11 @@ class FastForwarder:
             since_ns[pending] = queue.since_ns
             sequence[pending] = queue.sequence
             # Binding a workload's pod affects its controller, unless the interval also simulates the pod's Job.
-            may_bind &= (state.pod_owner[rows] < 0) | (len(successors.end) > 0 and successors.job_of_pod >= 0)
+            has_no_workload = state.pod_owner[rows] < 0
+            if len(successors.end):
+                may_bind &= has_no_workload | (successors.job_of_pod >= 0)
+            else:
+                may_bind &= has_no_workload
         # A pod may wait if failing to place it has no other effect: it has no inter-pod constraints and cannot preempt.
         if allow_pending:
             may_wait = state.plain(rows) & ~self._scheduler.may_ever_preempt(rows)
@@ -359,7 +366,8 @@ class FastForwarder:
         jobs = self._successors if len(interval.successors.end) else None
         created = 0
         if jobs is not None:
-            created = jobs.create(prepared, pods.row[len(pods.row) - len(prepared.owner) :], events)
+            first_successor = len(pods.row) - len(prepared.owner)  # The successors are the last section of `pods`.
+            created = jobs.create(prepared, pods.row[first_successor:], events)
         self._state.apply_events(
             events.at_ns, _EVENT_CODES.take(events.event_type), events.pod, events.node, force=self._force
         )
@@ -375,13 +383,15 @@ class FastForwarder:
         pending = result.queue
         waiting = self._scheduler.queue
         if len(pending) or len(waiting):
+            # A pod that may wait in an interval has no inter-pod constraints, so it waits only for capacity.
             has_affinity = np.zeros(len(pending), dtype=np.bool_)
+            capacity_only = ~has_affinity
             waiting = UnschedulablePods(
                 pods.row[pending],
                 pods.sequence[pending],
                 pods.failures[pending],
                 pods.since_ns[pending],
-                ~has_affinity,
+                capacity_only,
                 has_affinity,
             )
         self._scheduler.apply_fast_forward(

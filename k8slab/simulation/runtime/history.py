@@ -47,9 +47,9 @@ class StepFunction:
 
     def _integral(self, at_ns: Ints) -> npt.NDArray[np.float64]:
         # The integral up to t is t * value(t) - sum(change * time of change).
-        where = np.searchsorted(self.at_ns, at_ns, side="right")
-        total = np.concatenate([[0.0], np.cumsum(self.change, dtype=np.float64)])[where]
-        offset = np.concatenate([[0.0], np.cumsum(self.change.astype(np.float64) * self.at_ns)])[where]
+        change_count = np.searchsorted(self.at_ns, at_ns, side="right")  # the number of changes up to each time
+        total = np.concatenate([[0.0], np.cumsum(self.change, dtype=np.float64)])[change_count]
+        offset = np.concatenate([[0.0], np.cumsum(self.change.astype(np.float64) * self.at_ns)])[change_count]
         return np.asarray(total * at_ns - offset)
 
 
@@ -163,21 +163,23 @@ class History:
         """Return masks of the journal entries at which a pod starts and stops being pending."""
         # A pod that ends without a node was pending until then. Only its first end counts: it may be deleted later.
         ended_unbound = self._where("FINISHED", "POD_REMOVED") & (self._node < 0)
-        first_end = ended_unbound & (self._time == self._ended_of(self._pod)) & ~self._ended_before()
+        is_at_end_of_pod = self._time == self._ended_of(self._pod)
+        first_end = ended_unbound & is_at_end_of_pod & ~self._ended_before()
         return self._where("POD_ADDED", "UNBOUND"), self._where("BOUND") | first_end
 
     def _ended_of(self, pods: Ints) -> Ints:
         """Return the end time of each pod, or NEVER for row -1, which marks a journal entry without a pod."""
-        ended = np.append(self.ended_ns, NEVER)
+        ended = np.append(self.ended_ns, NEVER)  # Row -1 selects the appended entry.
         return np.asarray(ended[np.where(pods >= 0, pods, -1)])
 
     def _ended_before(self) -> npt.NDArray[np.bool_]:
         """Return bool[J]: the journal entries that delete a pod that had already finished."""
-        ends = np.flatnonzero(self._where("FINISHED", "POD_REMOVED"))
-        _, first = np.unique(self._pod[ends], return_index=True)
-        repeated = np.zeros(len(self._time), dtype=np.bool_)
-        repeated[np.delete(ends, first)] = True
-        return repeated
+        end_entries = np.flatnonzero(self._where("FINISHED", "POD_REMOVED"))
+        _, first_of_each_pod = np.unique(self._pod[end_entries], return_index=True)
+        later_end_entries = np.delete(end_entries, first_of_each_pod)
+        is_later_end = np.zeros(len(self._time), dtype=np.bool_)
+        is_later_end[later_end_entries] = True
+        return is_later_end
 
     # -- the cluster over time ----------------------------------------------------------------
 
@@ -235,10 +237,14 @@ class History:
 
     def node_lifetimes(self) -> tuple[Ints, Ints]:
         """Return two int64[N] arrays: when each node joined the cluster, and when it was removed or NEVER."""
-        times = np.full((2, self.state.node_count), NEVER)
-        for at_ns, chosen in zip(times, (self._where("NODE_ADDED"), self._where("NODE_REMOVED")), strict=True):
-            at_ns[self._node[chosen]] = self._time[chosen]
-        return times[0], times[1]
+        return self._node_times("NODE_ADDED"), self._node_times("NODE_REMOVED")
+
+    def _node_times(self, event_type: str) -> Ints:
+        """Return int64[N]: the time of each node's event of this type, or NEVER."""
+        at_ns = np.full(self.state.node_count, NEVER)
+        chosen = self._where(event_type)
+        at_ns[self._node[chosen]] = self._time[chosen]
+        return at_ns
 
     def node_counts(self, event_type: str) -> Ints:
         """Return int64[N]: the number of journal entries of one event type for each node."""
@@ -292,7 +298,7 @@ class History:
 
         # An outage ends whenever the node becomes ready. If the node is not ready in the end, which is when its signs
         # add up to 0, its last outage ends with its removal or never.
-        ends_ready = np.bincount(node, sign, len(joined_ns))[present] > 0
+        ends_ready = np.bincount(node, weights=sign, minlength=len(joined_ns))[present] > 0
         open_nodes = present[~ends_ready]
         end_node = np.append(node[sign > 0], open_nodes)
         end_ns = np.append(at_ns[sign > 0], removed_ns[open_nodes])

@@ -278,6 +278,7 @@ class RecordedLoad(metaclass=SuggestsConstructors):
         incomplete = [str(name) for name in frame.columns[frame.isna().any()]]
         loads = {}
         for name, series in frame.items():
+            # An explicit rule suppresses the warning of each series. One warning for all of them follows below.
             rule = "hold" if gaps is None and str(name) in incomplete else gaps
             try:
                 loads[str(name)] = cls(series, cpu_per_unit=cpu_per_unit, gaps=rule)
@@ -389,13 +390,13 @@ def _samples(series: pd.Series[Any]) -> tuple[Ints, Floats]:
             f"load: the value at {series.index[negative[0]]} is {values[negative[0]]:g}; expected 0 or more"
         )
     times_ns = _index_ns(series.index)
-    # Samples with the same time must agree. `first` has the first sample of each distinct time, and `groups` has the
-    # distinct time of each sample.
-    distinct_ns, first, groups = np.unique(times_ns, return_index=True, return_inverse=True)
-    conflicts = np.flatnonzero(~np.isclose(values, values[first][groups], equal_nan=True))
+    # Each sample must agree with the first sample that has the same time.
+    distinct_ns, first_sample, time_of_sample = np.unique(times_ns, return_index=True, return_inverse=True)
+    value_by_time = values[first_sample]
+    conflicts = np.flatnonzero(~np.isclose(values, value_by_time[time_of_sample], equal_nan=True))
     if conflicts.size:
         raise InputError(f"load: the series has different values at {series.index[conflicts[0]]}. Sum or average them.")
-    return distinct_ns - distinct_ns[0], values[first]
+    return distinct_ns - distinct_ns[0], value_by_time
 
 
 def _index_ns(index: pd.Index[Any]) -> Ints:
@@ -469,4 +470,5 @@ def _filled(times_ns: Ints, values: Floats, gaps: Gaps) -> Floats:
         return np.asarray(np.interp(times_ns, times_ns[valid], values[valid]))
     # For each sample, the position in `valid` of the last valid sample at or before it.
     previous = np.searchsorted(valid, np.arange(len(values)), side="right") - 1
-    return values[valid[np.maximum(previous, 0)]]
+    source = valid[np.maximum(previous, 0)]
+    return values[source]

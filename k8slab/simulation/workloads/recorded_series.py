@@ -85,7 +85,7 @@ class RecordedSeries:
         last_ns = max(int(at_ns.max()) for at_ns in times)
         first_ns = min(int(at_ns.min()) for at_ns in times)
         previous_ns = max(int(at_ns.max(where=at_ns < last_ns, initial=first_ns)) for at_ns in times)
-        return 2 * last_ns - previous_ns
+        return last_ns + (last_ns - previous_ns)
 
     def containers(self, series: int, resource: str) -> Containers:
         """Return the containers of a series, or `NO_CONTAINERS`."""
@@ -182,8 +182,12 @@ class RecordedSeries:
             if not isinstance(part, Deployment | StatefulSet):
                 continue
             owner = world.workloads.owner(part.name)
-            needs_load = part.name in scaled and owner not in world.usage.loads_by_owner and self.usage.subject == "pod"
-            if not (part.name in assumed or needs_load) or (cores := self._total_cores(owner, part)) is None:
+            has_load = owner in world.usage.loads_by_owner
+            needs_load = part.name in scaled and not has_load and self.usage.subject == "pod"
+            if part.name not in assumed and not needs_load:
+                continue
+            cores = self._total_cores(owner, part)
+            if cores is None:
                 continue
             if self.follows_age and len(cores.at_ns) > 1:
                 # A load cannot depend on the age of a pod, so each pod follows the samples.
@@ -197,29 +201,33 @@ class RecordedSeries:
     def _total_cores(self, owner: int, part: Deployment | StatefulSet) -> Samples | None:
         """Return the CPU that all pods of a workload use, or None if that was not measured."""
         track = self.usage._tracks[CPU]
-        # The total is the sum of the measured pods if their times are known. Otherwise it is the usage of one pod, from
-        # the workload's own series or from the mean of its pods, times the replicas.
         scale = float(parse_quantity(part.requests.get(CPU, 0))) if track.is_fraction else 1.0
-        usage = self._workloads.get(owner, {}).get(CPU)
-        number = self._number(part.name, part.namespace) if self.usage.subject == "workload" else -1
-        if usage is not None and not self.follows_age:
-            return usage.total._replace(value=usage.total.value * scale)
-        if usage is None and number < 0:
+        measured_pods = self._workloads.get(owner, {}).get(CPU)
+        if measured_pods is not None and not self.follows_age:
+            return measured_pods.total._replace(value=measured_pods.total.value * scale)
+
+        # In the other cases, only the usage of one pod is known, and it is multiplied by the replicas.
+        if measured_pods is not None:
+            per_pod = measured_pods.mean  # Ages do not tell which of the recorded pods ran together.
+        elif self.usage.subject == "workload" and (number := self._number(part.name, part.namespace)) >= 0:
+            per_pod = samples_of(track, number)
+        else:
             return None
-        # Without times, it is unknown which of the recorded pods ran together.
-        per_pod = samples_of(track, number) if usage is None else usage.mean
         return per_pod._replace(value=per_pod.value * scale * part.replicas) if len(per_pod.at_ns) else None
 
     def assign(self, world: World, pod_rows: Ints) -> Assignment:
         """Find the series of each pod by its own name, or by the name of its job or workload."""
         pods = world.state.pod_columns(pod_rows)
-        owners = world.state.pod_owner[pod_rows]
         if self.usage.subject == "pod":
-            return Assignment(self._series_of_pods(pods, owners.tolist()), np.zeros_like(pod_rows), {})
+            owners = world.state.pod_owner[pod_rows].tolist()
+            return Assignment(self._series_of_pods(pods, owners), np.zeros_like(pod_rows), {})
         if self.usage.subject == "workload":
             return Assignment(self._find(_workloads(world, pod_rows), pods), np.zeros_like(pod_rows), {})
+        return self._assign_by_job(world, pod_rows, pods)
 
-        # The usage is by job. A pod's job is its Job workload, or else its job label, its gang or its own name.
+    def _assign_by_job(self, world: World, pod_rows: Ints, pods: PodColumns) -> Assignment:
+        """Find each pod's job: its Job workload, or else its job label, its gang or its own name."""
+        owners = world.state.pod_owner[pod_rows]
         specs = {owner: world.workloads.spec(owner) for owner in np.unique(owners[owners >= 0]).tolist()}
         jobs = {owner: spec for owner, spec in specs.items() if spec.kind == "Job"}
         listed = zip(owners.tolist(), _labels(pods, JOB), _labels(pods, GANG), pods.names, strict=True)
@@ -274,6 +282,7 @@ def _pod_owners(key: str, part: _Controlled) -> list[PodOwner]:
 
 def _singles_out(part: _Controlled, names: list[str]) -> bool:
     """Return whether the names select only some of a workload's simulated pods. The usage is then for these alone."""
+    # A run names the pods that it creates NAME-0, NAME-1 and so on.
     prefix = f"{part.name.rpartition('/')[2]}-"
     are_simulated = all(name.rpartition("/")[2].removeprefix(prefix).isdigit() for name in names)
     if isinstance(part, Imported) or not are_simulated:
@@ -303,6 +312,8 @@ def _workloads(world: World, pod_rows: Ints) -> list[str | None]:
 
 def _shares(series: Ints, requests: Ints) -> Floats:
     """Return each pod's share of the requests of its series, or an equal share if its pods request nothing."""
-    # The shift by 1 makes room for series -1, the pods without samples.
-    totals = np.bincount(series + 1, requests)[series + 1]
-    return np.asarray(np.where(totals > 0, requests / np.maximum(totals, 1), 1 / np.bincount(series + 1)[series + 1]))
+    group = series + 1  # np.bincount does not accept the series -1 of the pods without samples.
+    requests_of_group = np.bincount(group, weights=requests)[group]
+    size_of_group = np.bincount(group)[group]
+    by_requests = requests / np.maximum(requests_of_group, 1)
+    return np.asarray(np.where(requests_of_group > 0, by_requests, 1 / size_of_group))

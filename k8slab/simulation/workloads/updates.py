@@ -209,13 +209,14 @@ def _strategy(strategy: Strategy, update: WorkloadUpdate) -> Strategy:
 def with_hash_labels(parts: Sequence[Part], updates: Sequence[WorkloadUpdate]) -> list[Part]:
     """Give the Deployments that will be updated the label pod-template-hash, which matchLabelKeys may name."""
     names = {update.workload for update in updates}
-    return [
-        # The first of HASH_LABELS is pod-template-hash.
-        replace(part, labels={HASH_LABELS[0]: "1", **part.labels})
-        if isinstance(part, Deployment) and not isinstance(part, Imported) and part.name in names
-        else part
-        for part in parts
-    ]
+    template_hash_label = HASH_LABELS[0]
+    labeled: list[Part] = []
+    for part in parts:
+        if isinstance(part, Deployment) and not isinstance(part, Imported) and part.name in names:
+            labeled.append(replace(part, labels={template_hash_label: "1", **part.labels}))
+        else:
+            labeled.append(part)
+    return labeled
 
 
 class Updater:

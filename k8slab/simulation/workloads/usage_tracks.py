@@ -75,12 +75,14 @@ class SampleTimes(NamedTuple):
         intervals = np.diff(at_ns)
         expiry_ns = np.append(at_ns[1:], NEVER)
         is_regular = len(at_ns) >= _SAMPLES_OF_A_MEASUREMENT and _lower_median(intervals) == self.step_ns
+        is_measured = self.is_dated or is_regular
         # A table that was written by hand has a row only where a value changes.
-        if not self.step_ns or not (self.is_dated or is_regular or is_replaced):
+        if not self.step_ns or not (is_measured or is_replaced):
             return expiry_ns
         step_ns = _lower_median(intervals) if len(at_ns) >= _SAMPLES_FOR_OWN_STEP else self.step_ns
-        is_last = np.append((intervals > _GAP_STEPS * step_ns) & (self.is_dated or is_regular), True)
-        expiry_ns[is_last] = at_ns[is_last] + step_ns
+        precedes_gap = (intervals > _GAP_STEPS * step_ns) & is_measured
+        lasts_one_step = np.append(precedes_gap, True)  # The appended entry is for the last sample.
+        expiry_ns[lasts_one_step] = at_ns[lasts_one_step] + step_ns
         return expiry_ns
 
     def expiries_ns(self, parts: Sequence[Samples]) -> list[Ints]:
@@ -107,7 +109,8 @@ def common_times(parts: Sequence[Samples]) -> Ints:
 def current_samples(at_ns: Ints, expiry_ns: Ints, times_ns: Ints) -> tuple[Ints, Ints]:
     """Return the positions in `times_ns` at which a series counts, and its sample at each."""
     # Take the times within the life of the series, find the latest sample at each, and drop the expired samples.
-    positions = np.arange(*np.searchsorted(times_ns, [at_ns[0], expiry_ns[-1]]))
+    start, stop = np.searchsorted(times_ns, [at_ns[0], expiry_ns[-1]])
+    positions = np.arange(start, stop)
     samples = np.searchsorted(at_ns, times_ns[positions], side="right") - 1
     is_current = times_ns[positions] < expiry_ns[samples]
     return positions[is_current], samples[is_current]
@@ -156,31 +159,27 @@ class SortedUsage(NamedTuple):
 
 def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUsage:
     """Sort the samples of a resource by name and time, and add up the containers of each name."""
-    container_count = len(samples.containers)
     keys, track = _sorted_series(samples, resource, start_s)
-    # Without containers, each key is the number of a name. The names without samples get empty series.
-    if container_count == 1 and not samples.containers[0]:
-        first = track.first[np.searchsorted(keys, np.arange(len(samples.names) + 1))]
-        return SortedUsage(track._replace(first=first), {}, [])
-
-    # Group the series by name, and then by container.
-    sampling = SampleTimes.of(track.first, track.at_ns, samples.clock == "date")
-    parts_by_name: list[dict[str, Samples]] = [{} for _ in samples.names]
-    for series, key in enumerate(keys.tolist()):
-        parts_by_name[key // container_count][samples.containers[key % container_count]] = samples_of(track, series)
+    names_containers = len(samples.containers) != 1 or bool(samples.containers[0])
+    if not names_containers:
+        # Each key is then the number of a name. A name without samples starts where the next one does, so it is empty.
+        series_of_name = np.searchsorted(keys, np.arange(len(samples.names) + 1))
+        return SortedUsage(track._replace(first=track.first[series_of_name]), {}, [])
 
     # Add up the real containers of each name. A name without any keeps the total of its pod or its pause container.
+    sampling = SampleTimes.of(track.first, track.at_ns, samples.clock == "date")
     totals = []
     containers = {}
     skipped = 0
-    for number, parts in enumerate(parts_by_name):
+    for number, parts in enumerate(_parts_by_name(samples, keys, track)):
         named = {name: parts[name] for name in sorted(parts) if name not in _NOT_CONTAINERS}
         if named:
             total, containers[number] = _add_up(named, sampling, lingers=resource == MEMORY and sampling.is_dated)
+            skipped += len(parts) - len(named)
         else:
             total = parts.get("") or parts.get("POD") or Samples(track.at_ns[:0], track.value[:0])
+            skipped += max(len(parts) - 1, 0)
         totals.append(total)
-        skipped += max(len(parts) - max(len(named), 1), 0)
     notices = []
     if skipped:
         message = (
@@ -189,6 +188,16 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
         )
         notices.append(Notice("skipped-usage", message, skipped))
     return SortedUsage(as_track(totals, track.is_fraction), containers, notices)
+
+
+def _parts_by_name(samples: UsageSamples, keys: Ints, track: Track) -> list[dict[str, Samples]]:
+    """Group the result of `_sorted_series`: for each name, return the series of each of its containers."""
+    parts_by_name: list[dict[str, Samples]] = [{} for _ in samples.names]
+    for series, key in enumerate(keys.tolist()):
+        name_number, container_number = divmod(key, len(samples.containers))
+        container = samples.containers[container_number]
+        parts_by_name[name_number][container] = samples_of(track, series)
+    return parts_by_name
 
 
 def _add_up(parts: dict[str, Samples], sampling: SampleTimes, lingers: bool) -> tuple[Samples, ContainerRows]:
@@ -205,13 +214,16 @@ def _add_up(parts: dict[str, Samples], sampling: SampleTimes, lingers: bool) -> 
         row[positions] = part.value[samples]
         # An init container has freed its memory before the main container starts, but seems to overlap with it,
         # because Prometheus repeats its last sample. So it does not count while the main container has samples.
-        if (
-            lingers
-            and part.at_ns[0] <= main_times_ns[0]
-            and part.at_ns[-1] < min(main_times_ns[0] + _LOOKBACK_NS, main_times_ns[-1])
-        ):
+        if lingers and _is_init_container(part.at_ns, main_times_ns):
             row[np.isin(times_ns, main_times_ns)] = np.nan
     return Samples(times_ns, np.nansum(values, axis=0)), ContainerRows(tuple(parts), values)
+
+
+def _is_init_container(times_ns: Ints, main_times_ns: Ints) -> bool:
+    """Return whether a container's samples start first, and end soon after the main container's samples start."""
+    starts_first = times_ns[0] <= main_times_ns[0]
+    ends_early = times_ns[-1] < min(main_times_ns[0] + _LOOKBACK_NS, main_times_ns[-1])
+    return bool(starts_first and ends_early)
 
 
 def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tuple[Ints, Track]:

@@ -57,7 +57,8 @@ class MeasuredLoad(RecordedLoad):
         self.times_ns = np.append(0, cores.at_ns[first + 1 :])
         self.cpu_milli = np.rint(cores.value[first:] * 1000).astype(np.int64)
         # The last sample lasts as long as the one before it.
-        self.duration_ns = int(self.times_ns[-1] + np.diff(self.times_ns[-2:]).sum())
+        last_interval_ns = self.times_ns[-1] - self.times_ns[-2] if len(self.times_ns) > 1 else 0
+        self.duration_ns = int(self.times_ns[-1] + last_interval_ns)
 
 
 class WorkloadUsage:
@@ -69,7 +70,8 @@ class WorkloadUsage:
     def __init__(self, track: Track, members: Sequence[int], sampling: SampleTimes) -> None:
         self._sampling = sampling
         # The samples of each recorded pod that has any, by the number of its series.
-        self._pods = {number: pod for number in members if len((pod := samples_of(track, number)).at_ns)}
+        by_number = {number: samples_of(track, number) for number in members}
+        self._pods = {number: pod for number, pod in by_number.items() if len(pod.at_ns)}
         pods = list(self._pods.values())
         times_ns = _thinned(common_times(pods), sampling.step_ns, max(len(pod.at_ns) for pod in pods))
 
@@ -96,11 +98,9 @@ class WorkloadUsage:
         taken = set(present)
         gone = [life for number, life in self._lives.items() if number not in taken]
         if self._sampling.step_ns and gone and chains:
-            gone = _prepend(chains, gone, self._sampling.step_ns)
-            # The same search in reversed time finds the successors, for a dump that is older than the samples.
-            chains = [_reversed(chain) for chain in chains]
-            _prepend(chains, _reversed(gone), self._sampling.step_ns)
-            chains = [_reversed(chain) for chain in chains]
+            unused = _prepend(chains, gone, self._sampling.step_ns)
+            # The pods of a dump that is older than the samples also have successors.
+            chains = _with_appended(chains, unused, self._sampling.step_ns)
         return [self._segments(chain) for chain in chains]
 
     def _segments(self, chain: list[_Life]) -> tuple[Segment, ...]:
@@ -121,7 +121,7 @@ class WorkloadUsage:
             segments.append(Segment(life.series, life.from_ns))
             covered_ns = life.until_ns
         # Other pods still have samples when the last life ends.
-        if int(self.mean.at_ns[-1]) - covered_ns >= 0:
+        if int(self.mean.at_ns[-1]) >= covered_ns:
             segments.append(Segment(MEAN, covered_ns))
         return tuple(segments)
 
@@ -129,9 +129,8 @@ class WorkloadUsage:
         """Return the series of a pod with these segments."""
         sources = [self.mean if item.source == MEAN else self._pods[item.source] for item in segments]
         at_ns, rows = _splice([source.at_ns for source in sources], segments)
-        return Samples(
-            at_ns, np.concatenate([item.value[source_rows] for item, source_rows in zip(sources, rows, strict=True)])
-        )
+        values = [source.value[source_rows] for source, source_rows in zip(sources, rows, strict=True)]
+        return Samples(at_ns, np.concatenate(values))
 
     def containers(self, segments: Sequence[Segment], containers_of: Callable[[int], Containers]) -> Containers:
         """Return the containers that add up to `samples(segments)`, unless a pod's samples name none."""
@@ -201,6 +200,13 @@ def _prepend(chains: list[list[_Life]], gone: list[_Life], step_ns: int) -> list
     return unused
 
 
+def _with_appended(chains: list[list[_Life]], gone: list[_Life], step_ns: int) -> list[list[_Life]]:
+    """Return the chains with the lives in `gone` added at their ends. This is `_prepend` in reversed time."""
+    mirrored = [_reversed(chain) for chain in chains]
+    _prepend(mirrored, _reversed(gone), step_ns)
+    return [_reversed(chain) for chain in mirrored]
+
+
 def _reversed(lives: list[_Life]) -> list[_Life]:
     """Mirror lives in time, so that their ends become their starts. Applying this twice restores them."""
     return [_Life(life.series, -life.until_ns, -life.from_ns) for life in reversed(lives)]
@@ -216,8 +222,10 @@ def _splice(times: Sequence[Ints], segments: Sequence[Segment]) -> tuple[Ints, l
     for at_ns, segment, until_ns in zip(times, segments, ends_ns, strict=True):
         # A segment takes the sample that holds at its start, moved to that start, and all samples until its end.
         first = max(int(np.searchsorted(at_ns, segment.from_ns, side="right")) - 1, 0)
-        rows.append(np.arange(first, np.searchsorted(at_ns, until_ns)))
-        spliced.append(np.maximum(at_ns[rows[-1]], segment.from_ns))
+        stop = np.searchsorted(at_ns, until_ns)
+        source_rows = np.arange(first, stop)
+        rows.append(source_rows)
+        spliced.append(np.maximum(at_ns[source_rows], segment.from_ns))
     return np.concatenate(spliced), rows
 
 

@@ -157,7 +157,8 @@ class _PoolReader:
         labels = template.inside("metadata").pairs("labels") or {}
         choices = self._label_choices(pool, requirements, labels, members.values())
         # The pool is unusable if its requirements exclude every type, every value of a label, or every zone.
-        if not (types and all(choices.values())) or (on_zones and self._cluster.zones and not zones):
+        excludes_all_zones = on_zones and self._cluster.zones and not zones
+        if not types or not all(choices.values()) or excludes_all_zones:
             self._report.add("no-instance-type", pool.name)
             return None
         if template.inside("metadata", "annotations").get(DO_NOT_DISRUPT) in ("true", True):
@@ -279,9 +280,10 @@ class _PoolReader:
             capacity_type = member_labels.get(CAPACITY_TYPE, _ON_DEMAND)
             zone_name = member_labels.get(ZONE, "")
             found = candidates.get((type_name, capacity_type, zone_name), [])
-            shared = [sum(group.labels[key] == member_labels.get(key) for key in own) for group in found]
             if found:
-                self.group_of_row[row] = found[shared.index(max(shared))].name
+                agreeing_counts = [sum(group.labels[key] == member_labels.get(key) for key in own) for group in found]
+                best = agreeing_counts.index(max(agreeing_counts))
+                self.group_of_row[row] = found[best].name
 
     def _with_bounds(
         self, converted: NodePool, pool: ApiObject, types: list[InstanceType], unmanaged: list[int]
@@ -333,12 +335,20 @@ def _candidate_values(rules: list[Requirement], selected: list[Requirement], in_
     """
     if listed := [value for rule in rules if rule.operator == "In" for value in rule.values]:
         return listed
-    # Karpenter draws a random number within the bounds unless a pod names a value.
-    named = [rule for rule in (*rules, *selected) if rule.key == rules[0].key]
-    bounds = [(rule.operator, value) for rule in named if rule.operator in ("Gt", "Lt") for value in rule.values]
-    # For each bound, offer the nearest number that satisfies it.
-    numbers = [str(int(value) + (1 if operator == "Gt" else -1)) for operator, value in bounds if value.isdecimal()]
-    return ["0", *numbers, *(value for rule in named if rule.operator == "In" for value in rule.values), *in_use]
+    # Karpenter draws a random number within the pool's bounds unless a pod names a value. Here, "0" stands for such a
+    # number, and each bound adds the nearest number that satisfies it.
+    nearest_to_bounds: list[str] = []
+    named_by_pods: list[str] = []
+    key = rules[0].key
+    for rule in (*rules, *selected):
+        if rule.key != key:
+            continue
+        if rule.operator == "In":
+            named_by_pods.extend(rule.values)
+        elif rule.operator in ("Gt", "Lt"):
+            step = 1 if rule.operator == "Gt" else -1
+            nearest_to_bounds.extend([str(int(bound) + step) for bound in rule.values if bound.isdecimal()])
+    return ["0", *nearest_to_bounds, *named_by_pods, *in_use]
 
 
 def _requirements(pool: ApiObject) -> list[Requirement]:
