@@ -241,7 +241,9 @@ class CorrelatedFailures(Fault):
         # The empty array lets the concatenation work without any group.
         nodes = np.concatenate([*targets.groups(self.label), np.zeros(0, dtype=np.int64)])
         at_ns = draw_poisson_times(len(nodes) / self.ns("mtbf"), until_ns, rng)
-        return at_ns, nodes[rng.integers(0, len(nodes), len(at_ns))] if len(at_ns) else nodes[:0]
+        if not len(at_ns):
+            return at_ns, nodes[:0]
+        return at_ns, nodes[rng.integers(0, len(nodes), len(at_ns))]
 
 
 class ListedEvent(NamedTuple):
@@ -323,7 +325,8 @@ class ListedFailures(Fault):
                 raise UnknownName("key", key, self._KEYS, hint, likely="label" if key == "zone" else None)
         if "at" not in event:
             raise InputError(f"{where}: missing 'at'; expected a time such as '10m'")
-        if ("node" in event) == ("label" in event) or ("label" in event) != ("value" in event):
+        target_keys = {key for key in ("node", "label", "value") if key in event}
+        if target_keys not in ({"node"}, {"label", "value"}):
             raise InputError(f"{where}: {dict(event)}; expected either a node, or a label and its value")
         effect = event.get("effect", "down")
         if effect not in EFFECTS:
@@ -659,8 +662,8 @@ KINDS: Final[dict[str, type[Fault]]] = {
 
 def _expand_groups(groups: Sequence[Ints], index: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:
     """Return one fault for each node of each affected group. `index` has the group of each outage."""
-    # `size` has the number of nodes in each outage. Without groups, `index` is empty too.
-    size = np.array([len(group) for group in groups], dtype=np.int64)[index] if len(groups) else index
+    size_by_group = np.array([len(group) for group in groups], dtype=np.int64)
+    size = size_by_group[index]  # the number of nodes in each outage
     rows = np.concatenate([*(groups[group] for group in index.tolist()), np.zeros(0, dtype=np.int64)])
     return fault_times(np.repeat(start, size), effect, rows, np.repeat(duration, size))
 
@@ -682,16 +685,19 @@ def _neighborhoods(groups: Sequence[Ints], failed: Ints) -> tuple[Ints, Ints, An
     group_start = np.cumsum(group_size) - group_size
 
     # Look up each failed node in `nodes` to find its group.
-    by_row = np.argsort(nodes)
-    position_of_failed = by_row[np.searchsorted(nodes[by_row], failed)]
-    group = group_of_position[position_of_failed]
+    positions_by_row = np.argsort(nodes)
+    rank_of_failed = np.searchsorted(nodes[positions_by_row], failed)
+    position_of_failed = positions_by_row[rank_of_failed]
+    group_of_failure = group_of_position[position_of_failed]
 
-    # Repeat each failure once per member of its group. `offset` counts 0, 1, ... within each failure.
-    count = group_size[group]
-    failure = np.repeat(np.arange(len(failed)), count)
-    offset = np.arange(len(failure)) - np.repeat(np.cumsum(count) - count, count)
-    member = nodes[group_start[group][failure] + offset]
-    return failure, member, member == failed[failure]
+    # Each failure has one pair per member of its group. In the example, `member_number` is [0, 1, 0].
+    pair_count = group_size[group_of_failure]
+    first_pair = np.cumsum(pair_count) - pair_count
+    failure_of_pair = np.repeat(np.arange(len(failed)), pair_count)
+    member_number = np.arange(len(failure_of_pair)) - first_pair[failure_of_pair]
+    group_of_pair = group_of_failure[failure_of_pair]
+    member = nodes[group_start[group_of_pair] + member_number]
+    return failure_of_pair, member, member == failed[failure_of_pair]
 
 
 def _rate(probability: float, every_ns: int) -> float:

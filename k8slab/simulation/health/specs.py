@@ -521,9 +521,10 @@ class _HealthControllers:
         if not self._slow:
             return
         rows = starts.pod_rows
-        nodes = self._world.state.pod_node[starts.pod_rows].tolist()
-        for index in [index for index, node in enumerate(nodes) if node in self._slow]:
+        for index, node in enumerate(self._world.state.pod_node[rows].tolist()):
+            if node not in self._slow:
+                continue
             start_ns = int(starts.start_ns[index])
             probes = self._probes_of(int(rows[index]))
-            if probes is not None and start_ns < NEVER and probes.time_out_at(self._slow[nodes[index]]):
+            if probes is not None and start_ns < NEVER and probes.time_out_at(self._slow[node]):
                 self.prober.fall_ill(rows[index : index + 1], start_ns)

@@ -86,8 +86,11 @@ class LoopInputs:
         needs_python = state.pod_owner >= 0
         needs_python[members] |= self._parts.model.irregular_pods(members, first)
         self.handled: Mask = (table.min_count[: table.count] == size) & ~table.per_job(np.logical_or, needs_python)
-        self.rows: Ints = members[self.handled[job_of[members]]]
-        self.staggered = self.rows[self._staggered_jobs()[job_of[self.rows]]]
+        job_of_member = job_of[members]
+        self.rows: Ints = members[self.handled[job_of_member]]
+        is_staggered_job = self._staggered_jobs()
+        job_of_row = job_of[self.rows]
+        self.staggered = self.rows[is_staggered_job[job_of_row]]
 
         shape = self._read_shapes(members, first, size)
         order = _initial_order(self._parts, scheduler.progress)
@@ -135,7 +138,8 @@ class LoopInputs:
         jobs = slice(len(first))
 
         # Each key is an array with one value per job. Jobs that agree in all keys have the same shape.
-        node_class = self._parts.model.needs.node_class[members[first]]
+        first_pod = members[first]
+        node_class = self._parts.model.needs.node_class[first_pod]
         keys = [*table.total[jobs].T, node_class, table.topology[jobs], table.priority[jobs], self.handled]
         if len(members) > len(first):
             # Only the last pod of a handled gang can differ, so it and the total determine all requests.
@@ -147,7 +151,8 @@ class LoopInputs:
 
         # `_singles` gets one pod for each handled shape that consists of a single pod, by ascending priority. Only such
         # jobs can preempt.
-        singles = table.leaders(samples[(size[samples] == 1) & self.handled[samples]])
+        is_handled_single = (size[samples] == 1) & self.handled[samples]
+        singles = table.leaders(samples[is_handled_single])
         self._singles = singles[np.argsort(self._world.state.pod_priority[singles], kind="stable")]
         return np.asarray(shape, dtype=np.int64)
 
@@ -226,16 +231,18 @@ class LoopInputs:
         expected_ns = progress.time_to_do_ns(pods, estimate_ns[job_of])
         estimate_ns = estimate_ns.copy()
         estimate_ns[job_of] = expected_ns
-        # The loop has one estimate for each job, so Python must handle the pods whose estimate differs from their
-        # job's.
-        loop.conditions.stop_pods[pods[expected_ns != estimate_ns[job_of]]] = True
+        # The loop has one estimate per job. If the pods of a job differ, the assignment has kept that of the last one,
+        # and Python must handle the others.
+        differs_from_job = expected_ns != estimate_ns[job_of]
+        loop.conditions.stop_pods[pods[differs_from_job]] = True
         if loop.conditions.stop_pods[self._scheduler.waiting_rows].any():
             return None
 
         # An interrupted job is always expected to resume now, so its expected end moves with the time. The loop may
         # therefore use only shadow times (the times that backfilling reserves for a blocked job) before that end.
         running = loop.running.row[: loop.state.counts[loop_state.RUNNING]]
-        interrupted = running[progress.resume_ns[self._parts.table.job_of[running]] == NEVER]
+        job_of_running = self._parts.table.job_of[running]
+        interrupted = running[progress.resume_ns[job_of_running] == NEVER]
         first_moving_ns = int(loop.state.expected_ns[interrupted].min(initial=NEVER))
         return loop._replace(
             jobs=jobs._replace(lifetime_ns=lifetime_ns, estimate_ns=estimate_ns),
@@ -272,19 +279,26 @@ class LoopInputs:
         """Return bool[P]: the pods whose events Python must handle."""
         state = self._world.state
         job_of = self._jobs.job_of
-        # Pods that were added after these inputs stay True. Those without a job index the appended entry.
+        # Pods that were added after these inputs stay True.
         stops = np.ones(state.pod_count, dtype=np.bool_)
-        stops[: len(job_of)] = ~np.append(self.handled, False)[job_of]
+        is_handled_by_job = np.append(self.handled, False)  # The appended entry is for the job -1, which means none.
+        stops[: len(job_of)] = ~is_handled_by_job[job_of]
+
         # A gang that has started in part cannot wait as a whole.
-        started = self.staggered[state.pod_last_node[self.staggered] >= 0]
-        stops[self.staggered[np.isin(job_of[self.staggered], job_of[started])]] = True
+        staggered = self.staggered
+        job_of_staggered = job_of[staggered]
+        started_jobs = job_of_staggered[state.pod_last_node[staggered] >= 0]
+        stops[staggered[np.isin(job_of_staggered, started_jobs)]] = True
+
         stops |= is_terminating(state)
         stops |= self._world.kubelets.at_risk() & (state.pod_node < 0)
+
         # If one pod of a job is on a stop node, Python handles all bound pods of that job.
         if stop_nodes.any():
-            jobs = self._parts.table.jobs_of(bound)
-            on_stop_node = stop_nodes[state.pod_node[bound]]
-            stops[bound[np.isin(jobs, jobs[on_stop_node])]] = True
+            job_of_bound = self._parts.table.jobs_of(bound)
+            is_on_stop_node = stop_nodes[state.pod_node[bound]]
+            stopped_jobs = job_of_bound[is_on_stop_node]
+            stops[bound[np.isin(job_of_bound, stopped_jobs)]] = True
         return stops
 
     def _new_state(self, conditions: Conditions, bound: Ints) -> LoopState:

@@ -146,7 +146,7 @@ class Cloud:
         # The group of each node row, or -1. It may be longer than the number of nodes; see `group_of`.
         self._group_of = self._initial_groups()
         for row in np.flatnonzero(self._group_of >= 0).tolist():
-            self._add_lease(Lease(int(self._group_of[row]), 0, 0, NEVER, row))
+            self._add_lease(Lease(group=int(self._group_of[row]), launched_ns=0, joined_ns=0, node_row=row))
         self._check_sizes()
 
     def _initial_groups(self) -> Codes32:
@@ -181,8 +181,11 @@ class Cloud:
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:
         """The node groups. After an update of a DaemonSet or of a price, this is a new tuple."""
+        if not self._has_daemons:
+            return self._groups
         # An update replaces the spec of a DaemonSet, so comparing identities finds it.
-        if self._has_daemons and not all(map(is_, current := _daemon_sets(self._world), self._daemon_sets)):
+        current = _daemon_sets(self._world)
+        if not all(map(is_, current, self._daemon_sets)):
             self._daemon_sets = current
             self._groups = tuple(
                 replace(managed, template=replace(managed.template, overhead=_overhead(group, self._world)))
@@ -245,7 +248,9 @@ class Cloud:
             lease.end = TIMED_OUT
             self._upcoming[lease.group] -= 1
         if timed_out:
-            self._booting = [entry for entry in self._booting if entry[2].ended_ns == NEVER]
+            self._booting = [
+                (join_ns, number, lease) for join_ns, number, lease in self._booting if lease.ended_ns == NEVER
+            ]
             heapq.heapify(self._booting)
             counts = np.bincount([lease.group for lease in timed_out], minlength=len(self.groups))
             failures += [
@@ -305,7 +310,7 @@ class Cloud:
         joins: list[JoiningNode] = []
         # A copy, because the names are only predicted here.
         counters = [*self._name_counters]
-        row = self._state.node_count
+        first_row = self._state.node_count
         for at_ns, _, lease in sorted(entry for entry in self._booting if entry[0] < before_ns):
             template = self.groups[lease.group].template
             # A join needs Python if it creates DaemonSet pods or GPU devices, or coincides with the previous join.
@@ -315,8 +320,10 @@ class Cloud:
             # The interval must also end when the new node's first fault or warning is due.
             if self._world.on_join:
                 name = self._new_name(lease.group, counters)
-                node = row + len(joins), name, {**template.labels, HOSTNAME: name}, at_ns  # the arguments of `predict`
-                before_ns = min(before_ns, *(watcher.predict(*node) for watcher in self._world.on_join))
+                node_row = first_row + len(joins)
+                labels = {**template.labels, HOSTNAME: name}
+                for watcher in self._world.on_join:
+                    before_ns = min(before_ns, watcher.predict(node_row, name, labels, at_ns))
             joins.append(JoiningNode(at_ns, template))
         return joins, before_ns
 
@@ -324,8 +331,10 @@ class Cloud:
         """Allocate rows for the next `count` nodes. The caller marks them as alive in the state."""
         if not count:
             return
-        times_ns, _, leases = zip(*[heapq.heappop(self._booting) for _ in range(count)], strict=True)
-        rows = self._add([*leases], [*times_ns], there=False)
+        entries = [heapq.heappop(self._booting) for _ in range(count)]
+        times_ns = [at_ns for at_ns, _, _ in entries]
+        leases = [lease for _, _, lease in entries]
+        rows = self._add(leases, times_ns, there=False)
         for watcher in self._world.on_join:
             for position, at_ns in enumerate(times_ns):
                 watcher.joined(rows[position : position + 1], at_ns)
@@ -338,7 +347,8 @@ class Cloud:
     def run_once(self, now_ns: int) -> None:
         joining = []
         while self._booting and self._booting[0][0] <= now_ns:
-            joining.append(heapq.heappop(self._booting)[2])
+            _, _, lease = heapq.heappop(self._booting)
+            joining.append(lease)
         for group in sorted({lease.group for lease in joining}):
             leases = [lease for lease in joining if lease.group == group]
             rows = self._add(leases, [now_ns] * len(leases), there=True)

@@ -323,7 +323,8 @@ class ClusterAutoscaler:
         '2m'
         """
         parsed = parse_flags(flags)
-        for word in parsed.unknown:
+        if parsed.unknown:
+            word = parsed.unknown[0]
             hint = "" if word.startswith("-") else "A boolean flag takes its value after =, as in --flag=false."
             raise UnknownName("flag", word.partition("=")[0], [f"--{name}" for name in KNOWN_FLAGS], hint)
         if parsed.invalid:
@@ -534,14 +535,10 @@ def parse_groups(
                     )
             try:
                 instance_type = entry["instance_type"]
-                groups.append(
-                    NodeGroup(
-                        **{
-                            **entry,
-                            "instance_type": types[instance_type] if isinstance(instance_type, str) else instance_type,
-                        }
-                    )
-                )
+                if isinstance(instance_type, str):
+                    instance_type = types[instance_type]
+                arguments = {**entry, "instance_type": instance_type}
+                groups.append(NodeGroup(**arguments))
             except InputError as error:
                 raise InputError(f"{where}: {name}: {error}") from error
         else:

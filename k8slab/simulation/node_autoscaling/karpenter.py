@@ -101,8 +101,10 @@ class NodeBudget:
             if reason not in REASONS:
                 raise UnknownName("reason", reason, REASONS, f"In {self}.")
         try:
-            # As in the NodePool schema: not negative, and at most 100%.
-            if self.rule().allowed(100) < 0 or (str(self.nodes).endswith("%") and self.rule().allowed(100) > 100):
+            # As in the NodePool schema: not negative, and at most 100%. In a pool of 100 nodes, a count and a
+            # percentage both allow the number that is written.
+            number = self.rule().allowed(100)
+            if number < 0 or (str(self.nodes).endswith("%") and number > 100):
                 raise InputError('expected 0 or more, or "0%" to "100%"')
             if self.schedule is not None:
                 Cron.parse(str(self.schedule))
@@ -338,16 +340,18 @@ class NodePool:
             }
             if TYPE_LABEL in instance_type.labels:  # The spot and the on-demand type of a machine differ in name only.
                 labels[TYPE_LABEL] = instance_type.labels[TYPE_LABEL]
-            for number, zone in enumerate(self.zones or ("",)):
+            # Initial nodes are spread evenly over the zones. The first zones get the remainder.
+            zones = self.zones or ("",)
+            initial_count = initial.get(instance_type.name, 0) if is_first else 0
+            per_zone, remainder = divmod(initial_count, len(zones))
+            for number, zone in enumerate(zones):
                 name = f"{self.name}.{instance_type.name}{'.' + zone if zone else ''}{suffix}"
-                # Initial nodes are spread evenly over the zones. The first zones get the remainder.
-                share, rest = divmod(initial.get(instance_type.name, 0) if is_first else 0, len(self.zones) or 1)
                 groups.append(
                     NodeGroup(
                         name=name,
                         instance_type=instance_type,
                         max_size=MAX_GROUP_SIZE,
-                        initial=share + (number < rest),
+                        initial=per_zone + 1 if number < remainder else per_zone,
                         labels=labels,
                         taints=self.taints,
                         zone=zone,
@@ -598,8 +602,8 @@ class Karpenter:
         numbers = {pool.name: number for number, pool in enumerate(pools)}
         pool_of = [numbers[group.labels[POOL_LABEL]] for group in self.groups]
         capacity = [
-            pools[pool_index]._counted(self.groups[group_index].instance_type, schema)
-            for group_index, pool_index in enumerate(pool_of)
+            pools[pool_index]._counted(group.instance_type, schema)
+            for group, pool_index in zip(self.groups, pool_of, strict=True)
         ]
         offered = {name for group in self.groups for name in group.instance_type.resources}
         return KarpenterLoop(

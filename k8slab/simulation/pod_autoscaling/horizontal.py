@@ -342,16 +342,8 @@ class HorizontalAutoscaler(metaclass=SuggestsConstructors):
         with _error_context(self):
             _set(self, "metrics", self._listed_metrics() if self.target is None else self._target_metrics())
             self._split_behavior()
-            for direction in ("scale_up", "scale_down"):
-                if isinstance(getattr(self, direction), str | int | float):
-                    raise InputError(
-                        f"{direction}: {getattr(self, direction)!r}; expected a ScalingBehavior or a mapping of its "
-                        f'arguments, as in {direction}={{"window": "10m"}} or {direction}={{"select": "Disabled"}}'
-                    )
-                if getattr(self, direction) is not None:
-                    _set(
-                        self, direction, _coerce(ScalingBehavior, getattr(self, direction), direction, rules_arguments)
-                    )
+            self._convert_behavior("scale_up")
+            self._convert_behavior("scale_down")
             _set(self, "flags", _coerce(AutoscalerFlags, self.flags, "flags"))
             self.hpa()
         for metric in self._metrics:
@@ -394,6 +386,17 @@ class HorizontalAutoscaler(metaclass=SuggestsConstructors):
         for direction, rules in behavior_arguments(self.behavior).items():
             _set(self, direction, rules)
         _set(self, "behavior", None)
+
+    def _convert_behavior(self, direction: str) -> None:
+        """Replace the field `scale_up` or `scale_down` by a `ScalingBehavior`, unless it is None."""
+        value = getattr(self, direction)
+        if isinstance(value, str | int | float):
+            raise InputError(
+                f"{direction}: {value!r}; expected a ScalingBehavior or a mapping of its "
+                f'arguments, as in {direction}={{"window": "10m"}} or {direction}={{"select": "Disabled"}}'
+            )
+        if value is not None:
+            _set(self, direction, _coerce(ScalingBehavior, value, direction, rules_arguments))
 
     def hpa(self) -> HorizontalPodAutoscaler:
         """Return the spec as a `HorizontalPodAutoscaler`, which `KubernetesOrchestrator.autoscale` accepts."""

@@ -412,8 +412,9 @@ class SimulatedCluster:
         entries = ready.entries[:count]
         state = ready.hard_state
         if state is not None:
-            last = entries[-1].index if entries else min(member.store.hard_state.commit, state.commit)
-            state = state._replace(commit=min(state.commit, last))
+            # Without new entries, the commit index cannot advance beyond the stored one.
+            highest_commit = entries[-1].index if entries else member.store.hard_state.commit
+            state = state._replace(commit=min(state.commit, highest_commit))
         member.store.save(ready._replace(hard_state=state, snapshot=None, entries=entries))
 
     def restart(self, name: str) -> None:

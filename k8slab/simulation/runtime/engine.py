@@ -115,13 +115,7 @@ def new_world(
         if isinstance(part, Workload | PodStream):
             bare_pods.add(part, kubelets, usage)
         else:
-            # If a manifest replaces the template during the run, the workload starts with the earlier template.
-            initial_part = part.earlier[0] if isinstance(part, Imported) and part.is_applied_later else part
-            owner = workloads.add(workload_spec(initial_part, state.schema))
-            initializer.add(owner, part)
-            if isinstance(part, Imported) and part.rollout is not None:
-                old = tuple(workload_spec(earlier, state.schema) for earlier in part.earlier)
-                workloads.continue_rollout(owner, replace(part.rollout, old=old))
+            _add_workload(part, workloads, initializer, state.schema)
         if isinstance(part, Deployment | StatefulSet) and isinstance(part.load, RecordedLoad):
             warn_if_too_short(part.load, str(part), until_ns)
     initializer.initialize_existing(assign_owners(state, workloads, parts))
@@ -163,6 +157,22 @@ def new_world(
         parts,
         placer=pod_placer,
     )
+
+
+def _add_workload(
+    part: Deployment | StatefulSet | Job | DaemonSet,
+    workloads: WorkloadController,
+    initializer: _PodInitializer,
+    schema: ResourceSchema,
+) -> None:
+    """Register a workload, and continue the rollout that it has in a dump, if any."""
+    # If a manifest replaces the template during the run, the workload starts with the earlier template.
+    initial_part = part.earlier[0] if isinstance(part, Imported) and part.is_applied_later else part
+    owner = workloads.add(workload_spec(initial_part, schema))
+    initializer.add(owner, part)
+    if isinstance(part, Imported) and part.rollout is not None:
+        old = tuple(workload_spec(earlier, schema) for earlier in part.earlier)
+        workloads.continue_rollout(owner, replace(part.rollout, old=old))
 
 
 def may_need_filters(part: Part) -> bool:
@@ -334,8 +344,9 @@ class _BarePods:
     def _read_trace(self, workload: Workload) -> tuple[Workload, Ints, Ints]:
         """Return the pods of a trace that belong to the run, by arrival, with their arrival times and lifetimes."""
         arrival_ns = np.zeros(len(workload), dtype=np.int64) if workload.arrival_ns is None else workload.arrival_ns
-        order = np.argsort(arrival_ns, kind="stable")
-        order = order[pods_in_run(workload, arrival_ns, self._until_ns)[order]]
+        by_arrival = np.argsort(arrival_ns, kind="stable")
+        is_in_run = pods_in_run(workload, arrival_ns, self._until_ns)
+        order = by_arrival[is_in_run[by_arrival]]
         unchanged = len(order) == len(workload) and bool((np.diff(order) == 1).all())
         pods = workload if unchanged else workload.take(order)
         lifetime_ns = np.full(len(pods), NEVER) if pods.duration_ns is None else pods.duration_ns
@@ -414,7 +425,8 @@ class _PodInitializer:
         part = self._parts[owner]
         rng = self._stream(f"lifetimes/{part.name}")
         durations = as_distribution(part.durations) if isinstance(part, Job) else None
-        if durations is None or type(durations).__module__ != as_distribution.__module__:
+        is_built_in = type(durations).__module__ == as_distribution.__module__
+        if durations is None or not is_built_in:
             return None
         # Restore the generator after the draw, so that the pods later get these same lifetimes.
         position = rng.bit_generator.state

@@ -182,13 +182,18 @@ class _Template(metaclass=SuggestsConstructors):
 
     def _check_tolerations(self) -> None:
         is_sequence = not isinstance(self.tolerations, str) and isinstance(self.tolerations, Sequence)
-        for text in self.tolerations if is_sequence else (self.tolerations,):
-            try:
-                valid = is_sequence and isinstance(text, str) and len(parse_tolerations(text)) == 1
-            except ValueError:
-                valid = False
-            if not valid:
+        if not is_sequence:
+            raise InputError(f"{self}: tolerations, {self.tolerations!r}; expected {TOLERATION_FORMS}")
+        for text in self.tolerations:
+            if not _is_one_toleration(text):
                 raise InputError(f"{self}: tolerations, {text!r}; expected {TOLERATION_FORMS}")
+
+
+def _is_one_toleration(text: object) -> bool:
+    try:
+        return isinstance(text, str) and len(parse_tolerations(text)) == 1
+    except ValueError:
+        return False
 
 
 @dataclass(frozen=True)

@@ -347,7 +347,8 @@ class PodUsage:
         The arguments are int64[n]. Steps after the end of the run are left out.
         """
         is_fractional = is_gpu(self._state.schema.names[resource])
-        amount = (self._exact_usage if is_fractional else self.full)(pod_rows, resource).astype(np.float64)
+        constant_usage = self._exact_usage if is_fractional else self.full
+        amount = constant_usage(pod_rows, resource).astype(np.float64)
         index = np.arange(len(pod_rows))
         if self.series is None or not (covered := self.series.covers(pod_rows, resource)).any():
             return DemandSteps(index, start_ns, amount)
@@ -355,9 +356,8 @@ class PodUsage:
         # A pod without samples has one step. Give every pod its number of steps with these constant values, and then
         # overwrite the steps of the pods that have samples.
         counts = np.ones(len(pod_rows), dtype=np.int64)
-        counts[covered], at_ns, sampled = self.series.steps(
-            pod_rows[covered], start_ns[covered], end_ns[covered], resource
-        )
+        step_counts, at_ns, sampled = self.series.steps(pod_rows[covered], start_ns[covered], end_ns[covered], resource)
+        counts[covered] = step_counts
         steps = DemandSteps(index.repeat(counts), start_ns.repeat(counts), amount.repeat(counts))
         is_sample = np.repeat(covered, counts)
         steps.at_ns[is_sample] = at_ns
