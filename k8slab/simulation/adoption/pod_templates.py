@@ -155,7 +155,7 @@ def _admitted(next_one: NextPod, admission: Admission) -> NextPod:
 def _injected(model: ApiObject, model_template: ApiObject | None, template: ApiObject) -> dict[str, list[Fields]]:
     """Return the containers of a pod that neither template has, unless the new template turns injection off."""
     template_names = _container_names(model_template or template)
-    turned_off = model_template is not template and _turns_injection_off(template)
+    turned_off = _turns_injection_off(template) and model_template is not template
     # A model that shares no container with its template is not comparable with it.
     if turned_off or not template_names & _container_names(model):
         return {key: [] for key in CONTAINER_LISTS}

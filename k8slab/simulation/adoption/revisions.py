@@ -169,7 +169,7 @@ def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | N
         return proven
 
     # A single revision in use is current even if its pods differ from the template, because webhooks change pods.
-    may_have_updated_pods = not _has_no_updated_pods(live)
+    may_have_updated_pods = _may_have_updated_pods(live)
     if len(used) == 1 and may_have_updated_pods:
         return used[0]
 
@@ -201,12 +201,12 @@ def _proven_current(
     return None
 
 
-def _has_no_updated_pods(live: ApiObject) -> bool:
-    """Return whether a controller is paused, or its status counts some pods but no updated ones."""
+def _may_have_updated_pods(live: ApiObject) -> bool:
+    """Return False if a controller is paused, or if its status counts some pods but no updated ones."""
     if live.spec.flag("paused"):
-        return True
+        return False
     total_field, updated_field = _STATUS_COUNTS.get(live.kind, ("replicas", "updatedReplicas"))
-    return bool(live.status.get(total_field)) and not live.status.get(updated_field)
+    return not live.status.get(total_field) or bool(live.status.get(updated_field))
 
 
 def _rolled_back(template: ApiObject, replaced: ApiObject, revisions: list[Revision]) -> Revision | None:

@@ -247,8 +247,7 @@ def _next_steps(
         next_state, answer = model(state, operation)
         if operation.returned is not None and operation.answer is not None and operation.answer != answer:
             continue
-        has_no_effect = next_state == state and operation.returned is not None
-        if not has_no_effect:
+        if next_state != state or operation.returned is None:
             steps.append((index, next_state))
         elif _is_read_only(operation):
             # A read-only operation cannot invalidate any other, so no other order needs to be tried.

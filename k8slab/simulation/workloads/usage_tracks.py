@@ -160,8 +160,8 @@ class SortedUsage(NamedTuple):
 def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUsage:
     """Sort the samples of a resource by name and time, and add up the containers of each name."""
     keys, track = _sorted_series(samples, resource, start_s)
-    names_containers = len(samples.containers) != 1 or bool(samples.containers[0])
-    if not names_containers:
+    has_containers = len(samples.containers) != 1 or bool(samples.containers[0])
+    if not has_containers:
         # Each key is then the number of a name. A name without samples starts where the next one does, so it is empty.
         series_of_name = np.searchsorted(keys, np.arange(len(samples.names) + 1))
         return SortedUsage(track._replace(first=track.first[series_of_name]), {}, [])
