@@ -24,7 +24,6 @@ from k8slab.conformance.runner import Case, conform, suite
 from k8slab.domain.raft import Raft
 from k8slab.errors import InputError
 from tests.support.paths import SHARED
-from tests.support.strategies import examples
 
 RECORDED = SHARED / "conformance" / "raft"
 recorded = pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded cases are not part of the project")
@@ -325,7 +324,7 @@ def test_perturbed_schedules_run_to_completion():
     for case in cases:
         case["steps"] = [step for step in case["steps"] if step["op"] != "compact"]
     steps = [step for case in cases for step in case["steps"]]
-    for _ in range(examples(300)):
+    for _ in range(300):
         case = perturbed(rng.choice(cases), rng, steps)
         played = check_case(case)
         assert isinstance(played.actual, list)

@@ -7,7 +7,6 @@ import re
 import threading
 import time
 from dataclasses import replace
-from random import Random
 
 import pytest
 
@@ -21,7 +20,6 @@ from k8slab.infrastructure import LocalNetwork, VirtualClock
 from k8slab.infrastructure.replicated import STATE_MUTATIONS, ReplicatedState
 from k8slab.state import ClusterState
 from tests.support.orchestrator.orchestrators import NAMES, CrashingNetwork, Trio, deploy_once, entities, pod
-from tests.support.strategies import examples
 
 
 def run_scenario(trio):
@@ -110,7 +108,7 @@ def test_killed_leader_loses_and_duplicates_no_pod(point):
 def test_leader_killed_at_any_point_loses_and_duplicates_no_pod():
     total = count_leader_messages()
     assert total > 400
-    for point in Random(0).sample(range(total), examples(35)):
+    for point in range(0, total, 11):
         check_leader_killed_at(point)
 
 

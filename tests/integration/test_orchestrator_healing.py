@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from random import Random
-
 import numpy as np
 import pytest
 
@@ -15,7 +13,6 @@ from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.infrastructure import LocalNetwork
 from tests.support.orchestrator.orchestrators import CrashingNetwork, Trio, deploy_once, pod, replicated_state
-from tests.support.strategies import examples
 
 PROBES = {"web": Probes(liveness=Probe(ProbeKind.LIVENESS), readiness=Probe(ProbeKind.READINESS))}
 
@@ -292,7 +289,7 @@ def test_drain_and_node_failure_survive_leader_killed_at_any_point():
     trio.network.victim = trio.leader().consensus.member_id
     run_scenario(trio)
     assert trio.network.sent > 1500
-    for point in [0, *Random(0).sample(range(trio.network.sent), examples(30))]:
+    for point in range(0, trio.network.sent, 41):
         check_leader_killed_at(point)
 
 

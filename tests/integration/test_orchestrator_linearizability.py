@@ -12,9 +12,8 @@ from k8slab.domain.raft.errors import NotCommitted, NotLeader
 from k8slab.infrastructure import LocalNetwork
 from tests.support.orchestrator.orchestrators import NAMES, Trio, pod
 from tests.support.raft import histories
-from tests.support.strategies import at_least
 
-SEEDS = range(at_least(5))
+SEEDS = range(12)
 
 
 class FaultyNetwork(LocalNetwork):

@@ -31,7 +31,7 @@ from tests.support.strategies import at_least, examples
 
 CATEGORIES = ("mixed", "preemption", "sequence", "gates")
 NEW = "new"
-# Enough to reach each rule's edge cases in seconds. The seeded scenarios add hundreds.
+# Enough to reach each rule's edge cases in seconds. The long tests run thousands.
 few = settings(max_examples=at_least(10))
 some = settings(max_examples=at_least(20))
 # The generated controllers have selectors but no pod templates.
@@ -66,7 +66,7 @@ def test_all_plugins_together_match_reference(category: str, data: st.DataObject
 @pytest.mark.long
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_seeded_scenarios_match_reference(category: str) -> None:
-    for seed in range(examples(400)):
+    for seed in range(examples(1000)):
         assert_matches_reference(random_scenario(seed, category))
 
 

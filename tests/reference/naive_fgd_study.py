@@ -369,8 +369,8 @@ def place(policy, cpu, memory, gpus, count, model, pods, shape, accepts, tc, tw,
     return used, sums
 
 
-def curves(folder, trace, seed):
-    """Return, by policy, one float64[131] row for each of the three result tables."""
+def curves(folder, trace, policy, seed):
+    """Return one float64[131] row for each of the three result tables."""
     nodes = sorted(
         (row["sn"], int(row["cpu_milli"]), int(row["memory_mib"]), int(row["gpu"]), row["model"])
         for row in read(folder / "openb_node_list_gpu_node.csv")
@@ -398,14 +398,23 @@ def curves(folder, trace, seed):
     shape = np.array([index.setdefault((pod[1], *pod[3:]), len(index)) for pod in arrivals])
     numbers = np.array([pod[1:5] for pod in arrivals])
     model = np.array([models.index(node[4]) for node in ranked])
-    accepted = np.array([accepts(key[3]) for key in index])
-    arrived = np.cumsum(numbers[:, 2] * numbers[:, 3])
-    tables = {}
-    for policy, code in CODE.items():
-        free = cpu.copy(), memory.copy(), gpus.copy()
-        used, frag = place(code, *free, count, model, numbers, shape, accepted, tc, tw, tk, ta, tp)
-        tables[policy] = bin_by_load(arrived, used, frag, all_gpus)
-    return tables
+    used, frag = place(
+        CODE[policy],
+        cpu,
+        memory,
+        gpus,
+        count,
+        model,
+        numbers,
+        shape,
+        np.array([accepts(key[3]) for key in index]),
+        tc,
+        tw,
+        tk,
+        ta,
+        tp,
+    )
+    return bin_by_load(np.cumsum(numbers[:, 2] * numbers[:, 3]), used, frag, all_gpus)
 
 
 def bin_by_load(arrived, used, frag, all_gpus):

@@ -15,7 +15,6 @@ from k8slab.application.runtime import calendar
 from k8slab.errors import InputError, InputWarning, PluginError
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from tests.support.simulation.custom_controllers import MACHINE, POOL, Script, wait
-from tests.support.strategies import at_least
 
 WEB = sim.Deployment("web", {"cpu": 0.5}, replicas=2)
 SHAPES = k8slab.Workload.from_frame({"pod": ["a"], "cpu": [1], "memory": ["1Gi"]})
@@ -128,9 +127,9 @@ KARPENTER = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[MACHINE], ini
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(at_least(3)))
-def test_fast_forwarding_does_not_change_the_result(seed, monkeypatch):
-    scaler = (sim.ClusterAutoscaler(groups=[POOL]), KARPENTER, None)[seed % 3]
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.parametrize("scaler", [None, sim.ClusterAutoscaler(groups=[POOL]), KARPENTER], ids=["alone", "ca", "kp"])
+def test_fast_forwarding_does_not_change_the_result(scaler, seed, monkeypatch):
     web = replace(WEB, load=sim.Load(1, 0.9, period="30m"))
     setup = k8slab.Simulation(
         sim.cluster_of(scaler.groups if scaler else [POOL]),
@@ -169,7 +168,6 @@ def test_a_store_delays_actions():
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("undrawn")
 def test_manifest_and_report_list_the_controller(tmp_path):
     run = simulation(Counter()).run("3m")
     assert run.manifest()["controllers"] == {"Counter": "Counter(calls=0, draws=[], period='1m')"}

@@ -39,7 +39,7 @@ from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod as ReferencePod
 from tests.support.kubernetes.dumps import changed, container, dump, node, pod
 from tests.support.scheduling.recorded_scenarios import RECORDED
-from tests.support.strategies import at_least, examples
+from tests.support.strategies import at_least
 
 # test_manifests.py checks the notices.
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -935,50 +935,38 @@ def check_pods(pods, references, cluster, nodes, *, bound):
         assert {key for key in pods.labels if pods.labels[key].codes[row] >= 0} == set(reference.labels)
 
 
-def sample_of(category):
-    """Yield all edge cases, or the first generated scenarios and each later one with new keys or tags.
-
-    tests/conformance runs every scenario.
-    """
-    with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as lines:
-        scenarios = [json.loads(line) for line in lines]
-    seen = set()
-    for number, scenario in enumerate(scenarios):
-        features = {*scenario, *scenario.get("tags", ())}
-        if category == "edge" or number < max(3, examples(len(scenarios))) or not features <= seen:
-            yield scenario
-        seen |= features
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_recorded_objects_match_the_reference_reader(category):
     cases = 0
-    for scenario in sample_of(category):
-        cases += 1
-        cluster, reference = Cluster.from_kubernetes(scenario_dump(scenario)), ReferenceCluster(scenario)
-        nodes = reference.nodes
-        allocatable = [{**one.allocatable, "pods": one.allowed_pods} for one in nodes]
-        assert cluster.allocatable.T.tolist() == [[one.get(r, 0) for r in cluster.schema.names] for one in allocatable]
-        assert [bool(state) for state in cluster.states] == [one.unschedulable for one in nodes]
-        for row, one in enumerate(nodes):
-            listed = [Image(tuple(image["names"]), image.get("sizeBytes", 0)) for image in one.images]
-            assert cluster.images[row] == (tuple(listed) or None)
-        if cluster.bound is None:
-            assert not any(one.pods for one in nodes)
-        else:
-            by_node = sorted(range(len(cluster.bound)), key=lambda row: cluster.bound_node[row])
-            references = list(itertools.chain.from_iterable(one.pods for one in nodes))
-            check_pods(cluster.bound.take(by_node), references, cluster, nodes, bound=True)
-        if cluster.nominated is not None:
-            check_pods(cluster.nominated, reference.nominated, cluster, nodes, bound=False)
-        assert (0 if cluster.nominated is None else len(cluster.nominated)) == len(reference.nominated)
-        incoming = scenario["pending"]["items"] if "pending" in scenario else [scenario["pod"]]
-        workload = Workload.from_kubernetes({"kind": "PodList", "apiVersion": "v1", "items": incoming}, "given")
-        check_pods(workload, [ReferencePod(obj) for obj in incoming], cluster, nodes, bound=False)
-        counts = (len(reference.services), sum(map(len, reference.controllers.values())), len(reference.budgets))
-        objects = cluster.objects
-        assert (len(objects.services), len(objects.controllers), len(objects.budgets)) == counts
-        assert objects.namespaces == reference.namespaces
-        assert np.array_equal(cluster.new_state().allocatable, cluster.allocatable)
+    with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as lines:
+        for scenario in map(json.loads, lines):
+            cases += 1
+            cluster, reference = Cluster.from_kubernetes(scenario_dump(scenario)), ReferenceCluster(scenario)
+            nodes = reference.nodes
+            allocatable = [{**one.allocatable, "pods": one.allowed_pods} for one in nodes]
+            assert cluster.allocatable.T.tolist() == [
+                [one.get(r, 0) for r in cluster.schema.names] for one in allocatable
+            ]
+            assert [bool(state) for state in cluster.states] == [one.unschedulable for one in nodes]
+            for row, one in enumerate(nodes):
+                listed = [Image(tuple(image["names"]), image.get("sizeBytes", 0)) for image in one.images]
+                assert cluster.images[row] == (tuple(listed) or None)
+            if cluster.bound is None:
+                assert not any(one.pods for one in nodes)
+            else:
+                by_node = sorted(range(len(cluster.bound)), key=lambda row: cluster.bound_node[row])
+                references = list(itertools.chain.from_iterable(one.pods for one in nodes))
+                check_pods(cluster.bound.take(by_node), references, cluster, nodes, bound=True)
+            if cluster.nominated is not None:
+                check_pods(cluster.nominated, reference.nominated, cluster, nodes, bound=False)
+            assert (0 if cluster.nominated is None else len(cluster.nominated)) == len(reference.nominated)
+            incoming = scenario["pending"]["items"] if "pending" in scenario else [scenario["pod"]]
+            workload = Workload.from_kubernetes({"kind": "PodList", "apiVersion": "v1", "items": incoming}, "given")
+            check_pods(workload, [ReferencePod(obj) for obj in incoming], cluster, nodes, bound=False)
+            counts = (len(reference.services), sum(map(len, reference.controllers.values())), len(reference.budgets))
+            objects = cluster.objects
+            assert (len(objects.services), len(objects.controllers), len(objects.budgets)) == counts
+            assert objects.namespaces == reference.namespaces
+            assert np.array_equal(cluster.new_state().allocatable, cluster.allocatable)
     assert cases > 0

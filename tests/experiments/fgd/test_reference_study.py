@@ -11,24 +11,20 @@ from tests.reference import naive_fgd_study
 from tests.support.paths import SHARED
 
 DATA = SHARED / "data" / "openb"
-# test_study.py compares the same runs of these traces with the published values.
-PUBLISHED_VARIANTS = ("cpu100", "gpushare60", "gpuspec20", "multigpu40")
 
 pytestmark = [
-    pytest.mark.long,  # its compilation and 13 traces take minutes
+    pytest.mark.long,  # its compilation and 17 traces take minutes
     pytest.mark.skipif(not DATA.is_dir(), reason="the traces are not part of the project"),
 ]
 
 
-@pytest.mark.parametrize("trace", [trace for trace in TRACES if trace not in PUBLISHED_VARIANTS])
+@pytest.mark.parametrize("trace", TRACES)
 def test_curves_match_the_reference(trace):
-    """The default trace ties the reference to the published values. The others have no published values."""
-    read = read_trace(DATA, trace)
-    arrivals = read.arrivals(42)
-    for policy, expected in naive_fgd_study.curves(DATA, trace, 42).items():
-        table = curves(run_fgd(read, policy, 42, arrivals))
+    """This also covers traces whose published values are unavailable."""
+    for policy in naive_fgd_study.CODE:
+        table = curves(run_fgd(read_trace(DATA, trace), policy, 42))
         ours = np.stack([table.allocation, table.frag_amount, table.frag_ratio])
-        assert np.array_equal(ours, expected, equal_nan=True), policy
+        assert np.array_equal(ours, naive_fgd_study.curves(DATA, trace, policy, 42), equal_nan=True)
 
 
 def test_reference_random_stream_matches_go():

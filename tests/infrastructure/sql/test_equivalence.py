@@ -5,9 +5,8 @@ import pytest
 from k8slab.infrastructure import SqlStorage, compaction
 from k8slab.infrastructure.sql import cache, object_store
 from tests.support.orchestrator.durable import Crash, Lab, calls, view
-from tests.support.strategies import at_least
 
-CASES = [(seed, seed % 2 == 0) for seed in range(1, 1 + at_least(3))]
+CASES = [(1, False), (2, True), *(pytest.param(seed, seed % 2 == 0, marks=pytest.mark.long) for seed in range(3, 7))]
 
 
 def compare(script, next_orchestrator, lab):

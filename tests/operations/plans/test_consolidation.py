@@ -24,7 +24,6 @@ from tests.support.kubernetes.packed import (
     what_if,
 )
 from tests.support.kubernetes.plan_text import said
-from tests.support.strategies import examples
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 WEB = {"matchLabels": {"app": "web"}}
@@ -67,7 +66,7 @@ def test_recorded_clusters_reach_the_optimum_with_valid_plans():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(max(3, examples(10))))
+@pytest.mark.parametrize("seed", range(8))
 @pytest.mark.usefixtures("one_order")
 def test_plan_and_bound_equal_an_enumeration(seed):
     rng = random.Random(seed)

@@ -22,7 +22,6 @@ from tests.support.kubernetes.packed import (
     what_if,
 )
 from tests.support.kubernetes.plan_text import said
-from tests.support.strategies import examples
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 FRAGMENTED = case_of("xxx", app("web", 1000, "aabbcc"), app("big", 3000, [""]))
@@ -52,7 +51,7 @@ def test_one_move_makes_room(name):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(max(3, examples(10))))
+@pytest.mark.parametrize("seed", range(10))
 @pytest.mark.usefixtures("one_order")
 def test_bound_and_plan_enclose_an_enumeration(seed):
     rng = random.Random(seed)

@@ -112,7 +112,7 @@ def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
 
 
 @pytest.mark.long
-@settings(max_examples=examples(250), deadline=None)
+@settings(max_examples=examples(500), deadline=None)
 @given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 6))
 def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
     grouped(policy_of(scenario), *repeated(scenario, times), part, seed=seed, ties=ties)

@@ -134,13 +134,12 @@ RULES = [(DefaultPreemption(), "random"), (DefaultPreemption(), "lowest"), (Defa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(examples(60)))
+@pytest.mark.parametrize("seed", range(examples(120)))
 def test_compiled_victims_match_policy(seed: int) -> None:
     rule, ties = RULES[seed % 3]
     by = replace(KUBE, post_filter=rule, ties=ties)
     specs = ((None,), (None, NEVER, PICKY), (None, APART, WEB), (None, NEAR, EVEN))[seed // 3 % 4]
-    # Twelve seeds give every pair of rule, specs and budgets, and 36 give every combination.
-    cluster = RandomCluster(seed, specs, budgets=(seed + seed // 3 + seed // 12) % 3)
+    cluster = RandomCluster(seed, specs, budgets=seed // 12 % 3)
     quick, slow = make_preemptor(cluster, by, compiled=True), make_preemptor(cluster, by, compiled=False)
     cluster.fill()
     for _ in range(12):

@@ -22,7 +22,6 @@ from k8slab.simulation.kueue.fast_forward import KueueFastForwarder
 from tests.support.kueue.manifests import random_kueue
 from tests.support.simulation.feature_pairs import SMALL, Meddler
 from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, starts, trace
-from tests.support.strategies import at_least
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 BUILT_IN = ("kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf")
@@ -168,7 +167,7 @@ def test_loop_holds_turns_and_evaluates_aging_orders_as_a_step_by_step_run(rule,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(at_least(5)))
+@pytest.mark.parametrize("seed", range(12))
 def test_loop_equals_a_step_by_step_run_with_several_features(seed):
     compiled_attempts(tuple(Random(seed).sample(FEATURES, 3)), seed)
 
@@ -212,9 +211,7 @@ def test_error_in_a_node_score_is_raised_from_the_loop():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("seed", "feature"), list(enumerate(["timeouts", "priorities", "faults", "order", "fgd"] * at_least(1)))
-)
+@pytest.mark.parametrize(("seed", "feature"), list(enumerate(["timeouts", "priorities", "faults", "order", "fgd"] * 2)))
 def test_loop_equals_a_step_by_step_run_with_flavors_that_change_pods(seed, feature):
     assert compiled_attempts((feature, "kueue", "flavors"), seed) > 0
 

@@ -10,7 +10,6 @@ from k8slab.policies import policy
 from k8slab.simulation import ListedFailures, LocalitySpeed
 from k8slab.simulation.jobs import preemptive_fast_forward
 from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, trace
-from tests.support.strategies import at_least
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
@@ -66,7 +65,7 @@ def check_equal_runs(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(at_least(8)))
+@pytest.mark.parametrize("seed", range(16))
 def test_compiled_loop_equals_step_by_step_run(seed, monkeypatch):
     monkeypatch.setattr(preemptive_fast_forward, "MAX_STEPS", 17)
     check_equal_runs(seed)

@@ -23,7 +23,6 @@ from tests.support.simulation.jobs import (
     run_stepwise,
     trace,
 )
-from tests.support.strategies import at_least
 
 pytestmark = pytest.mark.filterwarnings("ignore:The cluster is too small", "ignore:All .* same priority")
 CASES = SHARED / "conformance" / "batch" / "public"
@@ -53,13 +52,12 @@ def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(at_least(12)))
+@pytest.mark.parametrize("seed", range(24))
 def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed, monkeypatch):
-    # Twelve seeds give every pair of queue, policy and limit, and 24 give every combination.
-    monkeypatch.setattr(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[(seed + seed // 2 + seed // 12) % 2])
+    monkeypatch.setattr(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
     inputs = nodes(8, 6, 8, 8, gpus=4), trace(*random_jobs(np.random.default_rng(seed), gpus=True))
     chosen = policy(("kube-default", "most-allocated")[seed % 2]).with_ties("random")
-    settings = {"queue": QUEUES_WITHOUT_PREEMPTION[seed // 2 % 6], "policy": chosen, "seed": seed}
+    settings = {"queue": QUEUES_WITHOUT_PREEMPTION[seed // 4], "policy": chosen, "seed": seed}
     compiled = run(*inputs, **settings)
     assert_equal_runs(compiled, run_stepwise(*inputs, **settings))
     assert_no_partial_gang_or_overcommit(compiled)

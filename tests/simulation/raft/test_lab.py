@@ -31,7 +31,6 @@ from k8slab.simulation.raft.faults import (
     random_switches,
 )
 from k8slab.simulation.raft.lab import RaftLab, run_schedule
-from tests.support.strategies import examples
 
 
 def violations(seeds):
@@ -44,8 +43,8 @@ def test_random_schedules_have_no_violation():
 
 
 @pytest.mark.long
-def test_further_random_schedules_have_no_violation():
-    assert violations(range(10_000, 10_000 + examples(400))) == []
+def test_five_hundred_random_schedules_have_no_violation():
+    assert violations(range(10_000, 10_500)) == []
 
 
 def test_same_schedule_gives_same_run():

@@ -9,7 +9,6 @@ from k8slab import Cluster, Simulation, Workload
 from k8slab import simulation as sim
 from k8slab.simulation.pod_autoscaling.metrics import SimulatedMetrics
 from k8slab.simulation.runtime.assembly import assemble
-from tests.support.strategies import at_least
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 
@@ -53,7 +52,7 @@ def journal(seed, *, fast):
     return world.state.journal.to_frame()
 
 
-@pytest.mark.parametrize("seed", range(at_least(5)))
+@pytest.mark.parametrize("seed", range(9))
 def test_run_equals_the_step_by_step_engine(seed, monkeypatch):
     quick = journal(seed, fast=True)
     monkeypatch.setattr(SimulatedMetrics, "steady_until_ns", lambda _, now_ns: now_ns)

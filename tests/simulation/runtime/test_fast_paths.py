@@ -28,7 +28,6 @@ from k8slab.policies.resident import cache
 from k8slab.policies.trials.compiled import CompiledTrial
 from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.node_autoscaling.cloud import Cloud
-from tests.support.strategies import at_least, examples
 
 KINDS = [
     sim.InstanceType(
@@ -46,9 +45,6 @@ FAULTS = [
     sim.PodHangs(mtbf="1h"), sim.OomKills(limit_factor=1.4),
 ]  # fmt: skip
 RARE_FAULTS = [sim.CorrelatedFailures(mtbf="5h", label=ZONE), sim.LateHeartbeats(probability=0.005)]
-# The listed seeds draw every workload, fault, detector, autoscaler and autoscaler option that the first 16 seeds draw.
-# The profile `random` adds further seeds.
-SEEDS = [2, 3, 5, 6, 12, 13, 15, *range(16, examples(16))]
 
 
 def some(random: Random, things: list[Any], share: float = 0.5) -> list[Any]:
@@ -153,7 +149,7 @@ def run_tables(simulation: Simulation) -> dict[str, list[str]]:
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:Pods used more CPU")
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 16))])
 def test_run_is_identical_without_fast_paths(seed, monkeypatch):
     quick = run_tables(random_simulation(seed))
     disable_fast_paths(monkeypatch)
@@ -183,7 +179,7 @@ def test_a_growing_cluster_with_faults_does_not_stop_for_each_join(monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(at_least(4)))
+@pytest.mark.parametrize("seed", range(6))
 def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed, monkeypatch):
     random = Random(seed)
     kind = replace(KINDS[0], resources={"cpu": 4, "memory": "16Gi", "gpu": 2}, launch_failure=seed % 2 * 0.3)

@@ -10,7 +10,6 @@ from k8slab import Cluster, Simulation, Workload
 from k8slab import simulation as sim
 from k8slab.domain.run_tables import TABLES
 from k8slab.policies.incremental.placer import Placer
-from tests.support.strategies import at_least
 
 DURATIONS = [
     sim.Exponential("2m"), sim.Fixed("90s"), sim.Uniform(10, 200), sim.LogNormal("1m"), sim.Weibull("2m", 0.7),
@@ -67,7 +66,7 @@ def fast_forwarded(run):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(at_least(6)))
+@pytest.mark.parametrize("seed", range(12))
 @pytest.mark.filterwarnings("ignore:Pods used more CPU")
 def test_random_jobs_equal_step_by_step_run(seed, monkeypatch):
     quick = results(random_simulation(seed).run("40m", progress=False))

@@ -10,7 +10,6 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.application.jobs.allocating import allocation
 from tests.support.simulation.allocation_inputs import Recorded, nodes_of, pods_of
-from tests.support.strategies import at_least
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")  # about starts that found no nodes
 FUNCTIONS = {"conservative": sim.ConservativeBackfilling, "themis": sim.Themis, "gavel-las": sim.GavelLas}
@@ -54,7 +53,7 @@ def assert_same_without_reuse(name, study, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", FUNCTIONS)
-@pytest.mark.parametrize("seed", range(at_least(4)))
+@pytest.mark.parametrize("seed", range(10))
 def test_run_equals_one_with_whole_answers_in_which_nothing_is_reused(name, seed, monkeypatch):
     assert_same_without_reuse(name, random_study(seed), monkeypatch)
 

@@ -7,7 +7,6 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling
 from tests.support.simulation.allocation_inputs import nodes_of, pods_of, run_with, starts, stays
-from tests.support.strategies import at_least
 
 
 def run(gpus, policy="first-fit", **jobs):
@@ -122,7 +121,7 @@ class Promises(ConservativeBackfilling):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(at_least(6)))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))])
 def test_no_later_job_delays_an_earlier_one_on_random_nodes(seed):
     random = np.random.default_rng(seed)
     cluster = nodes_of([8, *random.choice([2, 4, 8], random.integers(1, 4))])
