@@ -97,7 +97,7 @@ def _earlier_forms(data: Input, parts: list[AddedPart]) -> Iterator[tuple[Input,
             form = data
             for part in removed:
                 form = part.remove(form)
-            titles = [part.title for part in removed]
+            titles: list[str] = [part.title for part in removed]
             yield form, titles
             first_forms = [_released_cluster(form)] if isinstance(form, Cluster) else _released_workloads(form)
             for first_form in first_forms:

@@ -159,7 +159,7 @@ class Reserves:
     def _node_to_blame(self, stranded: Stranded, drained: Ints) -> str:
         """Return the last drained node outside the lost domain, or "". A node on which the workload ran comes first."""
         outside = drained[self.domain_of[drained] != stranded.domain].tolist()
-        names = [self._cluster.nodes.names[node] for node in outside]
+        names: list[str] = [self._cluster.nodes.names[node] for node in outside]
         if not names:
             return ""
         workload_nodes = {pod.node for pod in self._cluster.pods.values() if pod.workload == stranded.workload}
