@@ -77,25 +77,16 @@ def _down_nodes(outages: pd.DataFrame, until_ns: int) -> _NodeCount:
 
 def _marked_nodes(health: pd.DataFrame, node_intervals: pd.DataFrame, until_ns: int) -> _NodeCount:
     """Count the nodes that were marked unreachable or not ready, given the changes of their conditions."""
-    times_ns: list[float] = []
-    changes: list[int] = []
-    was_marked: dict[str, bool] = {}
-    for node, time_ns, condition in zip(health["node"], health["time_ns"], health["condition"], strict=True):
-        is_marked = condition != "Ready"
-        if node not in was_marked:
-            # A node whose first change is a recovery was unhealthy from the start.
-            was_marked[node] = not is_marked
-            if was_marked[node]:
-                times_ns.insert(0, 0)
-                changes.insert(0, 1)
-        times_ns.append(time_ns)
-        changes.append(int(is_marked) - int(was_marked[node]))
-        was_marked[node] = is_marked
+    is_marked = (health["condition"] != "Ready").astype(int)
+    # A node whose first change is a recovery was unhealthy from the start.
+    was_marked = is_marked.groupby(health["node"], observed=True).shift().fillna(1 - is_marked).astype(int)
+    is_first_change = ~health["node"].duplicated()
+    initially_marked = int(was_marked[is_first_change].sum())
     # A marked node that is removed no longer counts.
-    for removed_ns in _removed_while_unreachable(health, node_intervals):
-        times_ns.append(removed_ns)
-        changes.append(-1)
-    return _count_over_time(np.array(times_ns, dtype=np.float64), np.array(changes, dtype=np.float64), until_ns)
+    removed_ns = _removed_while_unreachable(health, node_intervals)
+    at_ns = np.concatenate([np.zeros(initially_marked), health["time_ns"].to_numpy(), removed_ns])
+    changes = np.concatenate([np.ones(initially_marked), is_marked - was_marked, np.full(len(removed_ns), -1)])
+    return _count_over_time(at_ns, changes, until_ns)
 
 
 def detectors(run: RunRecord, ax: Axes | None = None) -> Axes:
