@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from tests.support.bytecode import import_share_of_modules
 from tests.support.kernel_cache import share_kernel_cache
 from tests.support.servers.control_plane import ControlPlane
 from tests.support.servers.databases import Postgres, Redis
@@ -48,6 +49,13 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
 # Collected tests and their imports live until exit. Repeated garbage collection over that many objects would cost
 # seconds per worker.
 gc.disable()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection(session: pytest.Session) -> None:
+    worker = getattr(session.config, "workerinput", None)
+    if worker and session.config.args_source is pytest.Config.ArgsSource.TESTPATHS:
+        import_share_of_modules(int(worker["workerid"].removeprefix("gw")), worker["workercount"])
 
 
 def pytest_collection_finish() -> None:

@@ -132,6 +132,16 @@ def test_interpreted_job_queue_equals_compiled(compared, queue):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("policy", ["kube-default", "best-fit"])
+def test_interpreted_placement_on_reserved_nodes_equals_compiled(compared, policy):
+    cluster = k8slab.Cluster.from_frame({"node": list("abcd"), "cpu": [4, 4, 8, 8], "memory": "16Gi"})
+    jobs = {"pod": list("uvwxyz"), "cpu": [3, 1, 8, 2, 6, 4], "memory": "1Gi", "duration_s": [9, 5, 7, 3, 4, 6]}
+    workload = k8slab.Workload.from_frame({**jobs, "arrival_s": range(6), "estimate_s": jobs["duration_s"]})
+    k8slab.Simulation(cluster, workload, policy=policy, queue="conservative").run("1m", progress=False)
+    assert compared["place_among"]
+
+
+@pytest.mark.long
 def test_interpreted_trials_equal_compiled(compared):
     cluster = ChangingCluster(0)
     placement = TrialPlacement(filters_only(DEFAULT, scoring=False), cluster.state)
