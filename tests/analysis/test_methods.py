@@ -202,6 +202,7 @@ def test_changes_leave_the_content_hash_alone():
     assert CLUSTER.without_pods().content_hash() == CLUSTER.content_hash()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("queue", "estimate", "expected"),
     [

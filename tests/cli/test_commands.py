@@ -298,6 +298,7 @@ def test_policies_lists_every_policy() -> None:
         assert name in result.stdout
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("arguments", [["--help"], ["compare", "--help"], ["schedule", "-h"], ["policies", "--help"]])
 def test_help_fits_80_columns(arguments: list[str]) -> None:
     result = run(*arguments)

@@ -141,6 +141,7 @@ def test_worker_processes_receive_the_python_file():
     assert (row["metric"], row["difference"]) == ("jct_mean", pytest.approx((5 + 15 + 45 - 30 - 35 - 40) / 3))
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("queue", "message"),
     [("study/mine.py", "expected study/mine.py:NAME"), ("study/mine.py:number", "is of type int; expected a Queue")],

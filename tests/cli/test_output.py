@@ -78,6 +78,7 @@ def raising(error):
     return call
 
 
+@pytest.mark.mostly_long
 @pytest.mark.usefixtures("must_not_run")
 @pytest.mark.parametrize("out", [".", "link"])
 def test_simulate_refuses_to_overwrite_files_that_the_scenario_names(out):

@@ -39,6 +39,7 @@ def test_pods_are_packed_into_a_node_shape(run, command):
     assert "does not consider that a GPU share must fit on one device (5 pods)" in result.output
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("command", "message"),
     [

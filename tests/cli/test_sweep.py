@@ -66,6 +66,7 @@ def test_same_command_resumes_until_an_input_changes(sweep, tmp_path):
     assert stored_runs("best-fit") == (6, True)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("setting", "message"),
     [

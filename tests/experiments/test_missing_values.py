@@ -30,6 +30,7 @@ def recovering(otherwise):
     return recover
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("value", "kind", "lack"), [("nan", "NaN", "value"), ("inf", "infinite", "finite value")])
 def test_sweep_warns_once_and_counts_the_runs_behind_a_mean(value, kind, lack):
     result = sweep_of(recovering(value), seeds=10)

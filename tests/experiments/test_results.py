@@ -223,6 +223,7 @@ def test_sweep_over_kueue_configurations_reports_jct():
     assert result.frame["jct_mean"].tolist() == [525, 600]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("values", "expected"), [(["a.csv", "b.csv"], True), ([abs, len], True), ([1, 2], False)])
 def test_only_a_sweep_over_speed_functions_compares_jobs(values, expected):
     result = k8slab.sweep(lambda speed, seed: {"x": 1}, {"speed": values}, 1, **OPTIONS)

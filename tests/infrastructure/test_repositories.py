@@ -40,6 +40,7 @@ def test_pod_repositories_satisfy_contract(make):
     check_pod_repository(make)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     "make",
     [InMemoryNodeRepository, PlainNodes, lambda: InMemoryNodeRepository(used_state())],

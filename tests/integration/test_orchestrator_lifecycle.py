@@ -164,6 +164,7 @@ def test_manifests_give_pods_gpus_and_affinity(start, policy):
     assert cluster.leader.rollout_status("train").state == "complete"
 
 
+@pytest.mark.mostly_long
 def test_shared_gpus_keep_their_devices(start):
     cluster = start(resources=["gpu"])
     shared = deployment("infer", replicas=3)

@@ -495,6 +495,7 @@ def test_scheduler_accepts_policy_name():
         PodScheduler(pods, nodes, policy="bestfit")
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("make", PAIRS)
 def test_eight_threads_overfill_no_node_and_lose_no_pod(make):
     pods, nodes = make()

@@ -308,6 +308,7 @@ def test_node_autoscalers_count_whole_gpus_and_pack_shares_under_a_gpu_policy(ma
     assert (state.node_count, (state.pod_node >= 0).sum()) == (node_count, 5)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("seed", range(3))
 def test_device_table_loads_recorded_devices_as_it_would_pod_by_pod(seed, monkeypatch):
     cluster, workload = random_input(seed)

@@ -146,6 +146,7 @@ def test_simulation_places_as_schedule_does(batch_size):
     assert run.frames["pods"]["node"].fillna("").tolist() == expected.fillna("").tolist()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("plugins", "node"), [({}, "node-1"), (NO_PREEMPTION, "")])
 def test_simulated_preemption_follows_the_profile(plugins, node):
     cluster = Cluster.synthetic(2)

@@ -67,6 +67,7 @@ def arrays_of(state):
     return {name: column.tolist() for name, column in columns.items() if isinstance(column, np.ndarray)}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("seed", range(6))
 def test_scalar_path_equals_the_array_code(seed):
     clock = VirtualClock()

@@ -19,12 +19,14 @@ def one_team(quota, flavor=None, **spec):
     return [kueue_object("ResourceFlavor", "std", **(flavor or {})), *team("a", group(std=quota), **spec)]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("cores", "expected"), [(8, "quota/a"), (7, "quota/a/full")])
 def test_quota_is_named_along_with_full_nodes(cores, expected):
     queued = jobs(("first", "a", 0, 100, 4), ("second", "a", 10, 100, 4))
     assert bottlenecks(run(nodes(1, cpu=cores), queued, one_team(4))) == {expected: 90}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("cores", "expected"), [(8, "queue order/a/queueingStrategy"), (3, "full/cpu/queue order")])
 def test_job_with_quota_to_spare_waits_for_the_head_of_a_strict_queue(cores, expected):
     queued = jobs(("first", "a", 0, 100, 3), ("head", "a", 10, 100, 3), ("small", "a", 20, 100, 1))

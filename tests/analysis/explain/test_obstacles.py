@@ -54,6 +54,7 @@ def test_packing_must_hold_the_whole_backlog():
     assert bottlenecks(run(nodes(2), pods(name=list("abcd"), cpu=[2, 2, 3, 3]))) == {"full/cpu": 2000}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("other", [{"cpu": 5}, {"spec": PodSpec(node_selector=(("pool", "gpu"),))}])
 def test_pod_that_could_never_use_the_nodes_is_no_part_of_the_backlog(other):
     workload = pods(name=list("abcd"), cpu=[2, 2, 3, other.get("cpu", 3)])
@@ -235,6 +236,7 @@ def test_backlog_that_an_outage_leaves_behind_is_due_to_the_outage():
     assert "The backlog had built up between 3m 40s and 11m 41s, with n1 down" in result.explain("p12").text
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("duration_s", "cause"), [(400, "nodes unavailable"), (401, "full")])
 def test_past_outage_must_have_taken_half_of_the_work_of_the_backlog(duration_s, cause):
     # n1 is down during the first 200 s of the waits of b and c.

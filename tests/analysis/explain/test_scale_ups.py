@@ -98,6 +98,7 @@ def test_autoscaler_is_not_the_cause_if_no_group_could_run_the_pod():
     assert list(bottlenecks(scaled(elsewhere))) == ["no matching node/NodeAffinity"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("key", "expected"),
     [

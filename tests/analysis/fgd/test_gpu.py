@@ -80,6 +80,7 @@ def placements():
     return {name: k8slab.schedule(cluster, workload, name) for name in ("fgd", "fgd-best-fit")}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("column", ["allocated_percent", "fragmented_percent", "fragmented_of_idle_percent"])
 def test_curve_plot_shows_the_frame_values(column):
     ax = gpu_curve(placements(), column)

@@ -67,6 +67,7 @@ def test_demand_of_a_cosine_changes_at_the_exact_times():
     assert frame["end_s"].tolist() == pytest.approx([100, 150, 200, 300, 300, 400, 450, 500, 600], abs=0.1)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("peak", [0, 77, "14h"])
 def test_demand_agrees_with_samples_of_the_load(peak):
     load = Load(cpu=7.3, swing=0.8, peak=peak, period=130)

@@ -45,6 +45,7 @@ def test_pods_on_a_machine_that_is_down_send_nothing():
     assert values(run_with(Traffic(FLOW), faults=[outage])) == pytest.approx(expected)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("startup_s", [100, 1000])
 def test_traffic_without_a_serving_end_is_reported_as_unsent(startup_s):
     with pytest.warns(InputWarning, match="from web to db, is not counted"):

@@ -33,6 +33,7 @@ def test_deadlines_count_from_the_start_of_the_trace_and_keep_their_distance_fro
     assert [run_of(text, queue).metrics["deadline_misses"][0] for queue in ("fcfs", earliest)] == [1, 0]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.filterwarnings("ignore:The run ended")
 @pytest.mark.parametrize(("until", "misses"), [("30s", 0), ("50s", 1)])
 def test_unfinished_job_misses_its_deadline_only_when_that_has_passed(until, misses):
@@ -69,6 +70,7 @@ def test_speed_model_without_effect_on_a_pool_is_reported():
         run_of(JOBS, "fcfs", speed=k8slab.simulation.LocalitySpeed(across_nodes=0.5))
 
 
+@pytest.mark.mostly_long
 @pytest.mark.filterwarnings("ignore:The run ended")
 @pytest.mark.parametrize("until", ["completion", "3h"])
 def test_total_wait_is_the_time_outside_the_segments(until):

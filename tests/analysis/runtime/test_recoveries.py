@@ -66,6 +66,7 @@ def test_stateful_set_does_not_recover_while_its_node_is_down():
     assert (run.metrics["recoveries_completed"][0], run.metrics["recoveries_unfinished"][0]) == (0, 1)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("effect", "cause"), [("partition", "partition"), ("silent", "missed heartbeats")])
 def test_unreachable_node_loses_replicas_only_from_its_detection(effect, cause):
     run = incident([{**DOWN, "effect": effect}])
@@ -106,6 +107,7 @@ def test_hang_begins_before_its_probe_fails():
     assert_row(only_row(run), "hang", [505, 530, NAN, NAN, 610], lost_replica_s=80)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.filterwarnings("ignore:1 interrupted node had no node group")
 @pytest.mark.parametrize("is_handled", [True, False])
 def test_spot_interruption_begins_at_the_drain_or_at_the_termination(is_handled):

@@ -118,6 +118,7 @@ def test_each_pod_of_a_gang_gets_its_own_gpus():
     assert seen[1:] == [[(3,), (1,), (2,), (0,)]]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("gpu_milli", "index"), [(0, 0), (1000, -1)])
 def test_gpu_that_a_pod_cannot_use(gpu_milli, index):
     jobs = trace(job("a", gpu_milli=gpu_milli), job("b", 50, gpu_milli=500))

@@ -10,6 +10,7 @@ from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.state import ClusterState
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("selector", [("pool", "a"), (HOSTNAME, "n3")])
 def test_table_follows_added_updated_and_removed_nodes(selector):
     random = np.random.default_rng(0)

@@ -172,6 +172,7 @@ def two_nodes(**pod):
     return [node("spare"), node("managed", labels=IN_GROUP), live_pod("pod", "managed", **pod)]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("spec", [{}, WIDE_SPREAD], ids=["kernel", "plugins"])
 def test_two_candidates_do_not_count_on_the_same_capacity(spec):
     nodes = [node("spare", cpu="2"), node("x", labels=IN_GROUP), node("y", labels=IN_GROUP)]
@@ -228,6 +229,7 @@ def test_soft_taint_steers_pods_away_until_the_node_is_needed():
     assert soft_tainted([web, Job("large", {"cpu": "3"}, at="1m")], "2m", 2)[0] == []
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("value", "first_s"), [("20m", 1200), ("true", None), ("1d", 0), ("0s", 0)])
 def test_karpenter_waits_for_the_do_not_disrupt_duration(value, first_s):
     large = replace(SMALL, name="large", resources={"cpu": 16, "memory": "64Gi"}, price_per_hour=1.0)

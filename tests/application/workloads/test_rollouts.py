@@ -228,6 +228,7 @@ def running_cpu(*changes):
     return set(pods.query("outcome == 'running'")["cpu_milli"].tolist())
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("cpu", ["99m", "100m"])
 def test_update_keeps_the_startup_of_a_broken_release(cpu):
     broken = update("10m", requests={"cpu": "200m"}, startup="1d")

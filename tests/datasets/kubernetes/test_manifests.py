@@ -425,6 +425,7 @@ def test_saved_cluster_and_its_dump_count_running_pods_once(tmp_path):
     assert read_inputs(tmp_path / "nodes.csv", objects)[0].content_hash() == saved.content_hash()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("text", [yaml.safe_dump(controller(replicas=2)), "pod,cpu,memory\nx,1,1Gi\ny,1,1Gi\n"])
 def test_command_line_reads_standard_input(tmp_path, text):
     (tmp_path / "nodes").write_text(json.dumps(NODES))

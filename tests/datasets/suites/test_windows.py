@@ -123,6 +123,7 @@ def test_file_gives_the_windows_of_the_call():
     assert from_file.digest("log/3") == from_call.digest("log/3")
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("selection", "names"),
     [

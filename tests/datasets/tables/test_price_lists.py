@@ -60,6 +60,7 @@ def test_rows_of_one_region_are_merged_over_its_zones(path):
     assert (catalogue["q1.large"].price_per_hour, catalogue["g4ad.xlarge"].amounts()["amd.com/gpu"]) == (0.05, 1)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     "made", [node("a", "us-east-1b"), node("a", labels={"topology.kubernetes.io/region": "us-east-1"})]
 )

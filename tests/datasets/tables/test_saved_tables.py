@@ -28,6 +28,7 @@ def cluster_with_pods(pods):
     return replace(Cluster.from_kubernetes([node, namespace]), bound=Workload.synthetic(pods), bound_node=[0] * pods)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("names", [NAMES, ["a\r=1", "\rb"]])
 def test_formulas_are_escaped_and_restored(tmp_path, names):
     pods_named(names).save(tmp_path / "p.csv")

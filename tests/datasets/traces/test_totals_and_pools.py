@@ -56,6 +56,7 @@ def test_node_count_mapped_to_pods_does_not_multiply_the_totals():
     assert per_pod.workload().requests[:, 3].tolist() == [16_000, 16_000]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("resource", ["nvidia.com/gpu", "amd.com/gpu"])
 def test_pods_request_the_gpu_resource_of_the_nodes(resource):
     cluster = nodes(8, 8, resource=resource)

@@ -151,6 +151,7 @@ def test_table_of_pods_reads_dates_and_timedeltas():
     assert [(pods.arrival_ns // 10**9).tolist(), (pods.duration_ns // 10**9).tolist()] == [[0, 18_000], [3600, 86_400]]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("blank", ["", " "])
 def test_blank_texts_of_a_frame_are_missing_values(blank):
     jobs = pd.DataFrame({"job": ["a", "b"], "submit": 0, "duration": 10, "pods": 2, "gpu": 1})

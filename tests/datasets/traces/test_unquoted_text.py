@@ -67,6 +67,7 @@ def test_truncated_row_does_not_take_in_the_next_job(position):
         read("\n".join(lines))
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("separator", ",;|")
 def test_sacct_output_that_was_saved_again_as_csv_is_read(separator):
     names = ['"big', f"a{separator}b", "c"]

@@ -33,6 +33,7 @@ def full_tree(random, strategies):
     return kueue
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("strategies", [(), FAIR_STRATEGIES, FAIR_STRATEGIES[:1], FAIR_STRATEGIES[1:]])
 def test_search_equals_the_naive_one(strategies):
     random = Random(len(strategies))

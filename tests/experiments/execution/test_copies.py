@@ -118,6 +118,7 @@ def test_runs_that_would_share_state_use_one_thread():
     assert log == [1]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("workers", [1, 2])
 def test_each_run_of_a_comparison_equals_a_run_on_its_own(workers):
     counter = Counter()

@@ -37,6 +37,7 @@ def test_events_leave_out_the_ends_of_nominations_and_terminations(runs):
     assert later.loc[later["journal_row"] >= 0, "predicate"].tolist() == ["was bound to n0"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("first_rows", [1, 4096])
 def test_event_of_one_run_comes_with_the_state_in_both(runs, monkeypatch, first_rows):
     monkeypatch.setattr(difference, "_FIRST_ROWS", first_rows)

@@ -41,6 +41,7 @@ def test_selector_keeps_the_node():
     assert reasons(run(pinned), 10)[0] == f"NodeAffinity rejected the other nodes with room for web-0{EXAMINED}"
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("allowed", "kept"), [(0, 3), (1, 2)])
 def test_disruption_budget_keeps_the_nodes_beyond_its_allowance(allowed, kept):
     health = sim.Health(budgets=[sim.DisruptionBudget(name="pdb", workload="web", max_unavailable=allowed)])
@@ -82,6 +83,7 @@ def test_group_that_scales_as_a_whole_keeps_its_unneeded_nodes():
     assert found.count("it was unneeded, but the nodes of group g are only removed together.") == 2
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [

@@ -229,6 +229,7 @@ def test_kind_of_the_longest_waits_can_differ_from_the_default(queued):
     assert queued.longest_waits("pod")["name"].tolist() == ["g0", "g1", "c"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("described", "others"), [(1, ["Other causes: full."]), (2, [])])
 def test_causes_beyond_the_described_ones_are_only_named(monkeypatch, described, others):
     monkeypatch.setattr(pod_stories, "_CAUSES_DESCRIBED", described)

@@ -123,6 +123,7 @@ def test_leader_counts_match_the_object_core(condition, level, switches, runs):
         assert ks_p_value(slow, other) < 0.01
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("condition", CONDITIONS)
 def test_first_leader_stays_without_faults(condition):
     ablation = ablate_elections(condition, [0.0], trials=20, minutes=0.2, progress=False)

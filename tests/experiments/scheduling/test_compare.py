@@ -122,6 +122,7 @@ def naive_curve(placement: k8slab.Placement, resource: str, tight: str) -> Itera
         yield 100 * arrived / capacity[schema.index(tight)], 100 * allocated / capacity[schema.index(resource)]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("resource", ["cpu", "memory"])
 def test_curve_matches_its_placement(comparison: Comparison, resource: str) -> None:
     curves = comparison.curves

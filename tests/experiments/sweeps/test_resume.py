@@ -152,6 +152,7 @@ def test_changed_file_or_parameter_value_is_detected(tmp_path):
         assert k8slab.sweep(run, {"extra": {"few": [1, 2]}}, 1, out=out, workers=1).frame["nodes"].item() == 5
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("header", "message"),
     [('{"format": "k8slab-sweep-journal", "version": 2}', "format version 2"), ("mine", "not the journal of a sweep")],

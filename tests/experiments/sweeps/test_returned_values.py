@@ -15,6 +15,7 @@ def swept(function, **options):
     return k8slab.sweep(lambda size, seed: function(), {"size": [1]}, seeds=1, workers=1, progress=False, **options)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("value", "expected"),
     [(2.5, {"value": 2.5}), (pd.Series({"cost": 3.0}), {"cost": 3.0}), ({"wait": (4.0, "s")}, {"wait": 4.0})],

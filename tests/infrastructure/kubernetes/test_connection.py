@@ -166,6 +166,7 @@ def test_plugin_runs_in_the_current_folder_with_stderr_and_the_cluster(connect, 
     }
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("mode", "has_terminal", "expected"),
     [("Never", True, False), ("IfAvailable", True, True), ("IfAvailable", False, False), ("Always", True, True)],
@@ -183,6 +184,7 @@ def test_plugin_that_needs_a_terminal_fails_without_one(serve, connect, tmp_path
         connect(serve().url, recording_plugin(tmp_path, interactiveMode="Always"))
 
 
+@pytest.mark.mostly_long
 @needs_openssl
 @pytest.mark.parametrize(
     "credentials",
@@ -267,6 +269,7 @@ def discovery(**served):
     return {"/apis": {"groups": [{"name": "resource.k8s.io", "versions": versions}]}, **lists}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("version", "documents"), [("v7", discovery(v1="deviceclasses", v7="resourceslices")), ("v1beta1", {"/apis": 403})]
 )
@@ -278,6 +281,7 @@ def test_kind_is_listed_in_the_version_that_the_server_has(version, documents, s
         api.list("ResourceClaim")
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("answer", "names", "code"),
     [

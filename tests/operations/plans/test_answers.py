@@ -132,6 +132,7 @@ def test_plan_with_everything_has_ten_lines_and_80_words():
     assert set(names) <= {word.rstrip(",.") for word in " ".join(plan.complete_lists).split()}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("fields", "start"),
     [

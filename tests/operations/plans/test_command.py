@@ -49,6 +49,7 @@ def test_verbose_prints_the_bound_and_the_limits(ask):
     assert "No plan removes more." in printed
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("line", "message"),
     [

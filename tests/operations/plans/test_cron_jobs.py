@@ -36,6 +36,7 @@ def messages(plan, code):
     return [notice.message for notice in (*plan.notices, *getattr(plan, "given_up", ())) if notice.code == code]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("fields", "pods"),
     [

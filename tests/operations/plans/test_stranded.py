@@ -22,6 +22,7 @@ def test_pod_that_only_the_plan_strands_is_not_already_stranded():
     assert already_stranded(cluster, ["default/web-0", "default/db-0"], "zone") == ["default/db-0"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("settings", [{"accept": "already-stranded"}, {"accept": "a b", "survive": "node"}])
 def test_invalid_accept_is_an_error(settings):
     with pytest.raises(InputError, match="accept"):

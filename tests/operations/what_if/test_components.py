@@ -210,6 +210,7 @@ def test_a_deleted_priority_class_rejects_replacements():
     assert what_if(*web).drain("a").ok
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("kind", "policy"), [("Deployment", "Never"), ("Job", "Always")])
 def test_the_api_server_refuses_a_restart_policy_of_another_kind(kind, policy):
     assert codes(what_if().apply(manifest(kind, "x", pod_spec(restartPolicy=policy)))) == ["refused-manifest"]

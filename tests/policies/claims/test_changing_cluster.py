@@ -152,6 +152,7 @@ def test_scale_up_adds_nodes_in_the_zone_of_the_volumes_within_the_attach_limit(
     assert new_nodes(run, 2) == [("small", "b")] * 2
 
 
+@pytest.mark.mostly_long
 @AUTOSCALERS
 def test_scale_up_adds_nodes_of_a_type_that_has_devices(autoscaler):
     objects = [node("g1", kind=WITH_GPU), make.device_class(), make.resource_slice("g1", 2, on="g1")]

@@ -220,11 +220,13 @@ def many(count: int, **spec: Any) -> list[dict[str, Any]]:
     return [pod(f"p{i}", cpu="100m", **spec) for i in range(count)]
 
 
+@pytest.mark.long
 def test_host_anti_affinity_allows_one_pod_per_node() -> None:
     # Every node ends up excluded, so the last pods have no candidate.
     assert grouped(KUBE, *inputs_of(nodes_of(9), *many(11, affinity=APART))) == [*range(9), -1, -1]
 
 
+@pytest.mark.long
 def test_host_affinity_places_all_pods_with_the_first() -> None:
     assert grouped(KUBE, *inputs_of(nodes_of(9), *many(5, affinity=NEAR))) == [0] * 5
 
@@ -243,11 +245,13 @@ def test_preferred_terms_of_existing_pods_can_be_ignored(path: Any) -> None:
             assert placed(policy, *inputs, path).node_rows.tolist() == [wanted], (ignoring, spec)
 
 
+@pytest.mark.long
 def test_preferred_affinity_fills_one_host_at_a_time() -> None:
     rows = grouped(KUBE, *inputs_of(nodes_of(9, cpu="300m"), *many(7, affinity=PREFER_NEAR)))
     assert sorted(np.bincount(rows).tolist()) == [0, 1, 3, 3] or rows == [0, 0, 0, 1, 1, 1, 2]
 
 
+@pytest.mark.long
 def test_hard_host_spread_fills_hosts_evenly() -> None:
     rows = grouped(KUBE, *inputs_of(nodes_of(9), *many(27, topologySpreadConstraints=BY_HOST)))
     assert [sorted(rows[i : i + 9]) for i in (0, 9, 18)] == [list(range(9))] * 3
@@ -262,6 +266,7 @@ def test_scores_tie_when_every_node_is_marked() -> None:
     assert sorted(rows[:9]) == sorted(rows[9:]) == list(range(9))
 
 
+@pytest.mark.long
 def test_spread_avoids_nodes_without_topology_label() -> None:
     nodes = nodes_of(4)
     for item in nodes[:2]:

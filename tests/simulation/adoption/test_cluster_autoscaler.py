@@ -45,6 +45,7 @@ def final_sizes(simulation):
     return remaining["group"].astype(str).value_counts().to_dict()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("as_text", [False, True])
 def test_flags_sizes_and_priorities_decide_the_scale_up(as_text):
     objects = [

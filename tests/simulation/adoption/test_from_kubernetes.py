@@ -156,6 +156,7 @@ def test_pod_faults_reach_the_pods_of_the_dump():
     ][0]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
 def test_autoscaler_scales_to_the_load_in_its_status(kind):
     run = simulate([*NODES, *running(kind, "web", ["a1", "b1"]), autoscaler(kind, current=125)])

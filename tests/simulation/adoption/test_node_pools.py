@@ -120,6 +120,7 @@ def test_pods_can_select_derived_labels_and_are_warned_of_others():
         simulate(needing("ebs-bandwidth"), catalogue=MACHINES)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.filterwarnings("ignore:.*will stay pending")
 @pytest.mark.parametrize(
     ("requirement", "launched"),

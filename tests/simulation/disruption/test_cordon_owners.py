@@ -60,6 +60,7 @@ def test_end_of_a_drain_leaves_the_cordon_of_the_input_until_a_manual_uncordon()
     assert not run.view.node("pool-0").cordoned
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("force", "event"), [(False, "UncordonRejected"), (True, "Uncordon")])
 def test_custom_controller_undoes_the_cordon_of_a_drain_only_by_force(force, event):
     script = Script(wait, lambda c, a: a.cordon("pool-0"), lambda c, a: a.uncordon("pool-0", force=force))

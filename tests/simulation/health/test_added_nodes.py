@@ -229,6 +229,7 @@ def _soon_after(at, others):
     return bool(((gap >= 0) & (gap < HOUR)).any())
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("event", [{"effect": "delete"}, {"effect": "taint", "taint": "old:NoExecute"}])
 def test_event_without_a_duration_spares_the_nodes_that_join_later(event):
     fault = ListedFailures(events=[{"at": "20m", "label": "kubernetes.io/os", "value": "linux", **event}])

@@ -88,6 +88,7 @@ def test_plot_counts_a_node_once_whether_it_is_unreachable_or_not_ready():
     assert levels.tolist() == [0, 1, 1, 1, 0]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("effect", "bound_s"), [("NoExecute", [0, 60]), ("NoSchedule", [0])])
 def test_taint_as_a_fault_and_as_an_action(effect, bound_s):
     taint = f"maintenance=true:{effect}"

@@ -24,6 +24,7 @@ def run_jobs(cluster, pods, **settings):
     return Simulation(cluster, pods, **settings).run("completion", progress=False).frames.jobs.set_index("job")
 
 
+@pytest.mark.mostly_long
 @pytest.mark.filterwarnings("ignore:All 5 jobs have the same tenant")
 @pytest.mark.parametrize("queue", ["kubernetes", "fcfs", "easy", "drf"])
 def test_job_starts_after_its_last_parent(queue):

@@ -144,6 +144,7 @@ def test_job_that_is_never_admitted_is_reported_with_the_reason(spec, cpu, reaso
     assert result.frames.kueue_jobs["state"].tolist() == ["pending"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("delay", [0, 30])
 def test_preemption_cycle_is_named_and_ends(delay):
     # Under fair sharing, the small job has the lower share, so it is admitted again before the job that preempted it.

@@ -59,16 +59,19 @@ def either(request):
 SCATTERED = [("w", 0, 100, 1), ("x", 1, 9, 1), ("y", 2, 200, 1), ("z", 20, 50, 2)]
 
 
+@pytest.mark.mostly_long
 def test_required_job_waits_for_a_rack_and_preferred_job_spreads(either):
     assert outcome(run(trace(*SCATTERED, topology_key="rack"), **either))["z"] == (100, "a0 a1")
     assert outcome(run(trace(*SCATTERED, **{"Preferred Topology": "rack"}), **either))["z"] == (20, "a1 b1")
 
 
+@pytest.mark.mostly_long
 def test_slices_stay_in_racks(either):
     jobs = trace(*SCATTERED, slice_topology=[None, None, None, "rack"], slice_size=[None, None, None, 2])
     assert outcome(run(jobs, **either))["z"] == (100, "a0 a1")
 
 
+@pytest.mark.mostly_long
 def test_smaller_last_pod_stays_with_its_gang(either):
     frame = pd.DataFrame({"job": ["x", "y"], "submit": [0, 1], "duration": 9, "cpu": [2, 6], "memory": "1Gi"})
     jobs = k8slab.datasets.load_trace(frame.assign(tenant="a", topology_key="rack"))
@@ -141,6 +144,7 @@ def test_job_waits_for_a_pod_that_bypasses_kueue():
     assert outcome(run(jobs, kueue=bypassed))["y"][0] == 30
 
 
+@pytest.mark.mostly_long
 def test_job_moves_to_another_rack_after_a_node_fails(either):
     fault = ListedFailures(events=[{"node": "a1", "at": 100, "duration": 9000}])
     with warnings.catch_warnings(record=True) as caught:
@@ -151,6 +155,7 @@ def test_job_moves_to_another_rack_after_a_node_fails(either):
     assert any("would first try to replace" in str(item.message) for item in caught) == ("kueue" in either)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("settings", [{"when_blocked": "backfill"}, {"preemption": "restart"}])
 def test_default_level_holds_with_backfilling_and_preemption(settings):
     queue = QueuePolicy(lambda job: -job.priority, topology=Topology(LEVELS, required="rack"), **settings)

@@ -124,6 +124,7 @@ def test_unneeded_nodes_are_removed_after_ten_minutes_down_to_minimum():
     assert run.frames.node_intervals["end"].value_counts().to_dict() == {"removed": 2, "still there": 1}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_group_at_minimum_receives_pods_from_removable_nodes(scoring):
     """The node of the first group is equally underutilized, but is not a candidate for removal."""
@@ -166,6 +167,7 @@ def test_empty_node_is_removed_before_node_whose_pods_would_move_there(scoring):
     ]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_expendable_pods_do_not_block_scale_down(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=4, max_size=5)]
@@ -228,6 +230,7 @@ def test_oversized_pod_is_reported_once_and_triggers_no_scale_up():
     assert run.metrics["pods_never_placed"][0] == 1
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_preemptor_triggers_no_scale_up(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=5)]
@@ -477,6 +480,7 @@ def test_bare_pods_block_scale_down_unless_evictable():
     assert simulate(groups, pods, evict_bare_pods=True).metrics["nodes_removed"][0] == 2
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_planned_removal_consumes_disruption_budget(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3)]
@@ -530,6 +534,7 @@ def pods_of(*given):
     )
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_capacity_for_evicted_pod_is_reserved(scoring):
     # b's node is drained at 620 s, and b is pending again at 655 s. The late pod leaves capacity for only one of a and
@@ -543,6 +548,7 @@ def test_capacity_for_evicted_pod_is_reserved(scoring):
     ]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_evicted_pod_that_lost_its_capacity_triggers_early_scale_up(scoring):
     groups = [NodeGroup(name="small", instance_type=FOUR, initial=1), SMALL_AND_LARGE[1]]

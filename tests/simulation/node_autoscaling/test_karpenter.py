@@ -220,6 +220,7 @@ def test_daemon_sets_count_as_overhead_and_must_fit():
         simulate({}, [big])
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("after", ["Never", "4m"])
 def test_preemptor_gets_no_new_node_and_keeps_nominated_node(after):
     web = Deployment("web", {"cpu": 3}, replicas=2)
@@ -361,6 +362,7 @@ def test_cordoned_and_failed_nodes_are_removed():
     assert run.frames.node_intervals["end"].tolist() == ["removed", "still there", "still there", "still there"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("kind", [Deployment, StatefulSet, None])
 def test_capacity_is_reserved_for_pods_recreated_after_termination(kind):
     four = {"pod": list("abcd"), "cpu": [1] * 4, "memory": ["1Gi"] * 4}

@@ -38,6 +38,7 @@ def commands(run):
     return run.frames.disruptions.query("decision in ('replace', 'delete')")
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("nodes", "waves"), [("1", [1, 1, 1]), ("2", [2, 1]), ("100%", [3])])
 def test_drifted_nodes_are_replaced_within_the_budget_at_any_price(nodes, waves):
     run = simulate(web(), budgets=[{"nodes": nodes}])

@@ -72,6 +72,7 @@ def test_node_size_includes_limit_range_defaults_of_daemon_sets(kind, default, e
     assert [expected in node for node in result.frames.pods["node"]] == [True, True]
 
 
+@pytest.mark.mostly_long
 def test_fault_can_name_a_zone_that_has_no_nodes_yet(kind):
     outage = {"kind": "list", "events": [{"at": "5m", "duration": "10s", "label": ZONE, "value": "a"}]}
     assert run(kind, fault=[outage]).metrics["restarts"][0] == 1

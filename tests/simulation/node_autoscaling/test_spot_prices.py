@@ -110,6 +110,7 @@ def test_karpenter_moves_to_spot_once_it_is_cheaper():
     assert 1000 < new.launched_s <= 1000 + 330
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("in_b", "types"), [(0.9, ["box", "box-spot"]), (1.1, ["box"])])
 def test_karpenter_judges_a_replacement_by_its_dearest_zone(in_b, types):
     pool = sim.NodePool(instance_types=[SPOT, ON_DEMAND], initial={"box": 1}, zones=["a", "b"])

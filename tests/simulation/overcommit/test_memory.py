@@ -30,6 +30,7 @@ def healed(run, reason):
     return list(zip(rows["time_ns"] / 1e9, rows["pod"], strict=True))
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("health", [None, Health()])
 def test_container_is_killed_when_it_exceeds_its_limit_and_restarts_with_a_backoff(health):
     workload = pods(pod=["a", "b"], memory="1Gi", memory_limit="2Gi")

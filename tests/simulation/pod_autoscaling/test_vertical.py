@@ -44,6 +44,7 @@ def test_kills_before_the_first_sample_end_a_crash_loop():
     assert kills(run)["time_ns"].max() == 75e9
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("request_", "target_mib"), [("1280Mi", 5834), ("4Gi", 1181)])
 def test_eviction_above_the_request_counts_as_a_kill_at_that_usage(request_, target_mib):
     agent = DaemonSet("agent", {"memory": "1Gi"}, priority=2_000_001_000)
@@ -65,6 +66,7 @@ def test_eviction_raises_only_the_containers_above_their_requests():
     assert found["proxy"][1] == 1_102_117_711  # 900Mi and the margin, without the 20 % of a kill
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("mode", ["recreate", "in-place"])
 def test_each_container_gets_its_own_target_and_share_of_the_minimum(mode):
     web = Deployment("web", {"cpu": "300m", "memory": "320Mi"}, replicas=2)

@@ -47,6 +47,7 @@ def test_random_generator_is_splitmix64():
         assert int(rng_state[0]) == state
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("timeout", MEASURED)
 def test_time_without_leader_matches_published_measurements(timeout):
     median, slowest, mean = MEASURED[timeout]
@@ -125,6 +126,7 @@ MEAN_ELECTIONS = {
 }
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("size", MEAN_ELECTIONS, ids=str)
 def test_mean_election_time_matches_formula(size):
     for spread, published in zip(SPREADS, MEAN_ELECTIONS[size], strict=True):

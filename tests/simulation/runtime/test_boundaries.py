@@ -180,6 +180,7 @@ def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(
     assert run.metrics["pods_evicted"][0] == 11
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     "part", [sim.StatefulSet("db", {}, replicas=40), sim.Job("job", {}, completions=40, durations=0)], ids=str
 )

@@ -134,6 +134,7 @@ def fast_forward_calls(**watches):
     return calls
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("pods", "pending", "pods_on", "nodes", "node"),
     [

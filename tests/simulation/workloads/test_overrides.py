@@ -37,6 +37,7 @@ def final_replicas(simulation):
     return simulation.run("10m", progress=False).frames.scaling.groupby("workload")["desired"].last().to_dict()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     "loads",
     [

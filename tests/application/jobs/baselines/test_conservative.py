@@ -26,11 +26,13 @@ def test_whole_node_job_starts_although_small_jobs_keep_arriving():
     assert starts(result)[-1] == 1200
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("duration", "start_s"), [(100, 0), (101, 150)])
 def test_job_backfills_only_if_it_ends_by_the_reservation(duration, start_s):
     assert starts(run([4], duration=[100, 50, duration], gpu=[3, 4, 1])) == [0, 100, start_s]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("policy", "node"), [("first-fit", "n0"), ("worst-fit", "n1")])
 def test_placement_policy_chooses_the_nodes(policy, node):
     assert stays(run([4, 4], policy, submit=[0, 1], duration=100, gpu=1), "b") == [(1, 101, node)]
@@ -61,6 +63,7 @@ def test_reservation_is_on_a_node_that_the_job_may_use():
     assert starts(run_with(ConservativeBackfilling(), cluster, pods)) == [0, 100, 0]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("estimate", "next_s"), [(100, 200), (10, 70)])
 def test_job_past_its_estimate_doubles_its_run_time_or_gets_a_minute(estimate, next_s):
     result = run([4], duration=[500, 100], estimate=[estimate, 100], gpu=4)

@@ -43,6 +43,7 @@ def test_job_that_is_too_large_holds_back_no_other():
         assert first_sizes([2], duration=100, gpu=[4, 1]) == {"b": 1}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("gpus", "sizes"), [(3, [1, 2]), (4, [2, 2]), (5, [2, 3]), (6, [3, 3]), (9, [3, 3])])
 def test_each_pod_goes_to_the_largest_gain_up_to_the_maximum(gpus, sizes):
     # The second and third pod save a 300 s and 100 s, and b 450 s and 150 s.

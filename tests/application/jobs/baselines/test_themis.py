@@ -48,6 +48,7 @@ def test_next_call_is_at_the_end_of_the_first_lease():
     assert calls[1] == (100, {"a": 1, "b": 1}, 600)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("max_gpus", "end_s"), [(8, 1000), (4, 2000), (16, 1000)])
 def test_elastic_job_uses_idle_gpus(max_gpus, end_s):
     result = run([4, 4], duration=[8000], gpu=1, min_gpus=1, max_gpus=max_gpus)

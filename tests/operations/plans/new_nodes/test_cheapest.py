@@ -129,6 +129,7 @@ def test_pods_stay_in_the_zones_of_their_volumes():
     assert zones[stateful["from_node"]].tolist() == zones[stateful["to_node"]].tolist()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("options", [{"headroom": 20}, {"survive": "rack"}, {"survive": "zone"}, {"effort": 0}])
 def test_invalid_options_are_an_error(options):
     case = case_of("x", app("web", 100, "a"))

@@ -96,6 +96,7 @@ def test_offers_skip_types_without_quota_in_other_zones_or_too_small_for_daemons
     assert offers.nodes(ints(2), with_headroom=False).allocatable[0].tolist() == [8000, 4000]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("is_same_type", [False, True])
 def test_new_node_inherits_hardware_labels_only_from_its_own_type(is_same_type):
     objects = objects_of(case_of("x"))

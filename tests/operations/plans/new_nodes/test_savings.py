@@ -156,6 +156,7 @@ def test_search_ends_with_small_nodes_even_if_it_was_offered_only_large_ones():
     assert search._answer(search._shrunk_and_verified(candidates), 0).nodes["instance_type"].tolist() == ["small"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("allowed", "expected"),
     [([[1, 1, 1]], [0, 1, 0]), ([[0, 0, 1]], [0, 0, 1]), ([[1, 0, 0], [0, 0, 1]], [1, 0, 1])],
@@ -187,6 +188,7 @@ def test_group_with_two_architectures_exceeds_the_limit_with_a_notice(tmp_path):
     assert (sorted(plan.nodes["instance_type"]), "type-limit" in codes(plan)) == (["m5.large", "m6g.large"], True)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("max_types", [0, 1.5, "2"])
 def test_invalid_limit_on_types_is_an_error(max_types, tmp_path):
     with pytest.raises(InputError, match="max_types"):

@@ -267,6 +267,7 @@ def test_setting_or_removing_a_field_that_is_not_modeled_is_unevaluated(kind):
         assert ClusterWhatIf([changed if obj is plain else obj for obj in objects]).apply(plain).unevaluated, path
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     "change",
     [

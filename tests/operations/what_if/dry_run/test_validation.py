@@ -229,6 +229,7 @@ def test_refused_object_is_left_out_and_a_refused_pod_is_a_finding(ask):
     assert answer.pods[["outcome", "reason"]].to_numpy().tolist() == [["not created", "no"]]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("uid", "verdict"), [("1", "safe"), ("2", "not evaluated")])
 def test_dump_must_be_of_the_same_cluster(ask, uid, verdict):
     system = named("Namespace", "kube-system")

@@ -123,6 +123,7 @@ def test_probe_that_keeps_the_old_name_of_a_port_is_unsafe(port, probe, verdict)
     assert list(found(answer, "never ready")) == (["default/web"] if verdict == "unsafe" else [])
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("port", "is_unchanged"), [({"port": 80}, True), ({"port": 80, "targetPort": 81}, False)])
 def test_service_that_omits_the_defaults_of_its_ports_is_unchanged(port, is_unchanged):
     live = service(ports=[{"port": 80, "targetPort": 80, "protocol": "TCP"}], type="ClusterIP")
