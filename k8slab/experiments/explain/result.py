@@ -119,7 +119,7 @@ class RunExplanation(SuggestsNames):
         parts = [f"<p><b>{escape(self.answer)}</b></p>", *(f"<p>{escape(detail)}</p>" for detail in self.details)]
         if events := self._shown_events():
             # A time such as "1h 5m" must stay on one line.
-            rows = [(time.replace(" ", "\N{NO-BREAK SPACE}"), event) for time, event in events]
+            rows = [(when.replace(" ", "\N{NO-BREAK SPACE}"), event) for when, event in events]
             parts.append(_folded("History", "history", plain_table(rows, left=[1])))
         if self.rejection is not None:
             parts.append(_folded("Reasons by node", "rejection", self.rejection._repr_html_()))
