@@ -32,8 +32,8 @@ def html(comparison: Comparison) -> str:
 
 @pytest.mark.long
 def test_notes_on_the_tests_do_not_depend_on_the_order_of_the_metrics(comparison: Comparison) -> None:
-    without_values = replace(comparison, frame=comparison.frame.assign(nodes_used=float("nan")))
-    metrics = [comparison.headline, "nodes_used"]
+    without_values = replace(comparison, frame=comparison.frame.assign(imbalance_percent=float("nan")))
+    metrics = [comparison.headline, "imbalance_percent"]
     for ordered in (metrics, metrics[::-1]):
         group = _differences(without_values, "kube-default", ordered)
         assert group["has_tests"]
