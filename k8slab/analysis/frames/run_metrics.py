@@ -78,6 +78,12 @@ _UTILIZATION: Final = (
     MetricDefinition("<resource>_used_mean", "mean <resource> used", "percent", "The same for usage"),
 )
 
+_INCIDENTS: Final = (
+    _count("failed_jobs", "failed jobs", "Jobs, and pods without a workload, that failed and are not retried"),
+    _count("blocked_drains", "blocked drains", "Drains that did not finish because of a disruption budget"),
+    _count("false_alarms", "false alarms", "Times that the failure detector suspected a node that was up"),
+)
+
 _WORKLOADS: Final = (
     MetricDefinition(
         "unavailable_mean",
@@ -316,6 +322,7 @@ _EVENTS: Final = (
 METRIC_GROUPS: Final = (
     MetricGroup("Pods", "Every run has these metrics.", _PODS),
     MetricGroup("Utilization", "Every run has these metrics.", _UTILIZATION),
+    MetricGroup("Incidents", "Every run has these metrics.", _INCIDENTS),
     MetricGroup("Workloads", "Runs with Deployments or StatefulSets have these metrics.", _WORKLOADS),
     MetricGroup("Recovery", "Runs in which a Deployment or a StatefulSet can fail have these metrics.", _RECOVERY),
     MetricGroup("Elasticity", "The reporter `Elasticity` adds these metrics.", _ELASTICITY),

@@ -67,6 +67,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.raft.store_frames import StoreReporter
     from k8slab.analysis.runtime.descheduling_frames import DeschedulingReporter
     from k8slab.analysis.runtime.health_frames import HealthReporter
+    from k8slab.analysis.runtime.incident_counts import IncidentReporter
     from k8slab.analysis.runtime.recovery_frames import RecoveryReporter
     from k8slab.analysis.runtime.rollout_frames import RolloutReporter
     from k8slab.analysis.runtime.run_frames import ClusterReporter, EventReporter, PodAutoscalingReporter
@@ -90,6 +91,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         OvercommitReporter(),
         RecoveryReporter(),
         RecommendationReporter(),
+        IncidentReporter(),
     )
 
 

@@ -1,0 +1,57 @@
+"""Counts of the incidents that any run can have: failed jobs, blocked drains and false alarms."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from k8slab.analysis.runtime.reporter import Metrics, Reporter
+from k8slab.simulation.health.detection import evaluate_detector
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+    from k8slab.simulation.runtime.world import World
+
+
+class IncidentReporter(Reporter):
+    """Reports the counts for every run, so that they can be compared between runs with and without their cause."""
+
+    def metrics(self, run: RunRecord) -> Metrics:
+        work = run.failed_work
+        return {
+            "failed_jobs": (work.jobs + work.pods, "count"),
+            "blocked_drains": (blocked_drains(run.world), "count"),
+            "false_alarms": (false_alarms(run.world), "count"),
+        }
+
+
+def blocked_drains(world: World) -> int:
+    """Count the drains that never evicted all their pods, because a disruption budget rejected an eviction."""
+    if not world.sink.count("healing"):
+        return 0
+    events = world.sink.columns("healing")
+    actions = events["action"]
+    if not (actions == "refuse").any():
+        return 0
+    # A drain is identified by the row of its first event. A node has one drain at a time.
+    latest_drain: dict[int, int] = {}
+    blocked: set[int] = set()
+    for row, (action, node) in enumerate(zip(actions.tolist(), events["node_row"].tolist(), strict=True)):
+        if action == "drain":
+            latest_drain[node] = row
+        elif action == "drained" and node in latest_drain:
+            blocked.discard(latest_drain.pop(node))
+        elif action == "refuse" and node in latest_drain:
+            drain = latest_drain[node]
+            # The evictions of other controllers, such as the descheduler, have another reason.
+            if events["reason"][row] == events["reason"][drain]:
+                blocked.add(drain)
+    return len(blocked)
+
+
+def false_alarms(world: World) -> int:
+    """Count the times that the active failure detector suspected a node that was up throughout the suspicion."""
+    health = world.parts.health
+    # Evaluating the detector can take as long as the run, so it is skipped if no condition ever changed.
+    if health is None or not world.sink.count("health"):
+        return 0
+    return int((~evaluate_detector(world, health.detector).correct).sum())
