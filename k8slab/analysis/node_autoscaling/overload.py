@@ -9,11 +9,13 @@ import pandas as pd
 
 from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU
 from k8slab.simulation.runtime.history import Resizes
 from k8slab.simulation.workloads.availability import ready_intervals, serving_intervals
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
+from k8slab.simulation.workloads.usage import Load
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -31,7 +33,7 @@ class OverloadReporter(Reporter):
 
 
 def overload_percent(world: World) -> float | None:
-    """Return the percentage of CPU demand that exceeded the requests of the serving pods, sampled every 5 s.
+    """Return the percentage of CPU demand that exceeded the requests of the serving pods.
 
     Covers the workloads that have a load, unless their pods request no CPU. Returns None if there are none.
     """
@@ -47,14 +49,28 @@ def overload_percent(world: World) -> float | None:
     if not loads:
         return None
     serving = _serving_requests(world, cpu)
-    at_ns = np.arange(0, world.clock.now(), _STEP_NS)
-    total = excess = 0
+    total = excess = 0.0
     for owner, load in loads.items():
         own = serving[owners[serving["pod_row"].to_numpy()] == owner]
+        at_ns, weights_s = _integration_points(load, own, world.clock.now())
         demand = load.at(at_ns)
-        total += int(demand.sum())
-        excess += int(np.maximum(demand - _sum_at(own, at_ns), 0).sum())
+        total += float((demand * weights_s).sum())
+        excess += float((np.maximum(demand - _sum_at(own, at_ns), 0) * weights_s).sum())
     return 100.0 * excess / total if total else 0.0
+
+
+def _integration_points(load: Load | RecordedLoad, serving: pd.DataFrame, until_ns: int) -> tuple[Ints, Floats]:
+    """Return the times at which to evaluate a workload, and the seconds for which each time stands.
+
+    A load that is constant or changes in steps is integrated exactly. A cosine is sampled every 5 s.
+    """
+    if isinstance(load, Load) and load.varies:
+        at_ns = np.arange(0, until_ns, _STEP_NS)
+        return at_ns, np.full(len(at_ns), _STEP_NS / SECOND_NS)
+    steps_ns = load.times_ns if isinstance(load, RecordedLoad) else np.zeros(1, dtype=np.int64)
+    changes_ns = np.concatenate([steps_ns, serving["start_ns"], serving["end_ns"]])
+    edges_ns = np.unique(np.append(changes_ns.clip(0, until_ns), [0, until_ns]))
+    return edges_ns[:-1], np.diff(edges_ns) / SECOND_NS
 
 
 def _serving_requests(world: World, cpu: int) -> pd.DataFrame:

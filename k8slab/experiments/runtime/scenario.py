@@ -70,7 +70,7 @@ WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job":
 # Optional keys that are passed to the argument of `Simulation` with the same name, once `build_scenario` has read them.
 _ARGUMENT_KEYS: Final = (
     "queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue", "loads", "startups", "spot_prices",
-    "usage",
+    "usage", "start_ready",
 )  # fmt: skip
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",

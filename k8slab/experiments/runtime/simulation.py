@@ -123,6 +123,10 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
         What pods use, in place of the workloads' own `usage`: one value for all pods, or a `Usage` by workload name. A
         frame or a file is read by `RecordedUsage`. "workloads" keeps the workloads' own. With any of these, CPU is
         throttled, containers above their memory limits are killed, and nodes that are short of memory evict pods.
+    start_ready : bool, default False
+        Whether the pods of Deployments, StatefulSets and DaemonSets that are scheduled at time 0 are ready at once,
+        like the running pods of a dump. By default they first take their `startup` time, which counts in
+        `unavailable_mean` and `overload_percent`. Later pods, restarts and pods that wait for a node always take it.
 
     Attributes
     ----------
@@ -158,6 +162,7 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
     startups: Mapping[str, Duration] = {}
     spot_prices: SpotPrices | None = None
     usage: GivenUsage | None = None
+    start_ready = False
     # Only copies get other values, from `continuing_dump` and `with_manual_actions`.
     _continues_dump = False
     _actions: tuple[ManualActions, ...] = ()
@@ -189,6 +194,7 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
         startups: Mapping[str, Duration] | None = None,
         spot_prices: SpotPrices | str | os.PathLike[str] | pd.DataFrame | None = None,
         usage: UsageLike | None = None,
+        start_ready: bool = False,
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
         from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
@@ -251,6 +257,9 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
             from k8slab.simulation.workloads.usage_input import checked_usage
 
             self.usage = checked_usage(usage, self.parts)
+        if not isinstance(start_ready, bool):
+            raise InputError(f"start_ready is {start_ready!r}; expected true or false")
+        self.start_ready = start_ready
         check_reporter_inputs(self)
 
     @classmethod

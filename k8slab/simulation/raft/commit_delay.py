@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from k8slab.application.runtime.calendar import Rank
@@ -32,11 +33,17 @@ class CommitRecord:
 class CommitDelayedController:
     """A controller wrapper that starts a commit when the controller is due and runs it on completion.
 
-    Runs that write nothing are not recorded.
+    Runs that write nothing are not recorded. With `skips_start`, the runs at time 0 take effect without a commit,
+    because they create the state in which the simulation begins.
     """
 
-    def __init__(self, loop: ControllerPort, state: ClusterStatePort, commits: CommitRecord) -> None:
+    _skips_start = False
+
+    def __init__(
+        self, loop: ControllerPort, state: ClusterStatePort, commits: CommitRecord, *, skips_start: bool = False
+    ) -> None:
         self.loop = loop
+        self._skips_start = skips_start
         self.name = loop.name
         self.rank = loop.rank
         self._state = state
@@ -51,6 +58,9 @@ class CommitDelayedController:
         return self.loop.next_ns(now_ns)
 
     def run_once(self, now_ns: int) -> None:
+        if now_ns == 0 and self._skips_start:
+            self.loop.run_once(now_ns)
+            return
         if self._commit_ns is None:
             self._asked_ns = now_ns
             self._commit_ns, self._retries = self._commits.run.commit_ns(now_ns)
@@ -71,12 +81,11 @@ class CommitDelayedController:
         return getattr(self.loop, "action_count", 0)
 
 
-def build_store(world: World, store: Store) -> None:
+def build_store(world: World, store: Store, *, skips_start: bool = False) -> None:
     """Route the writes of a world's controllers through a store. Call it after adding all controllers."""
     streams = world.streams
     run = StoreRun(store, world.until_ns, streams.generator("store/faults"), streams.generator("store/latencies"))
     commits = CommitRecord(run)
-    world.calendar.wrap(
-        lambda loop: CommitDelayedController(loop, world.state, commits) if loop.rank >= FIRST_WRITER_RANK else loop
-    )
+    delayed = partial(CommitDelayedController, state=world.state, commits=commits, skips_start=skips_start)
+    world.calendar.wrap(lambda loop: delayed(loop) if loop.rank >= FIRST_WRITER_RANK else loop)
     world.parts.store = commits

@@ -43,6 +43,7 @@ from k8slab.simulation.runtime.settings import RunInputs, draws_ahead
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.overrides import with_overrides
+from k8slab.simulation.workloads.ready_start import ReadyStart
 from k8slab.simulation.workloads.specs import Job, Part, PodStream, StatefulSet
 from k8slab.simulation.workloads.updates import Updater, with_hash_labels
 
@@ -287,11 +288,16 @@ def _spot_prices(world: World, inputs: RunInputs) -> None:
         world.calendar.add(PriceUpdates(inputs.spot_prices, world.parts.cloud))
 
 
+def _ready_start(world: World, inputs: RunInputs) -> None:
+    if inputs.start_ready:
+        world.calendar.add(ReadyStart(world.state, world.workloads))
+
+
 def _store(world: World, inputs: RunInputs) -> None:
     if inputs.store is not None:
         from k8slab.simulation.raft.commit_delay import build_store
 
-        build_store(world, inputs.store)
+        build_store(world, inputs.store, skips_start=inputs.start_ready)
 
 
 # The store comes last, because it wraps the controllers of the other components.
@@ -310,6 +316,7 @@ COMPONENTS: Final[tuple[Component, ...]] = (
     _node_deletions,
     _cloud_faults,
     _spot_prices,
+    _ready_start,
     _store,
 )
 

@@ -73,6 +73,7 @@ class RunInputs(Protocol):
     startups: Mapping[str, Duration]
     spot_prices: SpotPrices | None
     usage: GivenUsage | None
+    start_ready: bool
 
     @property
     def reporters(self) -> Sequence[object]:
@@ -353,6 +354,12 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         has_notices=True,
         none_turns_off=True,
         pairs_sweeps=True,
+    ),
+    Setting(
+        "start_ready",
+        "initial replicas ready",
+        is_used=lambda inputs: inputs.start_ready,
+        phrase=lambda _: "initial replicas that are ready from the start",
     ),
 )
 

@@ -1,5 +1,7 @@
 """Each outcome of a run equals a short computation from its frames, and is zero if its cause is absent."""
 
+import numpy as np
+import pandas as pd
 import pytest
 
 import k8slab
@@ -81,3 +83,131 @@ def test_false_alarms_are_the_suspicions_of_nodes_that_were_up():
 def test_detected_outage_is_no_false_alarm():
     run = simulate(faults=[sim.ListedFailures(events=[{"at": "2m", "node": "b"}])])
     assert (run.frames.detectors["found"][0], value(run, "false_alarms")) == (1, 0)
+
+
+def test_stuck_rollouts_are_those_that_never_ended():
+    run = simulate(until="20m", updates=[sim.WorkloadUpdate("web", at="1m", startup="1d")])
+    assert value(run, "rollouts_stuck") == run.frames.rollouts["end_s"].isna().sum() == 1
+
+
+def test_completed_rollout_is_not_stuck():
+    assert value(simulate(updates=[sim.WorkloadUpdate("web", at="1m", startup="5s")]), "rollouts_stuck") == 0
+
+
+def using_memory(share):
+    size = {"memory": "1Gi"}
+    api = sim.Deployment("api", size, limits=size, usage=sim.Usage(memory=share))
+    return simulate(api, until="3m", usage="workloads")
+
+
+def test_oom_kills_are_the_healing_events_with_that_reason():
+    run = using_memory(1.3)
+    assert value(run, "oom_kills") == (run.frames.healing["reason"] == "OOMKilled").sum() > 0
+
+
+def test_container_below_its_limit_is_not_killed():
+    assert value(using_memory(0.9), "oom_kills") == 0
+
+
+def test_pods_never_scheduled_have_no_binding():
+    run = simulate(sim.Deployment("web", {"cpu": 3}, replicas=5))
+    assert value(run, "pods_never_placed") == run.frames.pods["bound_s"].isna().sum() == 2
+
+
+# -- Harms
+
+
+def test_undisturbed_run_has_no_harm():
+    run = simulate(sim.Deployment("web", {"cpu": 1}, replicas=6, load=sim.Load(cpu=6)), health=sim.Health())
+    harms = "pods_never_placed overload_percent lost_replica_seconds recoveries_completed pods_evicted pending_max"
+    assert [value(run, name) for name in (*harms.split(), "unavailable_mean")] == [0] * 7
+
+
+def serving_by_second(run):
+    steps = run.frames.availability.set_index("time_s")["serving"]
+    return steps.reindex(np.arange(run.until_ns // 10**9), method="ffill").fillna(0).to_numpy()
+
+
+@pytest.mark.parametrize("spike_s", [0, 1, 8, 13])
+def test_overload_of_a_load_in_steps_is_exact(spike_s):
+    demand = np.full(600, 2.0)
+    demand[301 : 301 + spike_s] = 20
+    load = pd.Series(demand, index=pd.to_timedelta(range(600), "s"))
+    run = simulate(sim.Deployment("web", {"cpu": 1}, replicas=4, startup="7s", load=load))
+    excess = np.maximum(demand - serving_by_second(run), 0).sum()
+    assert excess == 2 * 7 + 16 * spike_s
+    assert value(run, "overload_percent") == pytest.approx(100 * excess / demand.sum())
+
+
+def test_overload_of_a_constant_load_is_exact():
+    run = simulate(sim.Deployment("web", {"cpu": 1}, replicas=4, startup="6s", load=sim.Load(cpu=2)))
+    assert value(run, "overload_percent") == pytest.approx(1.0)
+
+
+def losing_a_node(**settings):
+    return simulate(faults=[sim.ListedFailures(events=[{"at": "2m", "node": "a"}])], **settings)
+
+
+def test_recovery_lasts_while_replicas_are_missing_after_a_failure():
+    run = losing_a_node()
+    steps = run.frames.availability.query("time_s >= 120")
+    assert steps["serving"].iloc[-1] == 6
+    assert value(run, "recovery_mean") == pytest.approx(steps["time_s"].iloc[-1] - 120)
+
+
+def test_unavailability_is_the_share_of_missing_replicas():
+    run = losing_a_node()
+    assert value(run, "unavailable_mean") == pytest.approx(100 * (1 - serving_by_second(run).mean() / 6), abs=0.06)
+
+
+def test_evictions_are_the_stays_that_an_eviction_or_a_preemption_ended():
+    urgent = sim.Job("urgent", {"cpu": 4}, at="5m", durations="1m", priority=1000)
+    run = simulate([WEB, urgent], health=sim.Health(drains=[sim.Drain(node="a", at="1m")]))
+    assert value(run, "pods_evicted") == run.frames.pod_intervals["ended_by"].isin(["evicted", "preempted"]).sum() == 5
+
+
+def batch(jobs, **settings):
+    pods = {"pod": [f"p{number}" for number in range(jobs)], "cpu": 4, "memory": "1Gi", "duration_ns": 180 * 10**9}
+    return simulate(k8slab.Workload.from_frame(pods), queue="fcfs", **settings)
+
+
+def test_waits_and_completion_times_follow_from_the_times_of_the_pods():
+    run = batch(4)
+    pods = run.frames.pods
+    assert value(run, "pending_mean") == value(run, "wait_mean") == (pods["bound_s"] - pods["arrived_s"]).mean() == 45
+    assert value(run, "jct_mean") == (pods["ended_s"] - pods["arrived_s"]).mean() == 225
+
+
+def test_jobs_that_fit_at_once_neither_wait_nor_lose_work():
+    run = batch(3)
+    assert [value(run, name) for name in ("wait_mean", "lost_cpu_hours", "failed_jobs")] == [0, 0, 0]
+    assert value(run, "jct_mean") == 180
+
+
+def test_lost_work_is_the_cpu_time_of_the_stays_that_were_cut_short():
+    run = batch(3, health=sim.Health(drains=[sim.Drain(node="a", at="1m")]))
+    stays = run.frames.pod_intervals.query("ended_by != 'succeeded'")
+    assert value(run, "lost_cpu_hours") == pytest.approx(4 * (stays["end_s"] - stays["start_s"]).sum() / 3600)
+    assert value(run, "lost_cpu_hours") > 0
+
+
+# -- Cost
+
+
+def autoscaled(replicas):
+    box = sim.InstanceType(name="box", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.6)
+    groups = [sim.NodeGroup(name="pool", instance_type=box, min_size=0, max_size=3)]
+    web = sim.Deployment("web", {"cpu": 3}, replicas=replicas)
+    simulation = k8slab.Simulation(sim.cluster_of(groups), web, autoscalers=[sim.ClusterAutoscaler(groups=groups)])
+    return simulation.run("10m", progress=False)
+
+
+def test_cost_is_the_price_of_each_node_since_its_launch():
+    run = autoscaled(replicas=2)
+    hours = (600 - run.frames.node_intervals["launched_s"]).sum() / 3600
+    assert value(run, "cost") == pytest.approx(0.6 * hours)
+    assert value(run, "nodes_launched") == 2
+
+
+def test_cluster_without_nodes_costs_nothing():
+    assert value(autoscaled(replicas=0), "cost") == 0
