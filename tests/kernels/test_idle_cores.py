@@ -124,3 +124,14 @@ time.sleep({0 if ending == "exit" else 200})
         time.sleep(0.05)
     # A child that had outlived its parent would have saved the kernel.
     assert [*tmp_path.rglob("*.nbc")] == []
+
+
+def test_child_does_not_read_its_standard_input(tmp_path):
+    """On Windows, the child could not load SciPy's BLAS during such a read."""
+    code = """
+wait_for(children)
+wait_for(lambda: os.readlink(f"/proc/{children()[0]}/fd/0") == os.devnull)
+wait_for(lambda: not tiers._tiers.pending())
+print(compiled_here())
+"""
+    assert output_of(code, tmp_path) == ["0"]

@@ -14,7 +14,7 @@ import sys
 import threading
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
+from typing import BinaryIO, Final
 
 from k8slab.kernels._numba.specialization import Specialization
 
@@ -67,7 +67,10 @@ class CompilerProcess:
 def _serve() -> None:
     """Compile the specializations of the latest message, apart from those that another process has or compiles."""
     messages: queue.SimpleQueue[list[bytes]] = queue.SimpleQueue()
-    threading.Thread(target=_read_messages, args=[messages], daemon=True).start()
+    # On Windows, loading SciPy's BLAS waits for any pending read of standard input, so the pipe is moved.
+    pipe = os.fdopen(os.dup(0), "rb")
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    threading.Thread(target=_read_messages, args=[pipe, messages], daemon=True).start()
     while True:
         try:
             work = messages.get(timeout=_EXIT_AFTER_IDLE_S)
@@ -81,14 +84,14 @@ def _serve() -> None:
                 specialization.compile_unless_claimed()
 
 
-def _read_messages(messages: queue.SimpleQueue[list[bytes]]) -> None:
+def _read_messages(pipe: BinaryIO, messages: queue.SimpleQueue[list[bytes]]) -> None:
     try:
         while True:
-            messages.put(pickle.load(sys.stdin.buffer))
+            messages.put(pickle.load(pipe))
     finally:
         os._exit(0)
 
 
 if __name__ == "__main__":
     _serve()
-    os._exit(0)  # A normal exit would wait for the lock of the standard input, which the reading thread holds.
+    os._exit(0)  # A normal exit would wait for the lock of the pipe, which the reading thread holds.
