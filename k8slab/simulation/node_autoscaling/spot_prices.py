@@ -79,7 +79,7 @@ class SpotPrices:
         emit_warnings(self.notices)
 
     def __repr__(self) -> str:
-        digest = hashlib.sha256(self.frame.to_csv().encode()).hexdigest()[:12]
+        digest = hashlib.sha256(self.frame.to_csv(lineterminator="\n").encode()).hexdigest()[:12]
         types = counted(self.frame["instance_type"].nunique(), "instance type")
         return f"<SpotPrices: {counted(len(self.frame), 'price')} of {types} over {self._span()}, sha256 {digest}>"
 

@@ -140,3 +140,9 @@ def test_scenario_key(key, first_s, tmp_path):
     text = f'spot_prices = {key}\n[cluster]\nnodes = 1\n[[deployment]]\nname = "web"\nrequests = {{cpu = 1}}'
     (tmp_path / "scenario.toml").write_text(text)
     assert load_scenario(tmp_path / "scenario.toml").simulation.spot_prices.frame["time_s"][0] == first_s
+
+
+def test_hash_does_not_depend_on_the_line_ending(monkeypatch):
+    table = pd.DataFrame({"time": [0, 600], "instance_type": "c5.xlarge", "price_per_hour": [0.07, 0.09]})
+    monkeypatch.setattr("os.linesep", "\r\n")
+    assert repr(sim.SpotPrices(table)).endswith("sha256 995211b71a7c>")

@@ -2,7 +2,6 @@
 
 import itertools
 import os
-import pwd
 import select
 import shutil
 import signal
@@ -33,6 +32,8 @@ class Postgres:
         (self.folder / "password").write_text(PASSWORD)
         options = {"cwd": self.folder}
         if os.geteuid() == 0:
+            import pwd  # Windows lacks it, and conftest.py imports this module.
+
             nobody = pwd.getpwnam("nobody")
             options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
             for path in (self.folder, self.folder / "password"):
