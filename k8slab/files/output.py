@@ -19,7 +19,7 @@ from typing import BinaryIO, Final, Self
 
 from k8slab.errors import OutputError
 from k8slab.files.inputs import input_name
-from k8slab.files.staging import StagingArea
+from k8slab.files.staging import StagingArea, check_not_open
 
 _FILE_LOCK_TIMEOUT_S: Final = 60.0
 
@@ -271,6 +271,8 @@ def _check_destination(path: Path, *, protect_inputs: bool) -> None:
         raise OSError("it is a folder; expected a file name")
     if _descriptor(path) is None and not os.access(path, os.W_OK):
         raise OSError("it is read-only. Change its permissions, or choose another output path")
+    if os.name == "nt" and stat.S_ISREG(mode):
+        check_not_open(path)
 
 
 def _descriptor(path: Path) -> int | None:

@@ -8,7 +8,8 @@ A rename replaces one file atomically. To replace several, the commit routes the
 4. Each link is replaced by the file that it points to.
 
 A process that is killed at any step leaves a complete old or new result, and the next writer performs step 4.
-On a file system without links, the files are renamed one by one, and the next writer renames any that remain.
+On a file system without links, all old files are moved aside, and then the new ones are renamed one by one. If an old
+file cannot be moved, the others are put back. After a kill, the next writer renames any new files that remain.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ import errno
 import json
 import os
 import shutil
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from k8slab.files.documents import parse_json
@@ -55,7 +56,8 @@ class StagingArea:
         for name in written:
             (self._folder / name).parent.mkdir(parents=True, exist_ok=True)
         if len(written) == 1 and not removed:
-            self.path(written[0]).replace(self._folder / written[0])
+            with _replacing(written[0]):
+                self.path(written[0]).replace(self._folder / written[0])
         elif written or removed:
             (self._root / "new").mkdir(parents=True, exist_ok=True)
             self._plan.write_text(json.dumps([written, removed]), encoding="utf-8")
@@ -90,11 +92,27 @@ class StagingArea:
 
     def _switch(self, names: Sequence[str]) -> None:
         if not self._link_old_files(names):
-            (self._root / "new").rename(self._current)
+            self._move_old_files_aside(names)
             return
         for name in names:
             self._replace_with_link(self._folder / name, self._link_target(name))
         self._replace_with_link(self._current, Path("new"))
+
+    def _move_old_files_aside(self, names: Sequence[str]) -> None:
+        """Make room for all new files, or change nothing. Windows cannot move a file that another program has open."""
+        aside = {name: self._root / f"aside-{number}" for number, name in enumerate(names)}
+        try:
+            (self._root / "new").rename(self._current)
+            for name, kept in aside.items():
+                with _replacing(name), suppress(FileNotFoundError):
+                    (self._folder / name).rename(kept)
+        except BaseException:
+            for name, kept in aside.items():
+                if os.path.lexists(kept):
+                    kept.replace(self._folder / name)
+            with suppress(FileNotFoundError):
+                self._current.rename(self._root / "new")
+            raise
 
     def _link_old_files(self, names: Sequence[str]) -> bool:
         """Make the old files available under `current`. Return False if the file system has no links."""
@@ -124,6 +142,20 @@ class StagingArea:
         link = self._root / "link"
         link.symlink_to(target)
         link.replace(path)
+
+
+def check_not_open(path: Path) -> None:
+    """Raise OSError if another program, such as a spreadsheet on Windows, keeps an existing file from being written."""
+    with _replacing(path.name):
+        path.open("r+b").close()
+
+
+@contextmanager
+def _replacing(name: str) -> Iterator[None]:
+    try:
+        yield
+    except PermissionError as error:
+        raise OSError(f"{name!r} is open in another program, or is protected. Close it and try again") from error
 
 
 def _sync(path: Path) -> None:
