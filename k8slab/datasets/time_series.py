@@ -7,7 +7,8 @@ with one row for each sample of each series.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
@@ -19,6 +20,7 @@ from k8slab.datasets.tables.files import parquet_frame
 from k8slab.datasets.tables.headings import USAGE, squash
 from k8slab.datasets.tables.times import DATE_FORMS, MAX_SECONDS, TIME_UNITS, read_times
 from k8slab.datasets.tables.workbooks import table_text
+from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, MEMORY, column_of
 from k8slab.errors import InputError, UnknownName
@@ -76,55 +78,63 @@ def read_series(content: bytes, name: str, column: str | None = None, time_unit:
     The table has a time column, and either one column per series or the columns Series and Value. `column` names one
     of several series. Raises InputError with the line of an invalid cell, or if the choice is unclear.
     """
-    table = _Table.read(content, name, time_unit)
-    series = table.series(column)
+    table = SeriesTable.read(content, name, time_unit)
+    cells = _select(table.values, name, column, table.notices)
+    (series,) = table.series({str(cells.name): cells}).values()
     emit_warnings(table.notices)
     return series
 
 
-def read_all_series(
-    content: bytes, name: str, time_unit: str | None = None, *, parse: Parser | None = None, expected: str = _EXPECTED
-) -> pd.DataFrame:
-    """Like `read_series`, but return every series, as columns with a common index.
+def read_all_series(content: bytes, name: str, time_unit: str | None = None) -> pd.DataFrame:
+    """Like `read_series`, but return every series, as columns with a common index."""
+    import pandas as pd
+
+    return pd.concat(read_each_series(SeriesTable.read(content, name, time_unit)), axis="columns", sort=True)
+
+
+def read_each_series(
+    table: SeriesTable, parse: Parser | None = None, expected: str = _EXPECTED
+) -> dict[str, pd.Series[Any]]:
+    """Like `read_series`, but return every series by name, each with its distinct times in order.
 
     parse    : converts a cell with a unit, or raises ValueError. The default reads the units of a load
     expected : the description of a valid cell, for the error message
     """
-    import pandas as pd
-
-    table = _Table.read(content, name, time_unit)
-    columns = {}
-    for column in _series_names(table.values):
-        series = table.series(column, parse, expected)
-        by_time = series.groupby(level=0)
-        if (by_time.max() > by_time.min()).any():
-            raise InputError(f"{name}: {column!r} has different values at the same time. Sum or average them.")
-        columns[column] = by_time.first()
+    columns = table.columns()
     if not columns:
-        raise InputError(f"{name}: it has no series. Add a column of values")
-    emit_warnings(dict.fromkeys(table.notices))
-    return pd.concat(columns, axis="columns", sort=True)
+        raise InputError(f"{table.name}: it has no series. Add a column of values")
+    found = table.series(columns, parse, expected)
+    for column, series in found.items():
+        if (np.diff(series.index.to_numpy()) <= 0).any():
+            by_time = series.groupby(level=0)
+            if (by_time.max() > by_time.min()).any():
+                raise InputError(
+                    f"{table.name}: {column!r} has different values at the same time. Sum or average them."
+                )
+            found[column] = by_time.first()
+    emit_warnings(table.notices)
+    return found
 
 
 def read_labeled_samples(
-    content: bytes, name: str, labels: Collection[str], parse: Parser, expected: str
+    table: SeriesTable, labels: Collection[str], parse: Parser, expected: str
 ) -> pd.DataFrame | None:
     """Return a table with a row for each sample, if it has the column Value and any of `labels`, or else None.
 
     The result is indexed by seconds. Its column "value" holds numbers, and the others hold text.
     """
-    table = _Table.read(content, name, None)
     headings = {squash(heading): heading for heading in table.values.columns}
     if "value" not in headings or headings.keys().isdisjoint(labels):
         return None
-    series = table.series(headings["value"], parse, expected)
+    cells = _select(table.values, table.name, headings["value"], table.notices)
+    (series,) = table.series({headings["value"]: cells}, parse, expected).values()
     emit_warnings(table.notices)
     texts = table.values.drop(columns=headings["value"]).fillna("").astype(str)
     texts = texts.rename(columns={headings[label]: label for label in labels if label in headings})
     return texts.set_axis(series.index).assign(value=series.to_numpy())
 
 
-class _Table(NamedTuple):
+class SeriesTable(NamedTuple):
     """The cells of a table, indexed by line.
 
     name      : the name of the input, for messages
@@ -143,7 +153,7 @@ class _Table(NamedTuple):
     notices: list[Notice]
 
     @classmethod
-    def read(cls, content: bytes, name: str, time_unit: str | None) -> _Table:
+    def read(cls, content: bytes, name: str, time_unit: str | None) -> SeriesTable:
         if time_unit and time_unit not in (*TIME_UNITS, *DATE_FORMS):
             raise UnknownName("time unit", time_unit, (*TIME_UNITS, *DATE_FORMS))
         frame, separator, notices = _read_frame(content, name)
@@ -154,35 +164,78 @@ class _Table(NamedTuple):
         values = frame.drop(columns=frame.columns[timed[0]])
         return cls(name, frame.iloc[:, timed[0]], values, separator, time_unit, notices)
 
-    def series(self, column: str | None, parse: Parser | None = None, expected: str = _EXPECTED) -> pd.Series[Any]:
-        """Return one series as numbers, indexed by seconds. The arguments are those of the public readers above."""
+    def columns(self) -> dict[str, pd.Series[Any]]:
+        """Return the cells of each series, by name."""
+        if _is_long(self.values):
+            names = self.values.iloc[:, 0]
+            self._cells(names, NumberFormat()).reject(names.isna().to_numpy(), "the name of a series")
+            return {str(name): cells for name, cells in self.values.iloc[:, 1].groupby(names, sort=False)}
+        if self.values.columns.has_duplicates:
+            column = self.values.columns[self.values.columns.duplicated()][0]
+            raise InputError(f"{self.name}: column {column!r} appears twice. Remove or rename one of them.")
+        return {str(name): cells for name, cells in self.values.items()}
+
+    def series(
+        self, columns: Mapping[str, pd.Series[Any]], parse: Parser | None = None, expected: str = _EXPECTED
+    ) -> dict[str, pd.Series[Any]]:
+        """Convert the cells of each series to numbers, indexed by seconds. See `read_each_series` for the arguments."""
         import pandas as pd
 
-        values = _select(self.values, self.name, column, self.notices)
-        times = self.times.loc[values.index]
-        where = "line" if self.separator else "row"
-        numbers = NumberFormat.infer(values.dropna().astype(str).unique(), self.separator or ",")
+        texts = {name: {cell for cell in cells.tolist() if isinstance(cell, str)} for name, cells in columns.items()}
+        common = NumberFormat.infer(set().union(*texts.values()), self.separator or ",")
+        # An export can have thousands of short series, so all that are written alike are converted together.
+        alike: dict[tuple[NumberFormat, float], list[str]] = {}
+        for name in columns:
+            own = NumberFormat.infer(texts[name], common.separator)
+            alike.setdefault((own if own.decimal_mark else common, cores_per_unit(name)), []).append(name)
+        seconds = self._seconds(np.concatenate([cells.index for cells in columns.values()]), common)
+        found = {}
+        for (numbers, _), names in alike.items():
+            cells = pd.concat([columns[name] for name in names])
+            try:
+                values = self._values(cells.rename(names[0]), numbers, parse, expected)
+            except InputError:
+                for name in names:  # The error must name the series that has the invalid cell.
+                    self._values(columns[name].rename(name), numbers, parse, expected)
+                raise
+            ends = np.cumsum([len(columns[name]) for name in names])[:-1]
+            times = np.split(seconds.loc[cells.index].to_numpy(), ends)
+            for name, own_values, own_times in zip(names, np.split(values, ends), times, strict=True):
+                found[name] = pd.Series(own_values, index=own_times, name=name)
+        for name in columns:
+            if parse is None and any(text.endswith("%") for text in texts[name]):
+                where = self._cells(columns[name], common).locate(0)
+                message = f"{where}: 100% of {name} was read as 1 unit. Give its CPU as cpu_per_unit."
+                self.notices.append(Notice("doubtful-unit", message))
+        return {name: found[name] for name in columns}
 
-        def cells(series: pd.Series[Any]) -> Cells:
-            return Cells(series, str(series.name), lambda row: f"{self.name}, {where} {series.index[row]}", numbers)
+    def _seconds(self, lines: Ints, numbers: NumberFormat) -> pd.Series[float]:
+        """Return the time of each of the lines, once."""
+        import pandas as pd
 
-        instants = read_times([cells(times)], self.time_unit or _unit_of(times), "time_unit={!r}")
+        times = self._cells(self.times[self.times.index.isin(lines)], numbers)
+        instants = read_times([times], self.time_unit or _unit_of(times.values), "time_unit={!r}")
         # The negated comparison also rejects NaN, which stands for an empty cell.
-        cells(times).reject(
-            ~(np.abs(instants.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit"
-        )
-        given = cells(values.mask(values.astype(str).str.fullmatch(_NO_SAMPLE)))
-        if parse is None:
-            samples = _read_values(given, self.notices)
-        else:
-            samples = given.numbers(lambda text: parse(text, numbers), expected)
-        cells(values).reject(samples < 0, "0 or more")
+        times.reject(~(np.abs(instants.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit")
         self.notices.extend(instants.notices)
-        return pd.Series(samples, index=instants.seconds[0], name=values.name)
+        return pd.Series(instants.seconds[0], index=times.values.index)
+
+    def _values(self, cells: pd.Series[Any], numbers: NumberFormat, parse: Parser | None, expected: str) -> Numbers:
+        given = self._cells(cells.mask(cells.astype(str).str.fullmatch(_NO_SAMPLE)), numbers)
+        convert = parse or partial(_load, heading_cores=cores_per_unit(given.heading))
+        values = given.numbers(lambda text: convert(text, numbers), expected)
+        given.reject(values < 0, "0 or more")
+        return values
+
+    def _cells(self, cells: pd.Series[Any], numbers: NumberFormat) -> Cells:
+        where = "line" if self.separator else "row"
+        return Cells(cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers)
 
 
 def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Notice]]:
     """Return the cells under their headings and indexed by line, the separator, and notices of what was skipped."""
+    import pandas as pd
+
     if content.startswith(b"PAR1"):
         frame = parquet_frame(content, name, "a time series")
         return frame.reset_index(drop=frame.index.name is None).rename(columns=str), "", []
@@ -193,6 +246,9 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
     # No heading is needed to find the header, and no column is read as numbers yet.
     header = find_header(text, name, lambda heading: False)
     rows = read_rows(text, name, header, lambda heading: False).frame
+    if len(rows.columns) > len(rows):
+        # pandas keeps each column of text in an array of its own, and takes longer for an array than for many cells.
+        rows = pd.DataFrame(rows.to_numpy(dtype=object), index=rows.index, dtype=object)
     headings = [cell.strip() for cell in header.cells]
     notices = [Notice("skipped-sheets", skipped)] if skipped else []
     for kind, found in _rows_without_data(rows, headings).items():
@@ -235,14 +291,10 @@ def _is_long(frame: pd.DataFrame) -> bool:
     return len(words) == 2 and words[0] in _NAME_HEADINGS and words[1] == "value"
 
 
-def _series_names(frame: pd.DataFrame) -> list[str]:
-    return list(frame.iloc[:, 0].astype(str).unique() if _is_long(frame) else frame.columns)
-
-
 def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[Notice]) -> pd.Series[Any]:
     """Return the cells of one series, given the columns other than the time."""
     is_long = _is_long(frame)
-    names = _series_names(frame)
+    names = list(frame.iloc[:, 0].astype(str).unique() if is_long else frame.columns)
     # If no series is chosen and only one column holds numbers, that column is the series.
     if column is None and not is_long and len(names) > 1:
         has_numbers = [cells.astype(str).str.match(r"[-+.]?[0-9]").any() for _, cells in frame.items()]
@@ -272,25 +324,13 @@ def _unit_of(times: pd.Series[Any]) -> str:
     return "ms" if times.astype(str).str.fullmatch(r"[12][0-9]{12}").all() else ""
 
 
-def _read_values(cells: Cells, notices: list[Notice]) -> Numbers:
-    """Return the values in the unit of their heading. A cell may have a scale and a unit, as in "1.25K req/s"."""
-    units = set()
-    heading_cores = cores_per_unit(cells.heading)
-
-    def parse(text: str) -> float:
-        match = _FORMATTED.fullmatch(text)
-        if match is None:
-            return float(text)
-        number, scale, unit = match.groups("")
-        units.add(unit)
-        scaled = float(cells.number_format.number(number)) * _SCALES[scale]
-        value = scaled / (100 if unit == "%" else 1)
-        # A cell such as "250m" or "2 cores" states cores, whatever the unit of the heading is.
-        is_in_cores = _SCALES[scale] < 1 or unit.lstrip("v").startswith(("cpu", "core"))
-        return value / heading_cores if is_in_cores else value
-
-    values = cells.numbers(parse, _EXPECTED)
-    if "%" in units:
-        message = f"{cells.locate(0)}: 100% of {cells.heading} was read as 1 unit. Give its CPU as cpu_per_unit."
-        notices.append(Notice("doubtful-unit", message))
-    return values
+def _load(text: str, numbers: NumberFormat, heading_cores: float) -> float:
+    """Return a cell with a scale or a unit, such as "1.25K req/s", in the unit of its heading."""
+    match = _FORMATTED.fullmatch(text)
+    if match is None:
+        return float(text)
+    number, scale, unit = match.groups("")
+    value = float(numbers.number(number)) * _SCALES[scale] / (100 if unit == "%" else 1)
+    # A cell such as "250m" or "2 cores" states cores, whatever the unit of the heading is.
+    is_in_cores = _SCALES[scale] < 1 or unit.lstrip("v").startswith(("cpu", "core"))
+    return value / heading_cores if is_in_cores else value

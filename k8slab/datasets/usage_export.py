@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers, unused_columns
-from k8slab.datasets.time_series import read_all_series, read_labeled_samples
+from k8slab.datasets.time_series import SeriesTable, read_each_series, read_labeled_samples
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
@@ -72,25 +73,34 @@ def read_export(content: bytes, name: str, resource: str) -> tuple[list[Exported
     """
     expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
     parse = partial(_amount, resource=resource)
-    rows = read_labeled_samples(content, name, _NAME_LABELS, parse, expected)
-    if rows is not None:
-        return _series_of_rows(rows.dropna(subset="value"), name), []
-    frame = read_all_series(content, name, parse=parse, expected=expected)
-    skipped = [heading for heading in frame.columns if _NOT_USAGE.fullmatch(heading)]
-    headings = [heading for heading in frame.columns if heading not in skipped and frame[heading].notna().any()]
-    if not headings:
+    table = SeriesTable.read(content, name, None)
+    rows = read_labeled_samples(table, _NAME_LABELS, parse, expected)
+    if rows is None:
+        columns = read_each_series(table, parse, expected)
+        skipped = [heading for heading in columns if _NOT_USAGE.fullmatch(heading)]
+        series = _series_of_columns(columns, name)
+    else:
+        skipped = []
+        series = _series_of_rows(rows.dropna(subset="value"), name)
+    if resource == GPU and b"%" in content:
+        # The cells are already converted from percent. The metric's name would cause a second conversion.
+        for each in series:
+            each.labels.pop("__name__", None)
+    return series, unused_columns(f"{name}:", skipped, "They are not the usage of a pod.")
+
+
+def _series_of_columns(columns: Mapping[str, pd.Series[float]], name: str) -> list[ExportedSeries]:
+    used = {heading: samples.dropna() for heading, samples in columns.items() if not _NOT_USAGE.fullmatch(heading)}
+    used = {heading: samples for heading, samples in used.items() if len(samples)}
+    if not used:
         raise InputError(f"{name} has no usage; expected a column with values for each pod or container")
     # The legends name workloads, unless some word in them looks like the name of a pod.
-    names_pods = any(_POD_NAME.fullmatch(word) for heading in headings for word in _SEPARATOR.split(heading))
-    series = []
-    for heading in headings:
-        samples = frame[heading].dropna()
-        labels = _labels(heading, "pod" if names_pods else "workload", name)
-        if resource == GPU and b"%" in content:
-            # The cells are already converted from percent. The metric's name would cause a second conversion.
-            labels.pop("__name__", None)
-        series.append(ExportedSeries(labels, samples.index.to_numpy(dtype=float), samples.to_numpy(dtype=float)))
-    return series, unused_columns(f"{name}:", skipped, "They are not the usage of a pod.")
+    names_pods = any(_POD_NAME.fullmatch(word) for heading in used for word in _SEPARATOR.split(heading))
+    subject = "pod" if names_pods else "workload"
+    return [
+        ExportedSeries(_labels(heading, subject, name), samples.index.to_numpy(), samples.to_numpy())
+        for heading, samples in used.items()
+    ]
 
 
 def _series_of_rows(rows: pd.DataFrame, name: str) -> list[ExportedSeries]:

@@ -58,6 +58,10 @@ _PRICE: Final = re.compile(
 )
 
 
+class AmbiguousCell(InputError):
+    """A cell has two readings. The message gives the remedy, but not the position of the cell."""
+
+
 def cell_text(value: object) -> str | None:
     """Return a cell as text, or None if it is missing.
 
@@ -124,7 +128,8 @@ class NumberFormat:
     def number(self, text: str, *, whole: bool = False) -> str:
         """Return a number with a decimal point and no thousands separators.
 
-        Raises InputError if "1,500" could be either 1.5 or 1500. `whole` says that a fraction is unlikely.
+        Raises AmbiguousCell if "1,500" could be either 1.5 or 1500. `whole` says that a fraction is unlikely. Convert
+        a cell only once: with decimal commas, "1,375" becomes "1.375", which would then become "1375".
 
         >>> NumberFormat().number("2,5"), NumberFormat().number("1.234,5")
         ('2.5', '1234.5')
@@ -143,7 +148,7 @@ class NumberFormat:
                     return thousands
             elif not whole or self.separator not in (";", "\t"):
                 return fraction
-            raise InputError(f"{text!r} is ambiguous. Write {thousands} or {text}0, whichever is meant.")
+            raise AmbiguousCell(f"{text!r} is ambiguous. Write {thousands} or {text}0, whichever is meant.")
         if _DECIMAL.fullmatch(text):
             return text.replace(",", ".")
         if match := _GROUPED.fullmatch(text):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.datasets.tables.cells import NO_VALUE, NumberFormat
+from k8slab.datasets.tables.cells import NO_VALUE, AmbiguousCell, NumberFormat
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import counted
@@ -24,6 +25,7 @@ Numbers: TypeAlias = npt.NDArray[np.float64]
 MISSING: Final = NO_VALUE | {"nan", "nat", "unknown", "unlimited"}
 # Numbers that have one reading under every decimal mark. "1.500" has two.
 _PLAIN: Final = r"-?(?:[0-9]{1,19}(?:\.(?:[0-9]{1,2}|[0-9]{4,30}))?|(?:0|[0-9]{4,19})\.[0-9]{3})"
+_BARE_NUMBER: Final = re.compile(r"[-+]?[0-9]*\.?[0-9]+(?:[eE][-+]?[0-9]+)?")
 
 
 @dataclass(frozen=True)
@@ -76,8 +78,9 @@ class Cells:
         expected: str = "a number",
         parse_many: Callable[[pd.Index[str]], Numbers] | None = None,
     ) -> Numbers:
-        """Return finite numbers, with NaN for empty cells. `parse` converts the cells that are not plain numbers.
+        """Return finite numbers, with NaN for empty cells.
 
+        `parse` receives only the cells that are not bare numbers, such as "1,5 GiB", and receives them unconverted.
         `parse_many` converts many cells at once, and returns NaN for the cells that it leaves to `parse`.
         """
         if self.values.dtype.kind in "iuf":
@@ -105,17 +108,24 @@ class Cells:
         values = np.array(parse_many(texts), dtype=np.float64) if parse_many else np.full(len(cells), np.nan)
         values[is_plain] = texts[is_plain].to_numpy(dtype=object).astype(np.float64)
         is_left = np.isnan(values)
-        for code, text in zip(np.flatnonzero(is_left).tolist(), texts[is_left].tolist(), strict=True):
+        for code, cell in zip(np.flatnonzero(is_left).tolist(), cells[is_left].tolist(), strict=True):
             try:
-                if text.strip().lower() not in MISSING:
-                    # A text with a colon is a time such as 1:30, to which the table's number format does not apply.
-                    values[code] = parse(text.strip() if ":" in text else self.number_format.number(text))
-            except (ValueError, ArithmeticError) as error:
-                if "is ambiguous" in str(error):
-                    where = self.locate(int(np.argmax(codes == code)))
-                    raise InputError(f"{where}, column {self.heading}: {error}") from None
+                values[code] = self._number(cell, parse)
+            except AmbiguousCell as error:
+                where = self.locate(int(np.argmax(codes == code)))
+                raise InputError(f"{where}, column {self.heading}: {error}") from None
+            except (ValueError, ArithmeticError):
                 values[code] = np.inf
         return values
+
+    def _number(self, cell: object, parse: Callable[[str], float]) -> float:
+        # The table's number format does not apply to a cell of a frame that is a number already.
+        if isinstance(cell, float):
+            return cell
+        if str(cell).strip().lower() in MISSING:
+            return np.nan
+        text = self.number_format.number(str(cell))  # This changes only bare numbers.
+        return float(text) if _BARE_NUMBER.fullmatch(text) else parse(text)
 
 
 def show_cell(value: object) -> str:

@@ -218,13 +218,13 @@ def _amounts(
 
 
 def _watts(text: str, numbers: NumberFormat) -> float:
-    return float(numbers.number(text.removesuffix("W")) if text.endswith("W") else text)
+    return float(numbers.number(text.removesuffix("W")))
 
 
 def _bytes_per_second(text: str, numbers: NumberFormat) -> float:
     parts = _RATE.fullmatch(text)
     assert parts is not None, "any text matches, with all of it as the number"
-    amount = float(text if parts["number"] == text else numbers.number(parts["number"]))
+    amount = float(numbers.number(parts["number"]))
     base = 1024 if parts["binary"] else 1000
     units_per_byte = 8 if parts["unit"] in ("b", "bit") else 1
     return float(amount * base ** _RATE_POWERS[parts["prefix"]] / units_per_byte)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab.datasets.tables.cells import AmbiguousCell
 from k8slab.datasets.tables.column import MISSING, Cells, Numbers, show_cell
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
@@ -179,7 +180,7 @@ def _parse_duration(text: str, unit: str, option: str) -> float:
             seconds *= 60
         elif not unit and not fraction:
             choice = f"{option.format('s')} for minutes and seconds, or {option.format('min')} for hours and minutes"
-            raise InputError(f"{text!r} is ambiguous. Use {choice}.")
+            raise AmbiguousCell(f"{text!r} is ambiguous. Use {choice}.")
         return (float(days or 0) * DAY_S + seconds + float((fraction or "0").replace(",", "."))) / scale
     if match := _ISO_DURATION.fullmatch(text):
         text = "".join(match.groups(default="")).lower()

@@ -14,6 +14,7 @@ from contextlib import closing, contextmanager
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
+from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.text import MIN_EXPANSION_BYTES, decode
@@ -199,17 +200,21 @@ def _csv_text(sheet: _Sheet, name: str) -> str:
     _check_size(len(sheet.rows) * len(columns), sheet.title, name)
     text = io.StringIO()
     previous = 0
+    texts = {value for row in sheet.rows.values() for value in row.values() if isinstance(value, str)}
+    has_decimal_commas = any(NumberFormat.infer([value], ",").decimal_mark == "," for value in texts)
     writer = csv.writer(text, lineterminator="\n")
     for number, row in sorted(sheet.rows.items()):
         text.write("\n" * (number - previous - 1))  # Blank lines keep the line numbers equal to the row numbers.
-        writer.writerow([_cell_text(row.get(column)) for column in columns])
+        writer.writerow([_cell_text(row.get(column), has_decimal_commas) for column in columns])
         previous = number
     return text.getvalue()
 
 
-def _cell_text(value: Any) -> str:
+def _cell_text(value: Any, has_decimal_commas: bool = False) -> str:
     if isinstance(value, float):
-        return f"{value:.15g}"  # the precision that a spreadsheet shows
+        text = f"{value:.15g}"  # the precision that a spreadsheet shows
+        # Beside a text such as "0,25", the point of "1.375" would be read as a thousands separator.
+        return f"{text}0" if has_decimal_commas and re.search(r"\.[0-9]{3}$", text) else text
     if isinstance(value, timedelta):
         return f"{value.total_seconds():.15g}s"
     return "" if value is None else " ".join(str(value).splitlines())
