@@ -11,10 +11,11 @@ USAGE_HEADINGS: Final = frozenset({"CPU(cores)", "MEMORY(bytes)"})
 DUMP_COMMAND: Final = "kubectl get nodes,pods -A -o json > dump.json"
 
 _START_CHARACTERS: Final = 4096
+# For each kubectl command, the pattern of its output, and why the output cannot be used.
 _OUTPUTS: Final = {
-    "describe` lacks the constraints and exact requests of pods": r"^Name: +\S+\s*\n(?:Roles|Namespace|Labels): ",
-    "get` without -o has no resource amounts": r"^(?:NAMESPACE +)?NAME +(?!.*(?:CPU|CORE))(?:\S+ +)*AGE\b",
-    "top` shows current usage, not node sizes or requests": r"^(?:\S+ +){1,3}CPU\(cores\) .*MEMORY\(bytes\)",
+    "describe": (r"^Name: +\S+\s*\n(?:Roles|Namespace|Labels): ", "lacks the constraints and exact requests of pods"),
+    "get": (r"^(?:NAMESPACE +)?NAME +(?!.*(?:CPU|CORE))(?:\S+ +)*AGE\b", "without -o has no resource amounts"),
+    "top": (r"^(?:\S+ +){1,3}CPU\(cores\) .*MEMORY\(bytes\)", "shows current usage, not node sizes or requests"),
 }
 _METRICS: Final = re.compile(
     r"^(?:# TYPE \w+ (?:gauge|counter|summary|histogram|info|stateset)\s*$|kube_\w+\{\w+=\")", re.MULTILINE
@@ -32,9 +33,9 @@ def reject_kubectl_text(text: str, name: str, *, allow_usage: bool = False) -> N
             f"{name}: these are Prometheus metrics, as from kube-state-metrics. They lack the affinities and other "
             f"constraints of pods. Run `k8slab snapshot`, or: {DUMP_COMMAND}"
         )
-    for problem, pattern in _OUTPUTS.items():
-        if re.search(pattern, text[:_START_CHARACTERS], re.MULTILINE) and not (allow_usage and "usage" in problem):
-            raise InputError(f"{name}: the output of `kubectl {problem}. Run: {DUMP_COMMAND}")
+    for command, (pattern, problem) in _OUTPUTS.items():
+        if re.search(pattern, text[:_START_CHARACTERS], re.MULTILINE) and not (allow_usage and command == "top"):
+            raise InputError(f"{name}: the output of `kubectl {command}` {problem}. Run: {DUMP_COMMAND}")
 
 
 def outer_kinds(text: str) -> set[str]:

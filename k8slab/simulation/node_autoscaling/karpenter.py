@@ -100,6 +100,7 @@ class NodeBudget:
         for reason in expect_list(self.reasons, f"{self}: reasons", f"names from {', '.join(REASONS)}"):
             if reason not in REASONS:
                 raise UnknownName("reason", reason, REASONS, f"In {self}.")
+        self._active_time()  # An error of the duration already names this budget.
         try:
             # As in the NodePool schema: not negative, and at most 100%. In a pool of 100 nodes, a count and a
             # percentage both allow the number that is written.
@@ -109,7 +110,7 @@ class NodeBudget:
             if self.schedule is not None:
                 Cron.parse(str(self.schedule))
         except InputError as error:
-            raise InputError(f"{self}: {str(error).removeprefix(f'{self}: ')}") from error
+            raise InputError(f"{self}: {error}") from error
 
     def __str__(self) -> str:
         return f"budget of {self.nodes!r} nodes"
@@ -122,10 +123,12 @@ class NodeBudget:
         k8slab.domain.node_autoscaling.karpenter.budgets.NodeBudget
             The budget, with its duration as a `timedelta`.
         """
-        duration = None
-        if self.duration is not None:
-            duration = timedelta(microseconds=duration_ns(self.duration, f"{self}: duration", least_ns=1000) // 1000)
-        return budgets.NodeBudget(str(self.nodes), tuple(self.reasons) or None, self.schedule, duration)
+        return budgets.NodeBudget(str(self.nodes), tuple(self.reasons) or None, self.schedule, self._active_time())
+
+    def _active_time(self) -> timedelta | None:
+        if self.duration is None:
+            return None
+        return timedelta(microseconds=duration_ns(self.duration, f"{self}: duration", least_ns=1000) // 1000)
 
 
 @dataclass(frozen=True, kw_only=True)

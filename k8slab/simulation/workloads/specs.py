@@ -157,7 +157,7 @@ class _Template(metaclass=SuggestsConstructors):
         metadata = {"name": self.name, "namespace": self.namespace, "labels": dict(self.labels)}
         spec = {key: value for key, value in self.spec.items() if key not in ("schedulerName", GRACE_KEY)}
         try:
-            pod_spec = template_spec(type(self).__name__, metadata, spec, self.requests)
+            pod_spec = template_spec(self._kind_in_errors(), metadata, spec, self.requests)
         except UnknownName as error:
             raise InputError(f"{self}: spec: {error}") from error
         return replace(pod_spec, limits=tuple(sorted(self.limit_amounts().items()))) if self.limits else pod_spec
@@ -167,8 +167,11 @@ class _Template(metaclass=SuggestsConstructors):
         return {name: amount(name, limit, f"{self}: limits, {name}") for name, limit in (self.limits or {}).items()}
 
     def __str__(self) -> str:
+        return f"{self._kind_in_errors()} {self.name!r}"
+
+    def _kind_in_errors(self) -> str:
         # Users know the workloads of a dump by their Kubernetes kind, not by the class that adopts them.
-        return f"{type(self).__name__.removeprefix('Imported')} {self.name!r}"
+        return type(self).__name__.removeprefix("Imported")
 
     def _check_limits(self, limits: Mapping[str, Quantity]) -> None:
         if not isinstance(limits, Mapping):

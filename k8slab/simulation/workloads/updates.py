@@ -135,10 +135,7 @@ class WorkloadUpdate:
         for key in given.keys() & {"replicas", "partition"}:
             REPLICAS.check(check_integer(given[key], f"{where}: {key}", 0), where)
         template = {key: given[key] for key in _TEMPLATE_KEYS if key in given}
-        try:
-            Deployment(self.workload, **{"requests": {}, **template})  # Templates follow the same rules everywhere.
-        except InputError as error:
-            raise InputError(f"{where}: {str(error).partition(': ')[2]}") from None
+        _UpdatedTemplate(self.workload, **{"requests": {}, **template})
         if "schedulerName" in (self.spec or {}):
             raise InputError(f"{where}: spec.schedulerName cannot be changed during a run")
         if self.undo and (self.restart or template):
@@ -155,6 +152,13 @@ class WorkloadUpdate:
 
     def __str__(self) -> str:
         return f"update of {self.workload!r} at {format_duration(duration_ns(self.at))}"
+
+
+class _UpdatedTemplate(Deployment):
+    """Checks the template fields of an update by the rules of all templates, and names the update in its errors."""
+
+    def _kind_in_errors(self) -> str:
+        return "update of"
 
 
 def _updated(spec: WorkloadSpec, update: WorkloadUpdate, workloads: WorkloadController) -> WorkloadSpec:

@@ -207,6 +207,7 @@ def test_scenario_update_equals_the_python_one_and_is_saved(tmp_path):
         (WEB, {}, "nothing is changed"),
         (WEB, {"restart": "yes"}, "expected true or false"),
         (WEB, {"requests": {"cpu": "-1"}}, "update of 'web': requests, cpu='-1' is negative"),
+        (WEB, {"spec": {"affinity": 3}}, "update of default/web: spec.affinity is 3"),
         (WEB, {"requests": {"cpus": "1"}}, "cpus"),
         (WEB, {"partition": 1}, "update of 'web' at 5m: partition applies to a StatefulSet"),
         (WEB, {"max_surge": 0, "max_unavailable": 0}, "both 0"),
