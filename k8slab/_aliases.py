@@ -72,7 +72,6 @@ def keyword_alias(standard: str, released: str) -> Callable[[Function], Function
                 keywords[released] = keywords.pop(standard)
             return function(*args, **keywords)
 
-        vars(call)["keyword_aliases"] = (*getattr(function, "keyword_aliases", ()), standard)
         return cast(Function, call)
 
     return decorate

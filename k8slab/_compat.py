@@ -7,9 +7,11 @@ successor. A module that still exists resolves its former names through `_lazy.l
 from __future__ import annotations
 
 import sys
+import tomllib
 from functools import cache
 from importlib import import_module
 from importlib.machinery import ModuleSpec
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -19,10 +21,7 @@ _PREFIX = "k8slab."
 @cache
 def aliases() -> dict[str, str]:
     """Map each released path to its current path. A path is `module` or `module:name`."""
-    import tomllib
-    from importlib.resources import files
-
-    table = tomllib.loads(files("k8slab").joinpath("_compat.toml").read_text(encoding="utf-8"))
+    table = tomllib.loads(Path(__file__).with_suffix(".toml").read_text(encoding="utf-8"))
     return {_PREFIX + old: _PREFIX + new for section in table.values() for old, new in section.items()}
 
 

@@ -24,6 +24,12 @@ def plain_table(rows: Iterable[Sequence[object]], *, head: Sequence[str] = (), l
     return "<table>" + "".join(f"<tr>{line}</tr>" for line in lines) + "</table>"
 
 
+def card(title: str, rows: Iterable[tuple[str, str]], note: str = "") -> str:
+    """Return a title, a table of labels and values, and a note in smaller type."""
+    below = f"<div style='opacity:.7;font-size:.85em;max-width:48em'>{escape(note)}</div>" if note else ""
+    return f"<div><b>{escape(title)}</b>{plain_table(rows, left=(0, 1))}{below}</div>"
+
+
 def _cell(value: object, *, is_left: bool) -> str:
     text = escape(str(value))
     if isinstance(value, Code):

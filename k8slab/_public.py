@@ -1,66 +1,82 @@
-"""Find a public name that was looked up in the wrong public module, such as `k8slab.Deployment`."""
+"""The table of public names, which is read from the package's files without importing them.
+
+A module with lazy exports declares them in its stub file, where editors and type checkers see them too. The other
+public modules declare them in `__all__`. `k8slab/__init__.pyi` lists the public modules with `import *`.
+"""
 
 from __future__ import annotations
 
-import sys
-from importlib import import_module
-from opcode import opmap
-from types import FrameType
-from typing import Any, Final
+import ast
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
 
-from k8slab._suggestions import suggestion
-
+PACKAGE: Final = "k8slab"
 _RAFT: Final = "k8slab.raft"
 _ENVS: Final = "k8slab.envs"
-# These are imported only when a lookup fails, so `import k8slab` stays fast.
-PUBLIC_MODULES: Final = (
-    "k8slab", "k8slab.simulation", "k8slab.datasets", "k8slab.analysis", "k8slab.errors", "k8slab.infrastructure",
-    "k8slab.application", "k8slab.policies", "k8slab.policies.plugins", "k8slab.simulation.changes",
-    "k8slab.domain.ports", _RAFT, _ENVS,
-)  # fmt: skip
 
 
-def public_attribute(module: str, name: str) -> Any:
-    """Return what another public module exports as `name`. Otherwise raise an error that says what to import."""
-    # Importing k8slab.envs loads Gymnasium, so that module is searched only for names that end in "Env".
-    others = [other for other in PUBLIC_MODULES if other != module and (other != _ENVS or name.endswith("Env"))]
-    # A name's homes are the other public modules that export it.
-    homes = [other for other in others if name in _exports(other)]
-    usable = [home for home in homes if _may_use_names_of(module, home)]
-    values = [getattr(import_module(home), name) for home in usable]
-    # The name is ambiguous if two homes export different objects under it.
-    if values and all(value is values[0] for value in values):
-        return values[0]
-    if homes:
-        imports = " or: ".join(f"from {home} import {name}" for home in homes)
-        ending = f". Use: {imports}"
+@cache
+def stub_imports(module: str) -> list[tuple[str, str]]:
+    """Return the module and the name of each import in the stub file of `module`."""
+    statements = ast.parse(_file(module, ".pyi").read_bytes()).body
+    imports = [statement for statement in statements if isinstance(statement, ast.ImportFrom)]
+    return [(str(statement.module), alias.name) for statement in imports for alias in statement.names]
+
+
+@cache
+def public_modules() -> tuple[str, ...]:
+    """Return the package and the modules whose names it offers too."""
+    return (PACKAGE, *(source for source, name in stub_imports(PACKAGE) if name == "*"))
+
+
+def home_of(name: str, module: str) -> str:
+    """Return the public module that supplies `name` to `module`, or raise an AttributeError.
+
+    Raft has its own nodes, clusters and faults, so `simulation.Crash` and `raft.Cluster` would mislead. Only the
+    package itself offers Raft's names, and only those that no other module uses.
+    """
+    homes = [home for home in _homes().get(name, ()) if home != module]
+    others = [home for home in homes if home != _RAFT]
+    if module == PACKAGE and (homes == others or not others):
+        usable = homes
     else:
-        sources = [source for source in (module, *others) if _may_use_names_of(module, source)]
-        reachable = [known for source in sources for known in _exports(source)]
-        ending = suggestion(name, reachable, owner=module)
-    # A `from` statement would replace an AttributeError with an ImportError that lacks the advice.
-    if _is_from_import():
-        raise ImportError(f"cannot import name {name!r} from {module!r}{ending}", name=module)
+        usable = [] if module in (PACKAGE, _RAFT) else others
+    if usable:
+        return usable[0]
+    imports = " or: ".join(f"from {home} import {name}" for home in homes)
+    ending = f". Use: {imports}" if homes else ""
     raise AttributeError(f"module {module!r} has no attribute {name!r}{ending}")
 
 
-def _may_use_names_of(module: str, source: str) -> bool:
-    """Return whether a lookup in `module` may return or suggest the names of `source`."""
-    if module in ("k8slab", source):
-        return True
-    # Raft has its own nodes, clusters and faults, so `simulation.Crash` and `raft.Cluster` would mislead.
-    return _RAFT not in (module, source)
+def names_of_subpackages() -> list[str]:
+    """Return the names that the package takes from the other public modules."""
+    return [name for name, homes in _homes().items() if _RAFT not in homes or len(homes) == 1]
 
 
-def _exports(module: str) -> list[str]:
-    # A module that is still being imported has no `__all__` yet.
-    return list(vars(import_module(module)).get("__all__", ()))
+@cache
+def _homes() -> dict[str, list[str]]:
+    """Map each public name to the public modules that export it."""
+    homes: dict[str, list[str]] = {}
+    for module in public_modules():
+        if module == _ENVS and not find_spec("gymnasium"):
+            continue  # Its names need an optional dependency.
+        for name in _declared_names(module):
+            homes.setdefault(name, []).append(module)
+    return homes
 
 
-def _is_from_import() -> bool:
-    """Return whether the lookup comes from a statement `from module import name`."""
-    frame: FrameType | None = sys._getframe()
-    # Skip the frames of the lookup itself, and then inspect the instruction that the caller is executing.
-    while frame is not None and frame.f_globals.get("__name__") in (__name__, "k8slab._lazy", _ENVS):
-        frame = frame.f_back
-    return frame is not None and frame.f_code.co_code[frame.f_lasti] == opmap["IMPORT_FROM"]
+def _declared_names(module: str) -> list[str]:
+    """Return the exports of a public module, from its stub file or else from its `__all__`."""
+    if _file(module, ".pyi").exists():
+        return [name for _, name in stub_imports(module) if name != "*"]
+    for statement in ast.parse(_file(module, ".py").read_bytes()).body:
+        if isinstance(statement, ast.Assign) and ast.unparse(statement.targets[0]) == "__all__":
+            return list(ast.literal_eval(statement.value))
+    raise ImportError(f"the public module {module} has neither a stub file nor `__all__`")
+
+
+def _file(module: str, suffix: str) -> Path:
+    path = Path(__file__).parent.joinpath(*module.split(".")[1:])
+    return (path / "__init__" if path.is_dir() else path).with_suffix(suffix)

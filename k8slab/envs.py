@@ -13,20 +13,13 @@ from __future__ import annotations
 from importlib.util import find_spec
 from typing import Any
 
-from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
+from k8slab._lazy import lazy_exports
 from k8slab.extras import require
 
-_PACKAGE = "k8slab.experiments.environments"
-_EXPORTS = {
-    f"{_PACKAGE}.autoscaling_env": ["AutoscalingEnv"],
-    f"{_PACKAGE}.job_queue_env": ["JobQueueEnv"],
-    f"{_PACKAGE}.placement_env": ["PlacementEnv", "PlacementVectorEnv"],
-}
-
+__all__, _find, __dir__ = lazy_exports(__name__)
 # Without the extra, the module has no names, so that tools which import every module of the package still work.
-__all__ = exported_names(_EXPORTS) if find_spec("gymnasium") else []
-_find = lazy_getattr(__name__, _EXPORTS)
-__dir__ = lazy_dir(__name__)
+if not find_spec("gymnasium"):
+    __all__.clear()
 
 
 def __getattr__(name: str) -> Any:

@@ -3,44 +3,9 @@
 Importing this package loads neither matplotlib nor jinja2. The plot and report modules load them.
 """
 
-from typing import TYPE_CHECKING
+from k8slab._lazy import lazy_exports
 
-from k8slab._lazy import lazy_dir, lazy_getattr
-from k8slab.analysis.frames import FRAMES, Column, check_frame, describe
-from k8slab.analysis.utilization import (
-    imbalance_percent,
-    stranded,
-    utilization,
-    utilization_over_time,
-    utilization_quantiles,
-)
+# Imported now, because the submodule of the same name would otherwise replace the function.
+from k8slab.analysis.utilization import utilization as utilization
 
-if TYPE_CHECKING:
-    from k8slab.analysis.measures.elasticity import Elasticity
-    from k8slab.analysis.measures.energy import Energy
-    from k8slab.analysis.measures.response_time import ResponseTime
-    from k8slab.analysis.measures.traffic import Traffic
-
-_EXPORTS = {
-    "k8slab.analysis.measures.elasticity": ["Elasticity"],
-    "k8slab.analysis.measures.energy": ["Energy"],
-    "k8slab.analysis.measures.response_time": ["ResponseTime"],
-    "k8slab.analysis.measures.traffic": ["Traffic"],
-}
-__all__ = [
-    "FRAMES",
-    "Column",
-    "Elasticity",
-    "Energy",
-    "ResponseTime",
-    "Traffic",
-    "check_frame",
-    "describe",
-    "imbalance_percent",
-    "stranded",
-    "utilization",
-    "utilization_over_time",
-    "utilization_quantiles",
-]
-__getattr__ = lazy_getattr(__name__, _EXPORTS)
-__dir__ = lazy_dir(__name__)
+__all__, __getattr__, __dir__ = lazy_exports(__name__)

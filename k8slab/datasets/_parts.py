@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import html
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, TypeVar
 
@@ -138,20 +137,6 @@ def shape_text(schema: ResourceSchema, amounts: Iterable[int]) -> str:
         if value and name != PODS
     ]
     return ", ".join(parts) or "nothing"
-
-
-def html_table(title: str, rows: Iterable[tuple[str, str]], note: str) -> str:
-    """Render a two-column HTML table with inline styles for notebooks."""
-    cells = "".join(
-        f'<tr><th style="text-align:left;padding:2px 12px 2px 0;font-weight:600;white-space:nowrap">{html.escape(head)}'
-        f'</th><td style="text-align:left;padding:2px 0">{html.escape(value)}</td></tr>'
-        for head, value in rows
-    )
-    below = f'<div style="opacity:.7;font-size:.85em;max-width:48em">{html.escape(note)}</div>' if note else ""
-    return (
-        f'<div style="font-family:sans-serif"><div style="font-size:1.1em;font-weight:600">{html.escape(title)}</div>'
-        f'<table style="border-collapse:collapse;margin:4px 0">{cells}</table>{below}</div>'
-    )
 
 
 def user_arrays(arrays: Mapping[str, npt.ArrayLike], count: int, noun: str) -> dict[str, npt.NDArray[Any]]:

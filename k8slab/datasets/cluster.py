@@ -11,7 +11,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab._aliases import alias_of, keyword_alias
-from k8slab._suggestions import SuggestsConstructors, SuggestsNames
+from k8slab._html import card
+from k8slab._suggestions import SuggestsNames
 from k8slab.datasets import _parts
 from k8slab.datasets.changes import attached
 from k8slab.datasets.opendc import is_topology, read_topology
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
+class Cluster(SuggestsNames):
     """An immutable set of nodes, with the pods that already run on them.
 
     Create one with `load`, `from_frame`, `from_kubernetes`, `synthetic` or `of`. Runs never modify it; they work on a
@@ -420,7 +421,7 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
             rows.append(("not schedulable", f"{counted(unready, 'node')} cordoned or not ready"))
         if self.bound is not None:
             rows.append(("bound pods", f"{len(self.bound):,}"))
-        return _parts.html_table(f"Cluster: {counted(len(self), 'node')}", rows, self.source.partition("\n")[0])
+        return card(f"Cluster: {counted(len(self), 'node')}", rows, self.source.partition("\n")[0])
 
     @property
     def zones(self) -> tuple[str, ...]:

@@ -11,7 +11,8 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab._aliases import alias_of, keyword_alias
-from k8slab._suggestions import SuggestsConstructors, SuggestsNames
+from k8slab._html import card
+from k8slab._suggestions import SuggestsNames
 from k8slab.datasets import _parts
 from k8slab.datasets.changes import attached, taken
 from k8slab.datasets.tables import headings
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Workload(SuggestsNames, metaclass=SuggestsConstructors):
+class Workload(SuggestsNames):
     """An immutable list of pods in arrival order.
 
     Create one with `load`, `from_frame`, `from_kubernetes`, `synthetic` or `of`. In array shapes, P is the number of
@@ -424,7 +425,7 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         top = np.argsort(-counts, kind="stable")[:3]
         shapes = [f"{counts[code]:,} × ({_parts.shape_text(self.schema, self.requests[sample[code]])})" for code in top]
         rows += [("most frequent requests", "; ".join(shapes) or "none"), ("distinct requests", f"{len(sample):,}")]
-        return _parts.html_table(f"Workload: {counted(len(self), 'pod')}", rows, self.source.partition("\n")[0])
+        return card(f"Workload: {counted(len(self), 'pod')}", rows, self.source.partition("\n")[0])
 
     def totals(self) -> Ints:
         """Return the total requests.

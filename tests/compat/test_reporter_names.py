@@ -173,12 +173,12 @@ class NodeCount(Licenses):
     def check_inputs(self, run):
         assert len(run.frames.nodes)
 
-    def notices(self, frame):
-        return frame["node"]
+    def notices(self, frame, column):
+        return frame[column]
 
     def metrics(self, run):
         self.check_inputs(run)
-        self.notices(run.frames.nodes)
+        self.notices(run.frames.nodes, "node")
         return super().metrics(run)
 
 
@@ -212,6 +212,22 @@ class Mixed(Reporter, Checks):
 def test_reporter_may_use_the_name_of_a_later_hook_for_itself(reporter):
     run = run_with(reporter)
     assert (run.metrics["licenses"], run.assumptions, run.notices) == ((7, "count"), (), ())
+
+
+@pytest.mark.parametrize("hook", ["check_inputs", "notices", "assumptions"])
+def test_method_that_could_be_a_hook_or_a_helper_is_not_skipped_silently(hook):
+    def helper(self, inputs):
+        raise RuntimeError("not a hook")
+
+    def recheck(self):
+        return self.check_inputs, self.notices, self.assumptions
+
+    def use_hooks():
+        run = run_with(type("Own", (Licenses,), {hook: helper, "recheck": recheck})())
+        return run.metrics["licenses"], run.notices, run.assumptions
+
+    with pytest.warns(InputWarning, match=rf"Own\.{hook}\(inputs\) is not called"):
+        assert use_hooks() == ((7, "count"), (), ())
 
 
 def test_hooks_of_release_0_4_are_called():

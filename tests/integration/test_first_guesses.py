@@ -1,9 +1,7 @@
 """What a new user is likely to type works, or its error has code that works."""
 
 import abc
-import json
 import re
-from pathlib import Path
 from typing import Protocol
 
 import pandas as pd
@@ -12,7 +10,6 @@ import pytest
 import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
-from k8slab._advice import ADVICE
 from k8slab.errors import InputError, InputWarning
 
 CLUSTER = k8slab.Cluster.from_frame({"node": ["a"], "cpu": [4], "memory": ["8Gi"]})
@@ -29,64 +26,18 @@ NODE = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a"}, "status":
     [
         (lambda: CLUSTER.total_cpu, "did you mean 'totals'?"),
         (lambda: PODS.to_dataframe, "did you mean 'to_frame'?"),
-        (lambda: k8slab.Cluster.synthetc, "did you mean 'synthetic'? Known: from_frame, from_kubernetes, load, of,"),
-        (lambda: k8slab.Cluster.uniform, "Cluster.from_frame("),
-        (lambda: k8slab.Cluster.synthetic(4, cpu=8), "Cluster.from_frame("),
-        (lambda: k8slab.Workload.from_swf, "load_trace("),
-        (lambda: sim.Deployment.from_yaml, "Simulation.from_kubernetes("),
-        (lambda: k8slab.Simulation(CLUSTER, "app.yaml"), "Simulation.from_kubernetes("),
-        (lambda: sim.Load.from_csv, "RecordedLoad(pd.read_csv("),
-        (lambda: sim.RecordedLoad("load.csv"), "RecordedLoad(pd.read_csv("),
-        (lambda: sim.RandomFailures, "NodeFailures(mtbf="),
-        (lambda: sim.Health(node_monitor_grace_period="20s"), "LeaseMonitor("),
-        (lambda: raft.RaftLab(latency="20ms"), "NetworkModel(delay="),
-        (lambda: raft.Partition("1s", [["n1"]], duration="1s"), "Heal("),
-        (lambda: k8slab.replay(PODS, CLUSTER, cpus=4), "processors=64"),
-        (lambda: k8slab.schedule(CLUSTER, PODS).metrics(), "write .metrics without parentheses"),
-        (lambda: k8slab.Simulation(CLUSTER, PODS).run("1m").metrics(), "write .metrics without parentheses"),
-        (lambda: k8slab.schedule(CLUSTER, PODS).text(), "write .text without parentheses"),
-        (lambda: k8slab.replay(PODS, CLUSTER, queues="fcfs").summary(), "write .summary without parentheses"),
+        (lambda: k8slab.Simulation(CLUSTER, "app.yaml"), "Simulation.from_kubernetes"),
+        (lambda: sim.RecordedLoad("load.csv"), "pd.read_csv("),
         (lambda: raft.RaftLab().run([raft.Heal("1s")]), "lab.run(*actions)"),
         (lambda: raft.RaftLab().run(raft.Partition("1s", [raft.LEADER])), "a list of groups"),
         (lambda: sim.Load(pd.Series([1, 2])), "RecordedLoad("),
         (lambda: sim.ListedFailures(events=[{"at": "1m", "zone": "a"}]), "'value': 'a'"),
         (lambda: k8slab.schedule(CLUSTER, PODS).utilization(by=["zone", "node"]), "expected one grouping"),
-        (lambda: raft.RaftLab(nodes=5), "did you mean 'members'?"),
-        (lambda: raft.Crash("1s", "n1", duration="1s"), "did you mean 'down'?"),
-        (lambda: sim.NodeFailures(mttr="1m"), "did you mean 'repair'?"),
-        (lambda: k8slab.Simulation(CLUSTER, PODS).run(hours=1), "did you mean 'until'?"),
-        (lambda: k8slab.compare(CLUSTER, PODS, n_jobs=2), "did you mean 'workers'?"),
-        (lambda: sim.Deployment("web", cpu=1), "Deployment('web', {'cpu': '500m'"),
     ],
 )
 def test_wrong_guess_gets_the_fix(guess, expected):
     with pytest.raises((AttributeError, TypeError, InputError), match=re.escape(expected)):
         guess()
-
-
-@pytest.mark.long
-def test_code_of_all_advice_runs(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    containers = [{"name": "c", "resources": {"requests": {"cpu": "1", "memory": "1Gi"}}}]
-    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {"containers": containers}}
-    Path("nodes.yaml").write_text(json.dumps(NODE))
-    Path("app.yaml").write_text(json.dumps(pod))
-    Path("load.csv").write_text("time,value\n2026-01-05 00:00,1\n2026-01-05 00:01,2\n")
-    Path("jobs.swf").write_text("1 0 0 60 1 -1 -1 1 60 -1 1 1 -1 -1 -1 -1 -1 -1\n")
-    CLUSTER.save("nodes.csv")
-    PODS.save("pods.csv")
-    web = sim.Deployment("web", {"cpu": 1}, load=sim.Load(cpu=1))
-    names = {
-        "k8slab": k8slab,
-        "pd": pd,
-        "cluster": CLUSTER,
-        "workload": PODS,
-        "trace": k8slab.load_trace("jobs.swf"),
-        "placement": k8slab.schedule(CLUSTER, PODS),
-        "run": k8slab.Simulation(CLUSTER, web, autoscalers=[sim.HorizontalAutoscaler("web", max_replicas=2)]).run("1m"),
-        "result": k8slab.replay(PODS, CLUSTER),
-    }
-    assert [item.code for item in ADVICE if eval(item.code, names) is None] == []
 
 
 def test_metrics_remain_a_mapping_for_pandas():

@@ -52,14 +52,14 @@ def package(tmp_path: Path) -> Path:
     shutil.copytree(source / "kernels/_numba", copy / "kernels/_numba", ignore=shutil.ignore_patterns("__pycache__"))
     for name in (
         "__init__.py",
+        "__init__.pyi",
         "_collector.py",
         "_compat.py",
         "_compat.toml",
         "_lazy.py",
         "_public.py",
-        "_suggestions.py",
-        "_advice.py",
         "kernels/__init__.py",
+        "kernels/__init__.pyi",
     ):
         shutil.copy(source / name, copy / name)
     write(copy, "inner", INNER.format(2))

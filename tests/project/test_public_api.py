@@ -20,10 +20,10 @@ def run_python(code: str) -> str:
     return run.stdout.strip()
 
 
-MODULE_SOURCES = {
-    ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): file.read_text(encoding="utf-8")
-    for file in sorted(ROOT.glob("k8slab/**/*.py"))
-}
+LAZY_MODULES = [
+    ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+    for file in sorted(ROOT.glob("k8slab/**/*.pyi"))
+]
 HEAVY = ("numba", "pandas", "matplotlib", "scipy", "typer", "rich", "jinja2")
 PRINT_LOADED_HEAVY = f"import sys; print([name for name in {HEAVY!r} if name in sys.modules])"
 PUBLIC = [
@@ -66,12 +66,11 @@ def test_raft_exports_resolve():
         _ = k8slab.raft.RaftLob
 
 
-@pytest.mark.parametrize("name", [name for name, source in MODULE_SOURCES.items() if "\n__all__ = " in source])
+@pytest.mark.parametrize("name", LAZY_MODULES)
 def test_dir_lists_public_names_before_their_first_use(name, monkeypatch):
     module = import_module(name)
-    for source_names in vars(module).get("_EXPORTS", {}).values():
-        for loaded in set(source_names) & set(vars(module)):
-            monkeypatch.delitem(vars(module), loaded)
+    for loaded in set(module.__all__) & set(vars(module)):
+        monkeypatch.delitem(vars(module), loaded)
     assert set(module.__all__) - set(dir(module)) == set()
 
 

@@ -1,36 +1,34 @@
-"""A wrong module, keyword, attribute or metric works, or its error names the valid ones. New names are covered too."""
+"""Public names are ordinary Python objects that tools can find, and a wrong member of a result gets a suggestion."""
 
 import enum
 import inspect
+import marshal
 import pickle
+import subprocess
+import sys
+import traceback
 import warnings
 from importlib import import_module
-from types import SimpleNamespace
-from typing import NamedTuple
 
 import pytest
-import yaml
 
 import k8slab
-from k8slab import _suggestions
-from k8slab._public import PUBLIC_MODULES
+from k8slab._public import public_modules
 from k8slab._suggestions import SuggestsNames
 from k8slab.errors import InputWarning, UnknownName
+from tests.support.paths import ROOT
 from tests.support.results import result_classes, returned_classes
 
 CLUSTER = k8slab.Cluster.from_frame({"node": ["a"], "cpu": [4], "memory": ["8Gi"]})
 PODS = k8slab.Workload.from_frame({"pod": ["p"], "cpu": [1], "memory": ["1Gi"], "duration_s": [60]})
-
-
-class Export(NamedTuple):
-    module: str
-    name: str
-    value: object
+# Raft and the ports use this name for different things.
+AMBIGUOUS = "Change"
 
 
 def exports():
-    modules = map(import_module, PUBLIC_MODULES)
-    return [Export(one.__name__, name, getattr(one, name)) for one in modules for name in one.__all__ if name[0] != "_"]
+    """Return the module, the name and the value of each export."""
+    modules = map(import_module, public_modules())
+    return [(one.__name__, name, getattr(one, name)) for one in modules for name in one.__all__ if name[0] != "_"]
 
 
 def results_and_plots():
@@ -39,62 +37,27 @@ def results_and_plots():
     return results | {kind for plot in plots for kind in returned_classes(plot)}
 
 
-def is_constructed_by_users(kind):
-    if issubclass(kind, enum.Enum | BaseException) or getattr(kind, "_is_protocol", False) or inspect.isabstract(kind):
-        return False
-    return kind.__name__ not in _suggestions._PER_EVENT and (
-        issubclass(kind, tuple) or kind.__init__ != object.__init__
-    )
-
-
-def lacks_advice(function, *args):
-    """Return whether the error for a wrong keyword fails to name the function's own keywords."""
-    parameters = list(inspect.signature(function).parameters.values())[len(args) :]
-    if any(item.kind is item.VAR_KEYWORD for item in parameters):
-        return False
-    with pytest.raises(TypeError) as caught:
-        function(*args, no_such_keyword=1)
-    names = [item.name for item in parameters if item.kind in (item.POSITIONAL_OR_KEYWORD, item.KEYWORD_ONLY)]
-    listed = str(caught.value).partition("Known: ")[2].removesuffix(".").split(", ")
-    return any(name not in listed for name in names if not name.startswith("_"))
-
-
 @pytest.mark.long
-def test_every_public_function_and_class_lists_its_keywords():
-    values = [item.value for item in exports() if getattr(item.value, "__module__", "").startswith("k8slab.")]
-    classes = [value for value in values if inspect.isclass(value) and is_constructed_by_users(value)]
-    callables = [*filter(inspect.isfunction, values), *classes]
-    callables += [
-        method for kind in classes for name, method in inspect.getmembers(kind, inspect.ismethod) if name[0] != "_"
-    ]
-    callables = [item for item in callables if item.__module__.startswith("k8slab.")]
-    assert len(callables) > 200
-    assert [item for item in callables if lacks_advice(item)] == []
-
-
-@pytest.mark.long
-def test_every_result_and_plot_suggests_attributes_and_keywords():
+def test_every_result_and_plot_suggests_attributes():
     kinds = results_and_plots()
     assert {"Run", "RunPlots", "LabPlots", "Elections"} <= {kind.__name__ for kind in kinds}
     assert [kind for kind in kinds if not issubclass(kind, SuggestsNames)] == []
-    methods = {
-        method for kind in kinds for name, method in inspect.getmembers(kind, inspect.isfunction) if name[0] != "_"
-    }
-    assert [
-        item
-        for item in methods
-        if item.__module__.startswith("k8slab.") and lacks_advice(item, SimpleNamespace(_result=None))
-    ] == []
 
 
 @pytest.mark.long
-def test_every_public_name_works_in_every_public_module_or_gets_its_import():
-    for module in map(import_module, PUBLIC_MODULES):
-        for item in exports():
-            try:
-                getattr(module, item.name)
-            except AttributeError as error:
-                assert f"from {item.module} import {item.name}" in str(error)  # noqa: PT017
+def test_package_offers_and_lists_every_public_name():
+    found = [(name, value) for _, name, value in exports() if name != AMBIGUOUS]
+    assert [name for name, value in found if getattr(k8slab, name) is not value] == []
+    assert set(dir(k8slab)) == {"__version__", *(name for name, _ in found)}
+    with pytest.raises(AttributeError, match=r"from k8slab.domain.ports import Change or: from k8slab.raft import"):
+        getattr(k8slab, AMBIGUOUS)
+
+
+@pytest.mark.long
+def test_public_modules_offer_each_others_names_except_for_raft():
+    names = {name for module, name, _ in exports() if module != "k8slab.raft"}
+    for module in set(public_modules()) - {"k8slab", "k8slab.raft"}:
+        assert [name for name in names if not hasattr(import_module(module), name)] == [], module
 
 
 def test_name_of_another_module_is_found():
@@ -104,49 +67,89 @@ def test_name_of_another_module_is_found():
     assert Deployment is k8slab.simulation.Deployment
     assert load_trace is k8slab.datasets.load_trace
     assert Simulation is k8slab.Simulation
-    assert "Deployment" not in dir(k8slab)
+    assert "Deployment" in dir(k8slab)
+    assert "Deployment" not in k8slab.__all__
 
 
 def test_raft_name_is_not_taken_for_a_part_of_a_simulation():
     with pytest.raises(AttributeError, match=r"from k8slab\.raft import Crash"):
         _ = k8slab.simulation.Crash
-    with pytest.raises(ImportError, match=r"from k8slab\.raft import Crash"):
-        from k8slab.simulation import Crash  # noqa: F401
+    with pytest.raises(AttributeError, match="from k8slab import Cluster"):
+        _ = k8slab.raft.Cluster
 
 
-def test_misspelled_import_gets_the_nearest_name():
-    with pytest.raises(ImportError, match="did you mean 'Deployment'"):
-        from k8slab import Deploymnet  # noqa: F401
+@pytest.mark.long
+def test_failed_lookup_imports_nothing():
+    code = """
+import sys, k8slab, k8slab.simulation, k8slab.raft
+before = set(sys.modules)
+for module in (k8slab, k8slab.simulation, k8slab.raft):
+    assert not hasattr(module, "unknown") and not hasattr(module, "UnknownEnv")
+assert not hasattr(k8slab, "Change") and "Health" in dir(k8slab)
+print(set(sys.modules) - before)
+"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=ROOT, check=True)
+    assert done.stdout == "set()\n"
 
 
-def test_wrong_keyword_gets_the_nearest_one():
-    with pytest.raises(TypeError, match=r"^schedule\(\) got an .* 'polcy'; did you mean 'policy'\?"):
-        k8slab.schedule(CLUSTER, PODS, polcy="best-fit")
-    with pytest.raises(TypeError, match=r"^Deployment\(\) got an .* 'replica'; did you mean 'replicas'\?"):
-        k8slab.simulation.Deployment("web", {"cpu": 1}, replica=2)
+@pytest.mark.long
+def test_editor_completes_every_public_name():
+    import jedi
+
+    script = jedi.Script(
+        "import k8slab\nk8slab.", project=jedi.Project(ROOT), environment=jedi.InterpreterEnvironment()
+    )
+    assert set(dir(k8slab)) - {completion.name for completion in script.complete()} == set()
 
 
-def test_keyword_that_is_passed_on_gets_the_names_of_both_functions():
-    with pytest.raises(TypeError, match=r"^replay\(\).*did you mean 'queues'\?.*load_factor"):
-        k8slab.replay(PODS, CLUSTER, queuess="fcfs")
+@pytest.mark.long
+def test_type_checker_finds_public_names_and_rejects_others():
+    code = "import k8slab\nreveal_type(k8slab.Health())\nreveal_type(k8slab.raft.Heal(1))\nk8slab.shedule"
+    done = subprocess.run([sys.executable, "-m", "mypy", "-c", code], capture_output=True, text=True, cwd=ROOT)
+    assert 'type is "k8slab.simulation.health.specs.Health"' in done.stdout
+    assert 'type is "k8slab.simulation.raft.faults.Heal"' in done.stdout
+    assert 'Module has no attribute "shedule"' in done.stdout
 
 
-def test_too_many_positional_arguments_get_the_keywords():
-    with pytest.raises(TypeError, match="Pass these by keyword: name, resources"):
-        k8slab.simulation.InstanceType("small", {"cpu": 2})
+@pytest.mark.long
+def test_public_functions_have_their_own_code_and_classes_no_metaclass():
+    values = [value for _, _, value in exports()]
+    functions = [inspect.unwrap(value) for value in values if inspect.isfunction(value)]
+    assert len(functions) > 50
+    assert [item for item in functions if item.__code__.co_filename != inspect.getmodule(item).__file__] == []
+    assert [item for item in values if inspect.isclass(item) and type(item).__module__.startswith("k8slab")] == []
 
 
-def test_other_type_errors_are_unchanged():
-    with pytest.raises(TypeError, match=r"^schedule\(\) missing 1 required positional argument: 'workload'$"):
-        k8slab.schedule(CLUSTER, seed=1)
+def test_inspect_and_tracebacks_see_a_public_function():
+    assert inspect.getcallargs(k8slab.schedule, CLUSTER, PODS, seed=3)["seed"] == 3
+    with pytest.raises(UnknownName, match="did you mean 'best-fit'") as caught:
+        k8slab.schedule(CLUSTER, PODS, policy="bestfit")
+    frame = traceback.extract_tb(caught.tb)[1]
+    assert (frame.name, frame.filename) == ("schedule", inspect.getmodule(k8slab.schedule).__file__)
 
 
-def test_function_keeps_its_identity_signature_and_source():
-    from k8slab.experiments.scheduling.schedule import schedule
+def test_wrong_keyword_gets_no_advice_for_another_setting():
+    with pytest.raises(TypeError, match="unexpected keyword argument 'scale_up_window'") as caught:
+        k8slab.HorizontalAutoscaler("web", max_replicas=5, scale_up_window="2m")
+    assert "scale_down" not in str(caught.value)
 
-    assert pickle.loads(pickle.dumps(k8slab.schedule)) is schedule
-    assert inspect.signature(schedule).parameters["policy"].default == "kube-default"
-    assert inspect.getsource(schedule).startswith("def schedule(")
+
+def test_subclass_can_have_a_metaclass_and_a_mixin_that_supplies_attributes():
+    class Registry(type):
+        pass
+
+    class Notes(metaclass=Registry):
+        def __getattr__(self, name):
+            if name != "author":
+                raise AttributeError(name)
+            return "me"
+
+    class Study(k8slab.Simulation, Notes):
+        pass
+
+    study = Study(CLUSTER, PODS)
+    assert study.author == "me"
+    assert study.run("1m").metrics["pods_placed"][0] == 1
 
 
 def test_warning_points_at_the_callers_line():
@@ -158,25 +161,29 @@ def test_warning_points_at_the_callers_line():
     assert [warning.filename for warning in caught] == [__file__]
 
 
-def test_wrong_attribute_metric_and_plot_get_the_nearest_name():
+def test_wrong_attribute_and_plot_get_the_nearest_name():
     run = k8slab.Simulation(CLUSTER, PODS).run("2m")
     with pytest.raises(AttributeError, match="no attribute 'metric'; did you mean 'metrics'"):
         _ = run.metric
-    with pytest.raises(KeyError, match="did you mean 'pending_mean'"):
-        _ = run.metrics["pending_maen"]
     with pytest.raises(AttributeError, match=r"use run\.metrics\['pending_mean'\]"):
         _ = run.pending_mean
     with pytest.raises(AttributeError, match=r"use run\.frames\.pods"):
         _ = run.pods
-    with pytest.raises(KeyError, match="did you mean 'nodes_used'"):
-        _ = k8slab.schedule(CLUSTER, PODS).metrics["used_nodes"]
     with pytest.raises(TypeError, match=r"choose one of .*plot\.utilization\(\)"):
         run.plot()
 
 
-def test_metrics_are_dumped_as_a_plain_dict():
+def test_metrics_are_a_plain_dict():
     metrics = k8slab.schedule(CLUSTER, PODS).metrics
-    assert yaml.safe_dump(metrics) == yaml.dump(metrics) == yaml.safe_dump(dict(metrics))
+    assert marshal.loads(marshal.dumps(metrics))["placed"] == 1
+    run, replay = k8slab.Simulation(CLUSTER, PODS).run("2m"), k8slab.replay(PODS, CLUSTER, queues="fcfs")
+    assert {type(one) for one in (metrics, run.metrics, replay.metrics["fcfs"])} == {dict}
+
+
+def test_pickled_metrics_of_release_0_5_open_as_a_dict():
+    stored = b"\x80\x02ck8slab._suggestions\nMetricDict\n)\x81X\x06\x00\x00\x00placedK\x02s."
+    metrics = pickle.loads(stored)
+    assert (type(metrics), metrics) == (dict, {"placed": 2})
 
 
 def test_error_inside_a_property_is_not_hidden():

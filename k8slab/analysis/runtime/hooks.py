@@ -28,9 +28,9 @@ def later_hook(reporter: object, name: str) -> Callable[[Any], Any] | None:
 
     1. The member is not a method: it is no hook.
     2. It takes one argument with the usual name or annotation: it is the hook.
-    3. Other code of its class refers to it: it is a helper, and no hook.
-    4. It takes one argument that does not look like a run: it is the hook.
-    5. Otherwise it is no hook, and the user gets a warning.
+    3. It could be the hook if it takes one argument that does not look like a run. If other code of its class also
+       refers to it, it may be a helper instead: it is no hook, and the user gets a warning. Otherwise it is the hook.
+    4. It cannot be the hook. The user gets a warning, unless other code of its class refers to it.
     """
     if isinstance(inspect.getattr_static(reporter, name, None), property | cached_property):
         return None
@@ -40,11 +40,13 @@ def later_hook(reporter: object, name: str) -> Callable[[Any], Any] | None:
     parameter = _only_parameter(method)
     if parameter is not None and _is_usual(parameter, LATER_HOOKS[name]):
         return method
-    if is_used_by_own_code(type(reporter), name):
-        return None
     # A method that asks for a run cannot be meant to receive a simulation.
-    if parameter is not None and not _is_usual(parameter, _RUN):
+    could_be_hook = parameter is not None and not _is_usual(parameter, _RUN)
+    could_be_helper = is_used_by_own_code(type(reporter), name)
+    if could_be_hook and not could_be_helper:
         return method
+    if could_be_helper and not could_be_hook:
+        return None
     message = (
         f"{type(reporter).__name__}.{name}{inspect.signature(method)} is not called, because the hook of that name is "
         f"{name}({LATER_HOOKS[name][0]}). Give it that parameter, or rename it if it is not meant as a hook."

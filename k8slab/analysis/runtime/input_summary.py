@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from textwrap import shorten
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from k8slab._html import card
 from k8slab.datasets import Workload
-from k8slab.datasets._parts import html_table
 from k8slab.simulation.runtime.setting_text import Row, value_row
 from k8slab.simulation.runtime.settings import SETTINGS, Setting
 from k8slab.units import counted
@@ -98,4 +98,4 @@ def inputs_html(simulation: Simulation) -> str:
     rows = [
         (row["kind"], shorten(row["text"], _MAX_NOTEBOOK_WIDTH, placeholder=" ...")) for row in input_rows([simulation])
     ]
-    return html_table("Simulation", rows, 'Start it with .run("1d"), or with .run("completion").')
+    return card("Simulation", rows, 'Start it with .run("1d"), or with .run("completion").')

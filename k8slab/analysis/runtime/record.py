@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from k8slab._aliases import TextFromAnswer
-from k8slab._suggestions import MetricDict
 from k8slab.analysis.input_sentences import run_sentences
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
@@ -366,7 +365,7 @@ class RunRecord(TextFromAnswer):
 
     @cached_property
     def _metrics(self) -> Metrics:
-        return MetricDict(entry for reporter in built_in_reporters() for entry in reporter.metrics(self).items())
+        return dict(entry for reporter in built_in_reporters() for entry in reporter.metrics(self).items())
 
     @property
     def built_in_metrics(self) -> Metrics:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 import numpy.typing as npt
 
-from k8slab._suggestions import SuggestsConstructors, SuggestsNames
-from k8slab.datasets._parts import html_table
+from k8slab._html import card
+from k8slab._suggestions import SuggestsNames
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.traces import pods as conversion
 from k8slab.datasets.traces import resampling
@@ -33,7 +33,7 @@ Span = str | float | timedelta
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Trace(SuggestsNames, metaclass=SuggestsConstructors):
+class Trace(SuggestsNames):
     """The jobs of a trace, as returned by `load_trace`.
 
     Attributes
@@ -107,7 +107,7 @@ class Trace(SuggestsNames, metaclass=SuggestsConstructors):
             ("tenants", f"{jobs['tenant'].nunique():,}"),
             *(("notice", str(notice)) for notice in self.card.notices),
         ]
-        return html_table(f"Trace: {counted(len(self), 'job')}", rows, self.card.credit.replace("\n", " · "))
+        return card(f"Trace: {counted(len(self), 'job')}", rows, self.card.credit.replace("\n", " · "))
 
     def workload(
         self,

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 import pandas as pd
 
-from k8slab._suggestions import MetricDict
 from k8slab.analysis.explain.evidence import encode_evidence
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.jobs.sample_tables import narrow_table, replay_cautions, table_note, wide_table
@@ -66,7 +65,7 @@ def replay_metrics(run: Run, warmup: str | float) -> Metrics:
     """Return the job metrics after the warm-up, and the overcommit and custom metrics of the whole run."""
     custom = run.custom_metrics if run.simulation.reporters else []
     consequences = overcommit.OvercommitReporter().metrics(run)
-    return MetricDict(run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom})
+    return run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom}
 
 
 def _is_deterministic(run: Run) -> bool:

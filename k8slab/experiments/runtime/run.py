@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Never
 
 from k8slab._html import Code, plain_table
-from k8slab._suggestions import MetricDict
 from k8slab.analysis.cautions import cautions_in, with_cautions
 from k8slab.analysis.methods import run_methods
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
@@ -165,7 +164,7 @@ class Run(RunRecord, RunExplanations):
 
         frames = self.frames
         weights = self.simulation.tenant_weights
-        return MetricDict(job_metrics(frames.job_outcomes, frames.jobs, duration_ns(warmup, "warmup"), weights))
+        return job_metrics(frames.job_outcomes, frames.jobs, duration_ns(warmup, "warmup"), weights)
 
     @property
     def allocator(self) -> Any:

@@ -8,8 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
-from k8slab._advice import advice
-from k8slab._suggestions import SuggestsConstructors, SuggestsNames
+from k8slab._suggestions import SuggestsNames
 from k8slab.analysis.runtime.reporter import Reporter, check_reporter_inputs, checked_reporters
 from k8slab.analysis.runtime.time_steps import check_reporter_steps
 from k8slab.application.jobs.progress import Checkpoints
@@ -57,7 +56,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.workloads.usage_input import GivenUsage, UsageLike
 
 
-class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
+class Simulation(SuggestsNames):
     """The inputs and settings of a cluster simulation.
 
     `run` can be called repeatedly, and returns the same result each time.
@@ -544,7 +543,7 @@ def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
     for part in parts:
         if not isinstance(part, kinds):
             names = ", ".join(kind.__name__ for kind in kinds)
-            ending = advice("Simulation", "manifest") if isinstance(part, str | dict) else ""
+            ending = ". For a manifest, use Simulation.from_kubernetes" if isinstance(part, str | dict) else ""
             raise InputError(
                 f"workload contains an item of type {type(part).__name__}; expected one of {names}{ending}"
             )

@@ -13,7 +13,7 @@ from typing import Any, Never, cast
 import pandas as pd
 
 from k8slab._aliases import FrameResult
-from k8slab._suggestions import MANY_NAMES, MetricDict, suggestion
+from k8slab._suggestions import MANY_NAMES, suggestion
 from k8slab.analysis.explain.checks import WaitChecks
 from k8slab.analysis.explain.evidence import Evidence, decode_evidence
 from k8slab.analysis.explain.reporter import WaitTables
@@ -130,7 +130,7 @@ class SavedRun(SavedExplanations, Run):
         self.frames = _SavedFrames(frames)
         if self._attributes["share_curves"] is not None:
             self.frames.share_curves = ShareCurves(**self._attributes["share_curves"])
-        self._metrics = MetricDict(metrics)
+        self._metrics = dict(metrics)
         # `_pending` and `_owners` are attributes of `RunRecord`. No reporter is left to run, because the results were
         # saved. An entry in `_owners` marks a metric as custom; the name of its reporter is not restored.
         self._pending = []
@@ -302,7 +302,7 @@ class SavedReplay(QueueComparison, SavedTables):
         rows = self.frame.to_dict("records")
         for row, queue, curves in zip(rows, reader.manifest["queues"], saved["share_curves"], strict=False):
             name = row["queue"]
-            self.metrics[name] = MetricDict({metric: (row[metric], unit) for metric, unit in saved["units"].items()})
+            self.metrics[name] = {metric: (row[metric], unit) for metric, unit in saved["units"].items()}
             self.runs[name] = _saved_queue_run(frames, saved, name, queue["until_ns"], curves)
 
     def _no_attribute_message(self, name: str, frames: Mapping[str, pd.DataFrame]) -> str:

@@ -14,7 +14,6 @@ import numpy.typing as npt
 from k8slab._aliases import alias_of
 from k8slab._html import plain_table
 from k8slab._lazy import lazy_getattr
-from k8slab._suggestions import MetricDict
 from k8slab.analysis.scheduling.replay import PlacementReplay, advance_snapshot
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
@@ -270,7 +269,7 @@ class Placement(PlacementOutput):
         from k8slab.experiments.scheduling.placement_metrics import measured_row
 
         row = measured_row(self, {})
-        return MetricDict(entry for entry in row.items() if entry[0] not in ("policy", "seed", "pods", "path"))
+        return {name: value for name, value in row.items() if name not in ("policy", "seed", "pods", "path")}
 
     def bound(self, metric: str = "nodes_used") -> Bound:
         """Return a value of a metric that no placement of these pods on these nodes can improve on.

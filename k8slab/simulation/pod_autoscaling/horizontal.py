@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, TypeVar
 
-from k8slab._suggestions import SuggestsConstructors
 from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import AutoScalingConfig
@@ -288,7 +287,7 @@ _DEFAULT_METRICS: Final = (Metric(utilization=80),)
 
 
 @dataclass(frozen=True)
-class HorizontalAutoscaler(metaclass=SuggestsConstructors):
+class HorizontalAutoscaler:
     """A HorizontalPodAutoscaler for a Deployment or a StatefulSet.
 
     An unreachable target appears in the `scaling` frame and in the conditions: ScalingLimited has the reason

@@ -54,8 +54,6 @@ def accepts_durations(*names: str, ranges: tuple[str, ...] = ()) -> Callable[[Ta
                     values[position] = convert(values[position], name, f"{owner}, {name}")
             return target(*values, **keywords)
 
-        # The error for a wrong keyword lists these aliases as valid.
-        vars(call)["keyword_aliases"] = tuple(map(_short_keyword, (*names, *ranges)))
         return cast(Target, call)
 
     return decorate

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 
 from k8slab._html import plain_table
-from k8slab._suggestions import MetricDict, SuggestsNames
+from k8slab._suggestions import SuggestsNames
 from k8slab.domain.raft import RaftConfig
 from k8slab.simulation.raft.faults import MS, Request, Schedule
 from k8slab.simulation.raft.linearizability import Operation, Verdict, check_linearizable
@@ -150,16 +150,14 @@ class LabRun(SuggestsNames):
         elections = [change for change in self.record.roles if change.role == "leader" and change.at_ns < end_ns]
         writes = self.commit_latency()
         latencies_ns = writes.loc[writes["invoked_ns"] + writes["latency_ns"] < end_ns, "latency_ns"]
-        return MetricDict(
-            {
-                "availability_percent": 100 * with_leader_ns / end_ns if end_ns else np.nan,
-                "without_leader_max_ms": longest_gap_ns / MS,
-                "leaders_elected": len(elections),
-                "write_latency_median_ms": float(latencies_ns.median()) / MS if len(latencies_ns) else np.nan,
-                "messages": len(self.record.messages),
-                "violations": int(self.violation is not None),
-            }
-        )
+        return {
+            "availability_percent": 100 * with_leader_ns / end_ns if end_ns else np.nan,
+            "without_leader_max_ms": longest_gap_ns / MS,
+            "leaders_elected": len(elections),
+            "write_latency_median_ms": float(latencies_ns.median()) / MS if len(latencies_ns) else np.nan,
+            "messages": len(self.record.messages),
+            "violations": int(self.violation is not None),
+        }
 
     @property
     def _fault_phase_ns(self) -> int:

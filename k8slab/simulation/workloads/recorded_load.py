@@ -10,8 +10,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 
 import numpy as np
 
-from k8slab._advice import advice
-from k8slab._suggestions import SuggestsConstructors
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
@@ -38,7 +36,7 @@ _MAX_CORES: Final = 1e9
 _MAX_INDEX_S: Final = 9e9
 
 
-class RecordedLoad(metaclass=SuggestsConstructors):
+class RecordedLoad:
     """CPU demand that a Deployment's ready pods share equally, and that replays measurements.
 
     The first sample is at time 0 of the simulation, and each value holds until the next. The last one holds until the
@@ -374,7 +372,9 @@ def _samples(series: pd.Series[Any]) -> tuple[Ints, Floats]:
     import pandas as pd
 
     if not isinstance(series, pd.Series):
-        ending = advice("Load", "from_csv") if isinstance(series, str | PathLike | pd.DataFrame) else ""
+        ending = ""
+        if isinstance(series, str | PathLike | pd.DataFrame):
+            ending = ". Pass one column, such as pd.read_csv('load.csv', index_col=0, parse_dates=True)['value']"
         raise InputError(
             f"load: got a {type(series).__name__}; expected a Load, a RecordedLoad or a pandas Series{ending}"
         )

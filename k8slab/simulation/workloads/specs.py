@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from k8slab._suggestions import SuggestsConstructors
 from k8slab.application.runtime.labels import GRACE_SECONDS
 from k8slab.datasets.kubernetes.pods import template_spec
 from k8slab.datasets.taints import parse_tolerations
@@ -103,7 +102,7 @@ class PodStream:
 
 
 @dataclass(frozen=True)
-class _Template(metaclass=SuggestsConstructors):
+class _Template:
     """The pod template fields that all workload kinds share. See `Deployment` for their descriptions."""
 
     name: str

@@ -17,8 +17,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab._advice import advice
-from k8slab._suggestions import SuggestsConstructors
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort, ScalePort
@@ -100,7 +98,7 @@ class Usage:
 
 
 @dataclass(frozen=True)
-class Load(metaclass=SuggestsConstructors):
+class Load:
     """CPU demand that a Deployment's ready pods share equally, and that follows a cosine over time.
 
     Parameters
@@ -122,7 +120,7 @@ class Load(metaclass=SuggestsConstructors):
 
     def __post_init__(self) -> None:
         if hasattr(self.cpu, "__array__") and np.ndim(self.cpu):
-            raise InputError(f"load: cpu is a series; expected one quantity{advice('Load', 'series')}")
+            raise InputError("load: cpu is a series; expected one quantity. For a curve, use RecordedLoad(series)")
         if cpu_milli(self.cpu, "load, cpu") < 0:
             raise InputError(f"load: cpu={self.cpu!r} is negative")
         duration_ns(self.peak, "load, peak")
