@@ -103,9 +103,10 @@ def test_editor_completes_every_public_name():
 
 
 @pytest.mark.long
-def test_type_checker_finds_public_names_and_rejects_others():
-    code = "import k8slab\nreveal_type(k8slab.Health())\nreveal_type(k8slab.raft.Heal(1))\nk8slab.shedule"
-    done = subprocess.run([sys.executable, "-m", "mypy", "-c", code], capture_output=True, text=True, cwd=ROOT)
+def test_type_checker_finds_public_names_and_rejects_others(tmp_path):
+    program = tmp_path / "program.py"
+    program.write_text("import k8slab\nreveal_type(k8slab.Health())\nreveal_type(k8slab.raft.Heal(1))\nk8slab.shedule")
+    done = subprocess.run([sys.executable, "-m", "mypy", program], capture_output=True, text=True, cwd=ROOT)
     assert 'type is "k8slab.simulation.health.specs.Health"' in done.stdout
     assert 'type is "k8slab.simulation.raft.faults.Heal"' in done.stdout
     assert 'Module has no attribute "shedule"' in done.stdout
@@ -165,6 +166,7 @@ def test_wrong_attribute_and_plot_get_the_nearest_name():
     run = k8slab.Simulation(CLUSTER, PODS).run("2m")
     with pytest.raises(AttributeError, match="no attribute 'metric'; did you mean 'metrics'"):
         _ = run.metric
+    assert "pending_mean" in run.metrics
     with pytest.raises(AttributeError, match=r"use run\.metrics\['pending_mean'\]"):
         _ = run.pending_mean
     with pytest.raises(AttributeError, match=r"use run\.frames\.pods"):
