@@ -30,7 +30,7 @@ CONSENSUS: Final[dict[str, tuple[Column, ...]]] = {
             "without_leader_ns",
             "int64",
             "ns",
-            "duration of the preceding leaderless interval; 0 if another member was still leader",
+            "duration of the preceding interval without a usable leader; 0 if another leader was still usable",
         ),
     ),
     "raft.messages": (
@@ -61,6 +61,10 @@ CONSENSUS: Final[dict[str, tuple[Column, ...]]] = {
         Column("until_ns", "int64", "ns", "end of the interval"),
         Column("leader", "string", "", "leaders, joined by commas; missing if there was no leader"),
         Column("leaders", "int64", "count", "number of leaders, each in a different term"),
+    ),
+    "raft.outages": (
+        Column("from_ns", "int64", "ns", "start of an interval in which no leader had a majority"),
+        Column("until_ns", "int64", "ns", "end of the interval, or of the run"),
     ),
     "raft.commit_latency": (
         Column("client", "int64", "", "client ID"),

@@ -15,11 +15,13 @@ import numpy as np
 import pandas as pd
 
 from k8slab._aliases import FrameResult
-from k8slab.errors import InputError, UnknownName
+from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.statistics import bootstrap_mean
+from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
 from k8slab.simulation.raft.elections import Elections, ElectionSetup, run_elections
+from k8slab.simulation.raft.reported import Reported
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -32,6 +34,7 @@ SWITCHES: Final = {
     "both": (True, True),
 }
 METRICS: Final = ("unserved_percent", "leaders_per_minute", "candidacies_per_minute")
+_COLUMNS: Final = ["condition", "level_percent", "switches", "metric", "mean", "low", "high", "trials"]
 # Loss rate of the clock drift condition. Without loss, the fastest clock wins once and drift has no effect.
 _DRIFT_LOSS: Final = 0.1
 Matrix = np.ndarray[Any, np.dtype[np.float64]]
@@ -77,7 +80,7 @@ LEVELS: Final[dict[str, tuple[float, ...]]] = {
 
 
 @dataclass(frozen=True, eq=False)
-class Ablation(FrameResult):
+class Ablation(Reported, FrameResult):
     """The result of `ablate_elections`.
 
     Parameters
@@ -166,6 +169,12 @@ class Ablation(FrameResult):
         shares = "; ".join(f"{name}: {mean:.2f} %" for name, mean in zip(rows["switches"], rows["mean"], strict=True))
         return f"Time without a usable leader, with {self.condition} at {level:g} %. {shares}."
 
+    def report(self) -> str:
+        """Return the report as one self-contained HTML page."""
+        from k8slab.analysis.raft.report import ablation_report
+
+        return ablation_report(self)
+
     def _repr_html_(self) -> str:
         table = self.frame[self.frame["metric"] == METRICS[0]].pivot_table(
             index="level_percent", columns="switches", values="mean", sort=False
@@ -216,6 +225,8 @@ def ablate_elections(
         If `condition` is unknown.
     InputError
         If `levels`, `trials` or `minutes` is out of range.
+    Interrupted
+        On Ctrl-C. Its `partial` attribute holds the `Ablation` of the completed levels, if there are any.
 
     Examples
     --------
@@ -232,19 +243,26 @@ def ablate_elections(
     if trials < 2 or minutes <= 0.0:
         raise InputError(f"trials={trials}, minutes={minutes}: expected at least two trials and minutes > 0")
     base = setup if setup is not None else DEFAULT_SETUP
+    check_component(base, ElectionSetup, "setup")
     rows: list[tuple[Any, ...]] = []
     with progress_bar(f"elections: {condition}", len(chosen) * len(SWITCHES), show=progress) as bar:
-        for level in chosen:
-            for name, (pre_vote, check_quorum) in SWITCHES.items():
-                fields = {**vars(base), **CONDITIONS[condition](base.members, level)}
-                fields |= {"pre_vote": pre_vote, "check_quorum": check_quorum}
-                elections = run_elections(
-                    ElectionSetup(**fields), trials=trials, seed=seed, until="horizon", horizon=60_000.0 * minutes
-                )
-                rows += _rows(condition, level, name, elections, minutes)
-                bar.advance()
-    columns = ["condition", "level_percent", "switches", "metric", "mean", "low", "high", "trials"]
-    return Ablation(condition, base, pd.DataFrame(rows, columns=columns))
+        try:
+            for level in chosen:
+                for name, (pre_vote, check_quorum) in SWITCHES.items():
+                    fields = {**vars(base), **CONDITIONS[condition](base.members, level)}
+                    fields |= {"pre_vote": pre_vote, "check_quorum": check_quorum}
+                    elections = run_elections(
+                        ElectionSetup(**fields), trials=trials, seed=seed, until="horizon", horizon=60_000.0 * minutes
+                    )
+                    rows += _rows(condition, level, name, elections, minutes)
+                    bar.advance()
+        except KeyboardInterrupt:
+            rows_per_level = len(SWITCHES) * len(METRICS)
+            completed = len(rows) // rows_per_level
+            frame = pd.DataFrame(rows[: completed * rows_per_level], columns=_COLUMNS)
+            partial = Ablation(condition, base, frame) if completed else None
+            raise Interrupted(f"interrupted after {completed} of {len(chosen)} levels", partial=partial) from None
+    return Ablation(condition, base, pd.DataFrame(rows, columns=_COLUMNS))
 
 
 # A local network with three heartbeats per minimum election timeout, and etcd's timer reset on a new term.

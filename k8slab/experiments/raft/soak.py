@@ -14,6 +14,7 @@ from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.progress import progress_bar
 from k8slab.limits import TRIALS
 from k8slab.simulation.raft.lab import RaftLab
+from k8slab.simulation.raft.reported import Reported
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -39,7 +40,7 @@ class BrokenRule:
 
 
 @dataclass(frozen=True)
-class Soak(SuggestsNames):
+class Soak(Reported, SuggestsNames):
     """The totals of a soak test. Results can be combined with `+`.
 
     Parameters
@@ -104,6 +105,12 @@ class Soak(SuggestsNames):
             f"{self.elections:,} elections, {self.commits:,} entries applied, {self.operations:,} requests checked"
             f"{f'; {self.helped:,} needed an operator' if self.helped else ''}"
         )
+
+    def report(self) -> str:
+        """Return the report as one self-contained HTML page."""
+        from k8slab.analysis.raft.report import soak_report
+
+        return soak_report(self)
 
     def _repr_html_(self) -> str:
         rows = [(failure.seed, failure.rule, failure.text) for failure in self.broken]

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import comb
-from typing import TYPE_CHECKING, Final
+from time import perf_counter
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -16,10 +17,12 @@ import numpy.typing as npt
 from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
 from k8slab.domain.arrays import Floats
-from k8slab.errors import InputError
+from k8slab.errors import InputError, Interrupted
 from k8slab.kernels.raft import elections as kernels
 from k8slab.limits import TRIALS
+from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations, is_duration
+from k8slab.simulation.raft.reported import Reported
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -35,6 +38,8 @@ _UNTIL: Final = {
 }
 # Far longer than any election of interest. Without a limit, members with identical timeouts would run forever.
 HORIZON_MS: Final = 100_000.0
+# Compiled code does not notice Ctrl-C, so trials run in batches, which double in size while they take less than this.
+_BATCH_S: Final = 0.05
 
 
 @accepts_durations("heartbeat", "candidate_disk", "voter_disk", "jitter", ranges=("timeout", "delay"))
@@ -148,7 +153,7 @@ class ElectionSetup:
 
 
 @dataclass(frozen=True, eq=False)
-class Elections(SuggestsNames):
+class Elections(Reported, SuggestsNames):
     """The result of `run_elections`. Each array has one value per trial.
 
     Parameters
@@ -223,6 +228,12 @@ class Elections(SuggestsNames):
         median = self.quantile(0.5)
         return f"<Elections of {self.setup.members} members: {trials:,} trials, median {median:.4g}>"
 
+    def report(self) -> str:
+        """Return the report as one self-contained HTML page."""
+        from k8slab.analysis.raft.report import elections_report
+
+        return elections_report(self)
+
     def _repr_html_(self) -> str:
         values = {f"p{100 * share:g}": self.quantile(share) for share in (0.1, 0.5, 0.9, 0.99)} | {"mean": self.mean}
         cells = [f"{value:,.4g}" for value in values.values()]
@@ -282,6 +293,8 @@ def run_elections(
     ------
     InputError
         If an argument is out of range.
+    Interrupted
+        On Ctrl-C. Its `partial` attribute holds the `Elections` of the completed trials, if there are any.
 
     Examples
     --------
@@ -289,6 +302,7 @@ def run_elections(
     >>> run_elections(setup, trials=100, seed=7).quantile(0.5) < 300
     True
     """
+    check_component(setup, ElectionSetup, "setup")
     if until not in _UNTIL:
         raise InputError(f"until={until!r}: expected one of {', '.join(_UNTIL)}")
     if trials < 1 or horizon <= 0.0:
@@ -296,26 +310,28 @@ def run_elections(
     TRIALS.check(trials, "trials")
     if crash and not setup.dead:
         raise InputError("crash=True, but dead=0: the crashed leader counts as dead; expected dead=1 or more")
-    ended = np.empty(trials)
-    served = np.empty(trials)
-    term, candidacies, leaders = (np.empty(trials, dtype=np.int64) for _ in range(3))
+    model = setup.model()
     crashed_leader = 0 if crash else -1  # the number of the member, or -1 for none
-    first_trial = 0
-    dropped = kernels.run_elections(
-        setup.model(),
-        crashed_leader,
-        _UNTIL[until],
-        float(horizon),
-        np.uint64(seed),
-        first_trial,
-        ended,
-        term,
-        served,
-        candidacies,
-        leaders,
-    )
-    assert dropped == 0, f"the message buffer overflowed: {dropped} messages were dropped"
-    return Elections(setup, seed, ended, term, served, candidacies, leaders)
+    # In the order of the kernel's outputs and of the fields of `Elections`.
+    dtypes = np.float64, np.int64, np.float64, np.int64, np.int64
+    outputs: list[npt.NDArray[Any]] = [np.empty(trials, dtype=dtype) for dtype in dtypes]
+    done = 0
+    batch_size = 1
+    try:
+        while done < trials:
+            started = perf_counter()
+            batch = [output[done : done + batch_size] for output in outputs]
+            dropped = kernels.run_elections(
+                model, crashed_leader, _UNTIL[until], float(horizon), np.uint64(seed), done, *batch
+            )
+            assert dropped == 0, f"the message buffer overflowed: {dropped} messages were dropped"
+            done += len(batch[0])
+            if perf_counter() - started < _BATCH_S:
+                batch_size *= 2
+    except KeyboardInterrupt:
+        partial = Elections(setup, seed, *(output[:done] for output in outputs)) if done else None
+        raise Interrupted(f"interrupted after {done:,} of {trials:,} trials", partial=partial) from None
+    return Elections(setup, seed, *outputs)
 
 
 # -- published setups ------------------------------------------------------------

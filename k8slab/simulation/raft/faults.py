@@ -13,8 +13,10 @@ from k8slab.domain.raft import RaftConfig
 from k8slab.domain.raft.membership import Change, Transition
 from k8slab.domain.raft.progress import NO_LIMIT
 from k8slab.errors import InputError
+from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
 from k8slab.simulation.raft.rng import RandomStream
+from k8slab.validation import check_integer
 
 MS: Final = 1_000_000
 SECOND: Final = 1_000 * MS
@@ -371,7 +373,7 @@ class Schedule:
     Raises
     ------
     InputError
-        If `members` is empty or a name occurs twice.
+        If `members` is empty, a name is invalid or occurs twice, or the seed or a model is invalid.
     """
 
     members: tuple[str, ...]
@@ -388,8 +390,15 @@ class Schedule:
         names = (*self.members, *self.spares)
         if not self.members:
             raise InputError("members is empty: expected at least one member")
+        if not all(isinstance(name, str) and name for name in names):
+            raise InputError(f"the members are {names!r}; expected names such as ('a', 'b', 'c')")
         if len(set(names)) != len(names):
             raise InputError(f"a member is listed twice: {', '.join(names)}")
+        # The random streams cannot compute with a NumPy integer.
+        seed = int(self.seed) if isinstance(self.seed, bool) else self.seed
+        object.__setattr__(self, "seed", check_integer(seed, "seed", 0))
+        for name, kind in (("network", NetworkModel), ("disk", DiskModel), ("clocks", ClockModel)):
+            check_component(getattr(self, name), kind, name)
 
 
 def random_schedule(seed: int, members: int = 0, *, churn: bool = True) -> Schedule:

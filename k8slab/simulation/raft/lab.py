@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
+from datetime import timedelta
 from math import gcd
-from typing import Final
+from numbers import Integral
+from typing import Any, Final
 
 from k8slab._aliases import alias_of
 from k8slab._html import plain_table
@@ -14,6 +16,7 @@ from k8slab.domain.raft import Message, RaftConfig
 from k8slab.domain.raft.errors import LogConflict
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import RAFT_MEMBERS
+from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
 from k8slab.simulation.raft.faults import (
     LEADER,
@@ -35,11 +38,14 @@ from k8slab.simulation.raft.invariants import InvariantViolated
 from k8slab.simulation.raft.linearizability import check_linearizable
 from k8slab.simulation.raft.missed_actions import MissedAction, describe_missed, named_members
 from k8slab.simulation.raft.run import LabRun, Violation, collect_logs
+from k8slab.simulation.raft.setting_text import describe_lab, timers_ns
 from k8slab.simulation.raft.world import SimulatedCluster
 from k8slab.units import format_duration
 
 # Long enough for several elections, even with the slowest clocks and repeated split votes.
 _RECOVERY_NS: Final = 30 * SECOND
+# With a long election timeout, the cluster has this many timeouts to recover instead.
+_RECOVERY_TIMEOUTS: Final = 15
 _STEP_NS: Final = 250 * MS
 # The client number of the writes that check recovery.
 _PROBE_CLIENT: Final = 1_000_000
@@ -56,9 +62,15 @@ class RaftLab:
         The member names, or a cluster size, which gives the names "n1", "n2" and so on.
     seed : int, default 0
         The random seed for `run`.
+    election_timeout : str, optional
+        The minimum election timeout, such as "150ms". Each timeout is drawn between this value and twice this value.
+        The default is that of `config`: 10 ticks, or 200 ms.
+    heartbeat : str, optional
+        The heartbeat interval. The default is that of `config`: 1 tick, or 20 ms.
     config : RaftConfig, optional
-        Protocol options. The default enables `pre_vote`, `check_quorum` and `step_down_on_removal`. If its
-        durations are not whole ticks of the clocks, a run uses a shorter tick that divides them.
+        Protocol options. The lab's default enables `pre_vote`, `check_quorum` and `step_down_on_removal`, whereas
+        ``RaftConfig()`` disables them. If a duration is not a whole number of the clocks' ticks, a run uses a shorter
+        tick that divides it.
     network : NetworkModel, optional
         The network for `run`. Defaults to `NetworkModel()`.
     disk : DiskModel, optional
@@ -72,6 +84,13 @@ class RaftLab:
     ----------
     schedule : Schedule
         The base schedule, to which `run` adds actions.
+    config : RaftConfig
+        The protocol options, including the timing.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid, or a timer is given both directly and in `config`.
 
     Examples
     --------
@@ -87,6 +106,8 @@ class RaftLab:
         members: int | tuple[str, ...] = 3,
         seed: int = 0,
         *,
+        election_timeout: str | timedelta | None = None,
+        heartbeat: str | timedelta | None = None,
         config: RaftConfig | None = None,
         network: NetworkModel | None = None,
         disk: DiskModel | None = None,
@@ -94,12 +115,22 @@ class RaftLab:
         sessions: bool = True,
     ) -> None:
         RAFT_MEMBERS.check(members, "RaftLab")
-        names = tuple(f"n{number}" for number in range(1, members + 1)) if isinstance(members, int) else members
         self.config = config if config is not None else DEFAULT_CONFIG
+        if isinstance(self.config, type):
+            raise InputError(f"config is the class {self.config.__name__}; expected k8slab.raft.RaftConfig(...)")
+        check_component(self.config, RaftConfig, "config")
         self.sessions = sessions
         self.schedule = Schedule(
-            names, seed, network or NetworkModel(), disk or DiskModel(), clocks or ClockModel(), faults_until_ns=0
+            _member_names(members),
+            seed,
+            network or NetworkModel(),
+            disk or DiskModel(),
+            clocks or ClockModel(),
+            faults_until_ns=0,
         )
+        if election_timeout is not None or heartbeat is not None:
+            self.config = _with_timers(self.config, election_timeout=election_timeout, heartbeat=heartbeat)
+            _in_whole_ticks(self.schedule, self.config)  # raises for timers that no run could use
 
     @accepts_durations("until_ns")
     def run(self, *actions: Action, until_ns: int = 4 * SECOND) -> LabRun:
@@ -167,6 +198,7 @@ class RaftLab:
         InputWarning
             If an action hits no member or comes after the end of the run, unless the schedule is random.
         """
+        check_component(schedule, Schedule, "schedule")
         run = run_schedule(schedule, self.config, sessions=self.sessions)
         if run.missed_actions and not schedule.is_random:
             warn_of_input(describe_missed(run.missed_actions))
@@ -212,18 +244,29 @@ class RaftLab:
         return f"<RaftLab of {', '.join(self.schedule.members)}, seed {self.schedule.seed}>"
 
     def _repr_html_(self) -> str:
-        conditions = {
-            "members": ", ".join(self.schedule.members),
-            "seed": str(self.schedule.seed),
-            "network": str(self.schedule.network),
-            "disk": str(self.schedule.disk),
-            "clocks": str(self.schedule.clocks),
-        }
+        conditions = describe_lab(self.schedule, self.config)
         advice = "<code>.run(*actions)</code> runs a scenario; <code>.search(seeds)</code> runs random ones."
         return f"{plain_table(conditions.items(), left=[0, 1])}<p>{advice}</p>"
 
 
 DEFAULT_CONFIG: Final = RaftConfig(pre_vote=True, check_quorum=True, step_down_on_removal=True)
+
+
+def _member_names(members: int | tuple[str, ...]) -> tuple[str, ...]:
+    if isinstance(members, Integral):
+        return tuple(f"n{number}" for number in range(1, int(members) + 1))
+    if not isinstance(members, Collection):
+        raise InputError(f"members is {members!r}; expected a whole number, or names such as ('a', 'b', 'c')")
+    return members
+
+
+def _with_timers(config: RaftConfig, **timers: Any) -> RaftConfig:
+    """Return a configuration with the timers that are not None."""
+    given = {name: duration for name, duration in timers.items() if duration is not None}
+    for name in given:
+        if getattr(config, name) is not None:
+            raise InputError(f"RaftLab got {name} both directly and in config; expected one of them")
+    return replace(config, **given)
 
 
 def run_schedule(schedule: Schedule, config: RaftConfig = DEFAULT_CONFIG, *, sessions: bool = True) -> LabRun:
@@ -233,7 +276,8 @@ def run_schedule(schedule: Schedule, config: RaftConfig = DEFAULT_CONFIG, *, ses
     violation = None
     try:
         world.run_until(schedule.faults_until_ns)
-        violation = _check_recovery(world)
+        timeout_ns, _ = timers_ns(config, schedule.clocks.tick_ns)
+        violation = _check_recovery(world, max(_RECOVERY_NS, _RECOVERY_TIMEOUTS * timeout_ns))
     except InvariantViolated as violated:
         violation = Violation(violated.rule, str(violated), world.now)
     except (LogConflict, AssertionError) as error:
@@ -260,22 +304,23 @@ def _in_whole_ticks(schedule: Schedule, config: RaftConfig) -> tuple[Schedule, R
     if tick_ns < min(given_ns, MS):
         raise InputError("the timers of RaftConfig and the clock's tick must be whole milliseconds, or whole ticks")
     # A timer that is given in ticks keeps its duration.
-    timers_ns = {
-        "election_ticks": config.election_ticks * given_ns,
-        "heartbeat_ticks": config.heartbeat_ticks * given_ns,
-    }
-    timers_ns |= config.durations_ns()
+    timeout_ns, heartbeat_ns = timers_ns(config, given_ns)
+    if timeout_ns <= heartbeat_ns:
+        raise InputError(
+            f"the election timeout is {timeout_ns / MS:g} ms and the heartbeat interval {heartbeat_ns / MS:g} ms; "
+            "expected a shorter heartbeat, so that election_ticks > heartbeat_ticks"
+        )
     in_ticks = replace(
         config,
-        election_ticks=timers_ns["election_ticks"] // tick_ns,
-        heartbeat_ticks=timers_ns["heartbeat_ticks"] // tick_ns,
+        election_ticks=timeout_ns // tick_ns,
+        heartbeat_ticks=heartbeat_ns // tick_ns,
         election_timeout=None,
         heartbeat=None,
     )
     return replace(schedule, clocks=replace(schedule.clocks, tick_ns=tick_ns)), in_ticks
 
 
-def _check_recovery(world: SimulatedCluster) -> Violation | None:
+def _check_recovery(world: SimulatedCluster, limit_ns: int) -> Violation | None:
     """Repair all faults, and return a liveness violation unless all requests complete in time."""
     world.network = NetworkModel((1 * MS, 2 * MS))
     for member in world.members.values():
@@ -284,8 +329,8 @@ def _check_recovery(world: SimulatedCluster) -> Violation | None:
     world.heal()
 
     # Write until all requests are answered. If no leader exists after half of the time, an operator helps, once.
-    repair_ns = world.now + _RECOVERY_NS // 2
-    deadline_ns = world.now + _RECOVERY_NS
+    repair_ns = world.now + limit_ns // 2
+    deadline_ns = world.now + limit_ns
     while world.now < deadline_ns:
         # Keep writing, because a leader cannot serve reads until it commits an entry in its own term.
         world.perform(Request(world.now, _PROBE_CLIENT, "put", "last", 1))
@@ -297,7 +342,7 @@ def _check_recovery(world: SimulatedCluster) -> Violation | None:
             _repair_with_snapshots(world)
     leader = world.leader
     text = f"{leader} is leader but commits nothing" if leader else "no leader"
-    return Violation("liveness", f"{text} after {_RECOVERY_NS // SECOND} s without faults", world.now)
+    return Violation("liveness", f"{text} after {limit_ns // SECOND} s without faults", world.now)
 
 
 def _repair_with_snapshots(world: SimulatedCluster) -> None:

@@ -16,7 +16,9 @@ from k8slab._suggestions import SuggestsNames
 from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
 from k8slab.kernels.raft import replication as kernels
+from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
+from k8slab.simulation.raft.reported import Reported
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -120,7 +122,7 @@ class ReplicationSetup:
 
 
 @dataclass(frozen=True, eq=False)
-class Replication(SuggestsNames):
+class Replication(Reported, SuggestsNames):
     """The result of `run_replication`. Each array has one value per write, in order of completion.
 
     Parameters
@@ -192,6 +194,12 @@ class Replication(SuggestsNames):
         size = f"{setup.members} members, {setup.clients} clients"
         return f"<Replication with {size}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
 
+    def report(self) -> str:
+        """Return the report as one self-contained HTML page."""
+        from k8slab.analysis.raft.report import replication_report
+
+        return replication_report(self)
+
     def _repr_html_(self) -> str:
         values = {f"p{100 * share:g}": self.quantile(share) for share in (0.1, 0.5, 0.9, 0.99)} | {"mean": self.mean}
         cells = [f"{value:,.3g} ms" for value in values.values()]
@@ -248,6 +256,7 @@ def run_replication(
     >>> run.latency[:3].tolist()  # one round trip in ms; the first write also waits for the leader's probe
     [4.0, 2.0, 2.0]
     """
+    check_component(setup, ReplicationSetup, "setup")
     if writes < 2:
         raise InputError(f"writes={writes}: expected at least 2")
     latency, answered_at = np.empty(writes), np.empty(writes)

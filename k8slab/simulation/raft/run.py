@@ -12,9 +12,12 @@ import numpy as np
 from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
 from k8slab.domain.raft import RaftConfig
+from k8slab.simulation.raft.availability import Outage, find_outages
 from k8slab.simulation.raft.faults import MS, Request, Schedule
 from k8slab.simulation.raft.linearizability import Operation, Verdict, check_linearizable
 from k8slab.simulation.raft.missed_actions import MissedAction, describe_missed
+from k8slab.simulation.raft.reported import Reported
+from k8slab.simulation.raft.setting_text import describe_lab
 from k8slab.simulation.raft.world import Record, SimulatedCluster
 from k8slab.units import counted
 
@@ -82,7 +85,7 @@ class LeadershipInterval(NamedTuple):
 
 
 @dataclass(frozen=True, eq=False)
-class LabRun(SuggestsNames):
+class LabRun(Reported, SuggestsNames):
     """The result of running one schedule in a `RaftLab`.
 
     Parameters
@@ -133,19 +136,19 @@ class LabRun(SuggestsNames):
         The first four metrics cover only the time before `until`, because the lab then repairs all faults, including
         the loss of messages.
 
-        - `availability_percent`: the share of the time with a leader.
-        - `without_leader_max_ms`: the longest time without a leader after the first election. If no leader was elected,
+        - `availability_percent`: the share of the time with a usable leader; see `outages`.
+        - `without_leader_max_ms`: the longest time without one after the first election. If no leader was ever usable,
           it is the whole time.
         - `leaders_elected`: the elections that a member won.
         - `write_latency_median_ms`: of the writes that completed; NaN without any.
         - `messages` and `violations` (0 or 1).
         """
         end_ns = self._fault_phase_ns
-        spans = [span for span in self._leadership if span.from_ns < end_ns]
-        lengths_ns = {span: min(span.until_ns, end_ns) - span.from_ns for span in spans}
-        with_leader_ns = sum(lengths_ns[span] for span in spans if span.leaders)
+        outages = [outage for outage in self._outages if outage.from_ns < end_ns]
+        lengths_ns = {outage: min(outage.until_ns, end_ns) - outage.from_ns for outage in outages}
+        with_leader_ns = end_ns - sum(lengths_ns.values())
         # An interval that starts at 0 precedes the first election, so it is no gap.
-        gaps_ns = [lengths_ns[span] for span in spans if span.from_ns and not span.leaders]
+        gaps_ns = [lengths_ns[outage] for outage in outages if outage.from_ns]
         longest_gap_ns = max(gaps_ns, default=0) if with_leader_ns else end_ns
         elections = [change for change in self.record.roles if change.role == "leader" and change.at_ns < end_ns]
         writes = self.commit_latency()
@@ -218,28 +221,25 @@ class LabRun(SuggestsNames):
         -------
         pandas.DataFrame
             Columns term, leader, stood_ns (start of the campaign), elected_ns and without_leader_ns (the preceding time
-            without a leader).
+            without a usable leader).
         """
         rows = []
         # By member, when it began its current series of campaigns.
         campaign_start_ns: dict[str, int] = {}
-        # When a leader last stepped down or crashed.
-        last_leader_ns = 0
-        leaders: set[str] = set()
         for change in self.record.roles:
-            if change.member in leaders:
-                leaders.discard(change.member)
-                last_leader_ns = change.at_ns
             if change.role in ("candidate", "pre_candidate"):
                 campaign_start_ns.setdefault(change.member, change.at_ns)
             elif change.role == "leader":
-                leaderless_ns = 0 if leaders else change.at_ns - last_leader_ns
                 started_ns = campaign_start_ns.pop(change.member, change.at_ns)
-                rows.append((change.term, change.member, started_ns, change.at_ns, leaderless_ns))
-                leaders.add(change.member)
+                rows.append((change.term, change.member, started_ns, change.at_ns, self._outage_before(change.at_ns)))
             else:
                 campaign_start_ns.pop(change.member, None)
         return _frame(rows, ("term", "leader", "stood_ns", "elected_ns", "without_leader_ns"))
+
+    def _outage_before(self, at_ns: int) -> int:
+        """Return for how long there had been no usable leader at a time."""
+        ongoing = (outage for outage in self._outages if outage.from_ns < at_ns <= outage.until_ns)
+        return next((at_ns - outage.from_ns for outage in ongoing), 0)
 
     def messages(self) -> pd.DataFrame:
         """Return each message between members.
@@ -276,7 +276,7 @@ class LabRun(SuggestsNames):
         return _frame(rows, ("client", "kind", "key", "argument", "answer", "invoked_ns", "returned_ns"))
 
     def leadership(self) -> pd.DataFrame:
-        """Return each interval with a constant set of leaders.
+        """Return each interval with a constant set of members that act as leaders, with or without a majority.
 
         Returns
         -------
@@ -308,9 +308,25 @@ class LabRun(SuggestsNames):
             spans.append(LeadershipInterval(start_ns, self.ended_ns, tuple(sorted(leaders))))
         return tuple(spans)
 
+    def outages(self) -> pd.DataFrame:
+        """Return each interval without a usable leader, including the time before the first election.
+
+        A leader is usable while a majority of the voters is up, in its term and not cut off from it.
+
+        Returns
+        -------
+        pandas.DataFrame
+            Columns from_ns and until_ns.
+        """
+        return _frame(self._outages, Outage._fields)
+
+    @cached_property
+    def _outages(self) -> list[Outage]:
+        return find_outages(self.record, self.schedule.members, self.ended_ns)
+
     def availability(self) -> float:
-        """Return the fraction of the run with a running leader. Unlike `metrics`, it includes the final repair."""
-        with_leader_ns = sum(span.until_ns - span.from_ns for span in self._leadership if span.leaders)
+        """Return the fraction of the run with a usable leader. Unlike `metrics`, it includes the final repair."""
+        with_leader_ns = self.ended_ns - sum(outage.until_ns - outage.from_ns for outage in self._outages)
         return with_leader_ns / self.ended_ns if self.ended_ns else 0.0
 
     def commit_latency(self) -> pd.DataFrame:
@@ -349,16 +365,29 @@ class LabRun(SuggestsNames):
         if not metrics["leaders_elected"]:
             return f"{verdict} {period} elected no leader."
         elected = counted(int(metrics["leaders_elected"]), "leader")
-        text = f"{verdict} {period} elected {elected}, and had one {metrics['availability_percent']:.1f} % of the time."
+        share = f"{metrics['availability_percent']:.1f} % of the time"
+        text = f"{verdict} {period} elected {elected}, and had one with a majority {share}."
         if gap_ms := metrics["without_leader_max_ms"]:
-            text += f" After the first election, they were without a leader for up to {gap_ms:,.0f} ms."
+            text += f" After the first election, they were without one for up to {gap_ms:,.0f} ms."
         return text
 
     def __repr__(self) -> str:
         verdict = "no violation" if self.violation is None else f"violated {self.violation.rule}"
         return f"<LabRun seed {self.schedule.seed}: {len(self.members)} members, {verdict}>"
 
+    def report(self) -> str:
+        """Return the report as one self-contained HTML page."""
+        from k8slab.analysis.raft.report import lab_report
+
+        # The text of the report has the violation and the missed actions in full.
+        facts = {name: text for name, text in self._facts().items() if name not in ("violation", "missed actions")}
+        return lab_report(self, facts, describe_lab(self.schedule, self.config))
+
     def _repr_html_(self) -> str:
+        advice = "Plots: <code>.plot</code>; frames: <code>.events()</code> and others."
+        return f"{plain_table(self._facts().items(), left=[0, 1])}<p>{advice}</p>"
+
+    def _facts(self) -> dict[str, str]:
         lost = sum(message.arrived_ns < 0 for message in self.record.messages)
         latencies_ns = self.commit_latency_ns()
         metrics = self.metrics
@@ -372,15 +401,14 @@ class LabRun(SuggestsNames):
             "members": ", ".join(self.members),
             "simulated time": f"{self.ended_ns / MS:,.0f} ms, {self.record.events:,} events",
             "leaders elected": f"{metrics['leaders_elected']:,} before the repair of all faults",
-            "time with a leader": f"{metrics['availability_percent']:.1f} % before the repair",
+            "time with a usable leader": f"{metrics['availability_percent']:.1f} % before the repair",
             "messages": f"{len(self.record.messages):,}, {lost:,} of them lost",
             "requests": f"{len(self.history):,}, {'' if self.linearizable else 'not '}linearizable",
             "median write latency": latency_text,
         }
         if self.missed_actions:
             facts["missed actions"] = describe_missed(self.missed_actions)
-        advice = "Plots: <code>.plot</code>; frames: <code>.events()</code> and others."
-        return f"{plain_table(facts.items(), left=[0, 1])}<p>{advice}</p>"
+        return facts
 
 
 def collect_logs(world: SimulatedCluster) -> tuple[MemberLog, ...]:

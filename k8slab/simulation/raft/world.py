@@ -11,7 +11,7 @@ applies the committed entries. A client request is identified by (client number,
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from typing import Any, Final, NamedTuple
@@ -65,6 +65,21 @@ class RoleChange(NamedTuple):
     term: int
 
 
+class LinkChange(NamedTuple):
+    """From this time on, messages are dropped between the (source, target) pairs in `cut`."""
+
+    at_ns: int
+    cut: frozenset[tuple[str, str]]
+
+
+class VoterChange(NamedTuple):
+    """From this time on, a leader needs a majority of this membership."""
+
+    at_ns: int
+    leader: str
+    membership: Membership
+
+
 class Delivery(NamedTuple):
     """A sent message. `arrived_ns` is -1 if it was lost."""
 
@@ -91,6 +106,8 @@ class Record:
 
     helped : whether a simulated operator had to install snapshots before a leader could be elected
     missed : the actions of the schedule that hit no member
+    links  : the changes of the cut links
+    voters : the membership of each leader, and its changes
     """
 
     roles: list[RoleChange]
@@ -99,6 +116,8 @@ class Record:
     events: int = 0
     helped: bool = False
     missed: tuple[MissedAction, ...] = ()
+    links: tuple[LinkChange, ...] = ()
+    voters: tuple[VoterChange, ...] = ()
 
 
 class LabMember:
@@ -199,7 +218,7 @@ class SimulatedCluster:
         self._calendar: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
         self._arrivals = 0
         # The (source, target) pairs between which messages are dropped.
-        self._blocked: set[tuple[str, str]] = set()
+        self._blocked: frozenset[tuple[str, str]] = frozenset()
         initial = Membership.of(schedule.members)
         seeded = replace(config, seed=config.seed + schedule.seed)
         self.members = {
@@ -207,6 +226,8 @@ class SimulatedCluster:
         }
         # The last recorded (role, term) of each member. The initial value differs from any real one.
         self._roles = dict.fromkeys(self.members, ("", -1))
+        # The last recorded membership of each member that has been leader.
+        self._memberships: dict[str, Membership] = {}
         self.clients: dict[int, LabClient] = {}
         for member in self.members.values():
             self._observe_start(member)
@@ -304,7 +325,7 @@ class SimulatedCluster:
                 self._respond(member, entry.data.client, entry.data.serial, answer)
 
     def _observe(self, member: LabMember) -> None:
-        """Check the invariants for a member, and record any change of its role or term."""
+        """Check the invariants for a member, and record any change of its role, its term or a leader's voters."""
         if member.up and self.invariants is not None:
             self.invariants.after_event(member.raft)
         role = member.raft.role if member.up else "down"
@@ -312,6 +333,9 @@ class SimulatedCluster:
         if (role, term) != self._roles[member.name]:
             self._roles[member.name] = role, term
             self.record.roles.append(RoleChange(self.now, member.name, role, term))
+        if role == "leader" and self._memberships.get(member.name) is not member.membership:
+            self._memberships[member.name] = member.membership
+            self.record.voters += (VoterChange(self.now, member.name, member.membership),)
 
     def _observe_start(self, member: LabMember) -> None:
         if self.invariants is not None:
@@ -379,9 +403,10 @@ class SimulatedCluster:
         elif isinstance(action, Restart):
             self.restart(self.resolve_member(action.member))
         elif isinstance(action, Partition):
-            self._blocked = self.links_between(action.groups)
+            self._set_cut_links(self.links_between(action.groups))
         elif isinstance(action, CutOneWay):
-            self._blocked.add((self.resolve_member(action.source), self.resolve_member(action.target)))
+            link = self.resolve_member(action.source), self.resolve_member(action.target)
+            self._set_cut_links(self._blocked | {link})
         elif isinstance(action, Heal):
             self.heal()
         elif isinstance(action, SlowDisk):
@@ -431,11 +456,16 @@ class SimulatedCluster:
             self.members[name].slow = factor
 
     def _isolate(self, name: str) -> None:
-        self._blocked |= {pair for other in self.members for pair in ((name, other), (other, name))}
+        links = {pair for other in self.members for pair in ((name, other), (other, name))}
+        self._set_cut_links(self._blocked | links)
 
     def heal(self) -> None:
         """Restore all network links."""
-        self._blocked.clear()
+        self._set_cut_links(())
+
+    def _set_cut_links(self, links: Iterable[tuple[str, str]]) -> None:
+        self._blocked = frozenset(links)
+        self.record.links += (LinkChange(self.now, self._blocked),)
 
     @property
     def has_cut_links(self) -> bool:

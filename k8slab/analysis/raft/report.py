@@ -1,0 +1,151 @@
+"""The HTML reports of Raft experiments."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import fields
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab import __version__
+from k8slab.analysis.page import embed_plot, section, template
+from k8slab.simulation.raft.faults import MS
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    from k8slab.experiments.raft.ablation import Ablation
+    from k8slab.experiments.raft.soak import Soak
+    from k8slab.simulation.raft.elections import Elections
+    from k8slab.simulation.raft.replication import Replication
+    from k8slab.simulation.raft.run import LabRun
+
+_HEIGHT: Final = 4.2  # inches
+_MAX_SETTING_LENGTH: Final = 2000
+_LAB: Final = "a deterministic simulation of Raft that checks the safety invariants after every event"
+_USABLE: Final = "A leader is usable while a majority of the voters is up, in its term and not cut off from it."
+_TIMES: Final = "The times of the setup are in milliseconds."
+
+
+def lab_report(run: LabRun, facts: Mapping[str, str], settings: Mapping[str, str]) -> str:
+    """Return the report of one run of a `RaftLab`."""
+    lead = embed_plot(lambda ax: run.plot.timeline(ax=ax), 1.3 + 0.75 * len(run.members), "Roles over time")
+    elections = _in_ms(run.elections()).rename(columns={"stood (ms)": "campaign began (ms)"})
+    sections = [section("Time without a usable leader", _USABLE, table=_in_ms(run.outages()))]
+    if len(elections):
+        sections.append(section("Elections", table=elections))
+    if len(run.commit_latency()):
+        sections.append(section("Writes", figures=[embed_plot(run.plot.latency, _HEIGHT, "Write latency")]))
+    actions = {f"action {number}": repr(action) for number, action in enumerate(run.schedule.actions, 1)}
+    methods = (
+        f"We ran {counted(len(run.members), 'member')} in {_LAB}, with the seed {run.schedule.seed}. After "
+        f"{run.schedule.faults_until_ns / MS:,.0f} ms, all faults were repaired, and the cluster had to commit a write."
+    )
+    return _page(
+        "Raft under faults", run.text, lead, facts, sections, methods=methods, settings={**settings, **actions}
+    )
+
+
+def elections_report(result: Elections) -> str:
+    """Return the report of independent elections."""
+    has_times = np.isfinite(result.time).any()
+    lead = embed_plot(result.plot.cdf, _HEIGHT, "Election time") if has_times else None
+    facts = {
+        **_quantiles(result),
+        "time with a usable leader": f"{100 * result.served_share.mean():.2f} %",
+        "elections started per trial": f"{result.candidacies.mean():,.2f}",
+    }
+    methods = f"We simulated {counted(len(result.time), 'independent trial')} of a leader election. {_TIMES}"
+    settings = {**_fields(result.setup), "seed": str(result.seed)}
+    return _page("Raft elections", result.text, lead, facts, [], methods=methods, settings=settings)
+
+
+def replication_report(result: Replication) -> str:
+    """Return the report of log replication under a stable leader."""
+    lead = embed_plot(result.plot.cdf, _HEIGHT, "Write latency")
+    facts = {"throughput": f"{result.throughput:,.0f} writes/s", **_quantiles(result)}
+    methods = (
+        f"We simulated {counted(len(result.latency), 'write')} under a stable leader. Each client sends its next write "
+        f"when it gets a response. The throughput leaves out the first 10 % of the writes. {_TIMES}"
+    )
+    settings = {**_fields(result.setup), "seed": str(result.seed)}
+    return _page("Raft replication", result.text, lead, facts, [], methods=methods, settings=settings)
+
+
+def ablation_report(result: Ablation) -> str:
+    """Return the report of an ablation of PreVote and CheckQuorum."""
+    metrics = result.frame["metric"].unique()
+    lead, *others = [embed_plot(partial(result.plot, metric), _HEIGHT, metric) for metric in metrics]
+    table = result.frame[["metric", "level_percent", "switches", "mean", "low", "high"]].round(3)
+    headings = ["metric", "level (%)", "enabled", "mean", "95 % CI, low", "95 % CI, high"]
+    table = table.sort_values("metric", kind="stable", ascending=False).set_axis(headings, axis=1)
+    sections = [section("Elections", figures=others), section("Results", table=table)]
+    trials = int(result.frame["trials"].iloc[0])
+    methods = (
+        f"We simulated {counted(trials, 'trial')} for each level of the condition {result.condition!r}, with and "
+        f"without PreVote and CheckQuorum, and with the same seeds. The intervals come from a bootstrap. {_TIMES}"
+    )
+    varied = ("loss", "pre_vote", "check_quorum", *(["clock_rate"] if result.condition == "clock drift" else []))
+    settings = {name: text for name, text in _fields(result.setup).items() if name not in varied}
+    facts = {"members": str(result.setup.members), "trials per point": f"{trials:,}"}
+    return _page("PreVote and CheckQuorum", result.text, lead, facts, sections, methods=methods, settings=settings)
+
+
+def soak_report(result: Soak) -> str:
+    """Return the report of a soak test."""
+    facts = {"schedules": f"{result.schedules:,}", "violations": f"{len(result.broken):,}"}
+    text = "Each violation, with the fewest actions that were found to cause it."
+    sections = [section("Violations", text, table=result.to_frame(), plain=True)] if result.broken else []
+    methods = f"We ran {counted(result.schedules, 'random fault schedule')} in {_LAB}."
+    settings = {"schedules": str(result.schedules), "first seed": str(result.first_seed)}
+    return _page("Raft soak test", f"{result}.", None, facts, sections, methods=methods, settings=settings)
+
+
+def _page(
+    title: str,
+    answer: str,
+    lead: dict[str, str] | None,
+    facts: Mapping[str, str],
+    sections: Sequence[dict[str, Any]],
+    *,
+    methods: str,
+    settings: Mapping[str, str],
+) -> str:
+    manifest = {"versions": {"k8slab": __version__}, "settings": dict(settings)}
+    rows = [(name, text[:_MAX_SETTING_LENGTH]) for name, text in settings.items()]
+    inputs = section("Inputs and settings", table=pd.DataFrame(rows, columns=["setting", "value"]), plain=True)
+    return template("sections.html").render(
+        kind="Raft experiment",
+        title=title,
+        answer=answer,
+        lead=lead,
+        facts=facts.items(),
+        notices=[],
+        sections=[*sections, inputs],
+        methods=methods,
+        manifest=manifest,
+        manifest_json=json.dumps(manifest, indent=2),
+    )
+
+
+def _quantiles(result: Elections | Replication) -> dict[str, str]:
+    times_ms = {"median": result.quantile(0.5), "p90": result.quantile(0.9), "p99": result.quantile(0.99)}
+    return {name: f"{time:,.2f} ms" if np.isfinite(time) else "past the horizon" for name, time in times_ms.items()}
+
+
+def _fields(setup: Any) -> dict[str, str]:
+    return {field.name: str(getattr(setup, field.name)) for field in fields(setup)}
+
+
+def _in_ms(frame: pd.DataFrame) -> pd.DataFrame:
+    """Return a frame whose columns of nanoseconds are text in milliseconds, under headings for readers."""
+    columns = {}
+    for name in frame.columns:
+        if name.endswith("_ns"):
+            columns[f"{name.removesuffix('_ns').replace('_', ' ')} (ms)"] = (frame[name] / MS).map("{:,.1f}".format)
+        else:
+            columns[name] = frame[name]
+    return pd.DataFrame(columns)

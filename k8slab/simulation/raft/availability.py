@@ -1,0 +1,79 @@
+"""When a simulated Raft cluster had a usable leader.
+
+As in the compiled election model, a leader is usable while a majority of the voters is up and in its term. The lab can
+also cut links, which that model cannot. A voter that is cut off from the leader does not count, because with PreVote it
+would stay in the leader's term for as long as the partition lasts.
+"""
+
+from __future__ import annotations
+
+from itertools import groupby
+from operator import attrgetter
+from typing import NamedTuple
+
+from k8slab.domain.raft import Membership
+from k8slab.simulation.raft.world import LinkChange, Record, RoleChange, VoterChange
+
+
+class Outage(NamedTuple):
+    """An interval without a usable leader."""
+
+    from_ns: int
+    until_ns: int
+
+
+class _Cluster:
+    """The roles, the cut links and the leaders' voters at one time of a run."""
+
+    def __init__(self, members: tuple[str, ...]) -> None:
+        self._initial = Membership.of(members)
+        self._roles: dict[str, RoleChange] = {}
+        self._memberships: dict[str, Membership] = {}
+        self._cut: frozenset[tuple[str, str]] = frozenset()
+
+    def apply(self, change: RoleChange | LinkChange | VoterChange) -> None:
+        if isinstance(change, RoleChange):
+            self._roles[change.member] = change
+        elif isinstance(change, LinkChange):
+            self._cut = change.cut
+        else:
+            self._memberships[change.leader] = change.membership
+
+    def has_usable_leader(self) -> bool:
+        return any(self._has_majority(name) for name, state in self._roles.items() if state.role == "leader")
+
+    def _has_majority(self, leader: str) -> bool:
+        supporters = {name for name in self._roles if self._supports(name, leader)}
+        membership = self._memberships.get(leader, self._initial)
+        # During a joint change of the membership, the old and the new voters each need a majority.
+        quorums = [voters for voters in (membership.voters, membership.outgoing) if voters]
+        return all(2 * len(voters & supporters) > len(voters) for voters in quorums)
+
+    def _supports(self, name: str, leader: str) -> bool:
+        state = self._roles[name]
+        is_cut_off = name != leader and not self._cut.isdisjoint({(name, leader), (leader, name)})
+        return state.role != "down" and state.term == self._roles[leader].term and not is_cut_off
+
+
+def find_outages(record: Record, members: tuple[str, ...], until_ns: int) -> list[Outage]:
+    """Return the intervals without a usable leader before `until_ns`, in order. `members` are the initial voters."""
+    changes: list[RoleChange | LinkChange | VoterChange] = [*record.roles, *record.links, *record.voters]
+    time_of = attrgetter("at_ns")
+    cluster = _Cluster(members)
+    outages = []
+    # The start of the current outage, or None while a leader is usable.
+    since_ns: int | None = 0
+    for at_ns, simultaneous in groupby(sorted(changes, key=time_of), key=time_of):
+        if at_ns >= until_ns:
+            break
+        for change in simultaneous:
+            cluster.apply(change)
+        is_usable = cluster.has_usable_leader()
+        if is_usable and since_ns is not None:
+            outages.append(Outage(since_ns, at_ns))
+            since_ns = None
+        elif not is_usable and since_ns is None:
+            since_ns = at_ns
+    if since_ns is not None:
+        outages.append(Outage(since_ns, until_ns))
+    return [outage for outage in outages if outage.until_ns > outage.from_ns]

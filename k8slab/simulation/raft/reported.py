@@ -1,0 +1,31 @@
+"""The base class of the Raft results, which write HTML reports."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from pathlib import Path
+
+from k8slab.files.output import write_text
+
+
+class Reported(ABC):
+    """A result that has a report."""
+
+    @abstractmethod
+    def report(self) -> str:
+        """Return the report as one self-contained HTML page."""
+
+    def to_html(self, path: str | Path) -> Path:
+        """Write the report as one self-contained HTML file.
+
+        Parameters
+        ----------
+        path : str or Path
+            The file to write.
+
+        Returns
+        -------
+        Path
+            The file written.
+        """
+        return write_text(path, self.report())
