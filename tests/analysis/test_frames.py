@@ -283,6 +283,7 @@ def raft_frames() -> dict[str, Any]:
         "commits",
         "operations",
         "leadership",
+        "outages",
         "commit_latency",
     )
     return {
