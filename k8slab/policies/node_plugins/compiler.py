@@ -136,6 +136,20 @@ class Callback:
         return out
 
 
+def python_arguments(
+    node: Mapping[str, Field], pod: Mapping[str, Field], nodes: Floats, gpus: Floats, pods: Floats, time_s: float
+) -> tuple[Any, Any]:
+    """Return the arguments `node` and `pod` that a callback builds from the first node and pod of its arrays."""
+    scope = {"i": 0, "gpus": gpus[0], "gpu_stride": gpus.shape[1], "time_s": time_s, "inf": np.inf}
+    scope["carray"] = lambda array, length: array[:length]
+
+    def build(kind: str, fields: Mapping[str, Field], values: Floats) -> Any:
+        sources = [field.expression.format(*(f"values[{row}]" for row in field.rows)) for field in fields.values()]
+        return namedtuple(kind, list(fields))(*(eval(source, {**scope, "values": values}) for source in sources))
+
+    return build("Node", node, nodes[:, 0]), build("Pod", pod, pods[:, 0])
+
+
 def callback_for(
     function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], parameters: Sequence[Parameter]
 ) -> Callback:

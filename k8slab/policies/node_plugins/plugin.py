@@ -14,7 +14,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.devices import has_device_resources
 from k8slab.errors import K8slabError, PluginError, UnknownName
-from k8slab.policies.node_plugins.compiler import Callback, callback_for, input_rows, pack_parameters
+from k8slab.policies.node_plugins.compiler import Callback, callback_for, input_rows, pack_parameters, python_arguments
 from k8slab.policies.node_plugins.function import NodeFunction, Parameter, Prepare
 from k8slab.policies.node_plugins.inputs import GPU_FREE, LIFETIMES, Field, Layout, WorkloadInputs, workload_of
 from k8slab.policies.node_plugins.lifetimes import current_remaining_times
@@ -161,6 +161,9 @@ class NodePlugin:
         failed_nodes = np.flatnonzero(checked & ~np.isfinite(result))
         if len(failed_nodes):
             node = failed_nodes.item(0)
+            row = int(np.arange(len(decision.snapshot.nodes))[decision.rows][node])
+            if np.isnan(result[node]):
+                self._raise_own_error(decision.snapshot, decision.pod, row, decision.nodes.requested[:, node])
             raise PluginError(
                 f"plugin {self.name!r} {self._failure(result[node])} for pod {decision.pods.names[decision.pod]!r} on "
                 f"node {decision.nodes.names[node]!r}\n{self.source.location()}\n"
@@ -170,9 +173,36 @@ class NodePlugin:
 
     def _run(self, snapshot: SchedulingSnapshot, pod: int, rows: Rows, requested: Ints, *, binding: bool) -> Floats:
         """Run the callback for a pod on some nodes, which have these requested amounts, int64[R, n]."""
+        layout, callback, _, parameters = snapshot.cached(self, lambda: self._inputs(snapshot))
+        inputs = input_rows(layout.node_fields[0], layout.pod_fields[0])
+        return callback.run(*self._arrays(snapshot, pod, rows, requested), inputs, parameters, binding=binding)
+
+    def _raise_own_error(self, snapshot: SchedulingSnapshot, pod: int, node: int, requested: Ints) -> None:
+        """Call the function as plain Python, because compiled code loses exceptions. Raise PluginError if it raises.
+
+        requested : int64[R]  the node's requested amounts
+        """
+        layout, *_ = snapshot.cached(self, lambda: self._inputs(snapshot))
+        arrays = self._arrays(snapshot, pod, slice(node, node + 1), requested[:, None])
+        arguments = python_arguments(layout.node_fields[0], layout.pod_fields[0], *arrays, snapshot.nodes.time_s)
+        parameters = [value if np.ndim(value) else np.float64(value) for value in self.values(snapshot)]
+        try:
+            # As in compiled code, a division by zero gives infinity or NaN.
+            with np.errstate(all="ignore"):
+                self.source.function(*arguments, *parameters)
+        except Exception as error:
+            raise PluginError(
+                f"plugin {self.name!r} {self._failure(np.nan)} for pod {snapshot.pods.names[pod]!r} on node "
+                f"{snapshot.nodes.names[node]!r}: {type(error).__name__}: {error}\n{self.source.location()}"
+            ) from error
+
+    def _arrays(
+        self, snapshot: SchedulingSnapshot, pod: int, rows: Rows, requested: Ints
+    ) -> tuple[Floats, Floats, Floats]:
+        """Return the callback's arrays of nodes, GPUs and pods, for the arguments of `_run`."""
         # The node array is built once for each snapshot. Copy these nodes, and update the rows that change as pods are
         # placed: the requested amounts, the lifetimes and the pod counts.
-        layout, callback, values, parameters = snapshot.cached(self, lambda: self._inputs(snapshot))
+        layout, _, values, _ = snapshot.cached(self, lambda: self._inputs(snapshot))
         nodes = values[:, rows].copy()
         # With R resources, rows 0 to R - 1 hold the allocatable amounts, and the next R rows the requested amounts.
         nodes[len(requested) : 2 * len(requested)] = requested
@@ -184,10 +214,7 @@ class NodePlugin:
         gpus = np.zeros((nodes.shape[1], 0))
         if self.reads_gpus and snapshot.devices is not None:
             gpus = snapshot.devices.free[rows] / np.maximum(snapshot.devices.size[rows, None], 1)
-        pods = layout.pod_values(snapshot.pods, slice(pod, pod + 1))
-        inputs = input_rows(layout.node_fields[0], layout.pod_fields[0])
-        result: Floats = callback.run(nodes, gpus, pods, inputs, parameters, binding=binding)
-        return result
+        return nodes, gpus, layout.pod_values(snapshot.pods, slice(pod, pod + 1))
 
     def _failure(self, result: float) -> str:
         return "returned NaN or raised an exception" if np.isnan(result) else f"returned {result}"
@@ -242,6 +269,7 @@ class NodeScore(NodePlugin):
         device = float(self._run(snapshot, pod, slice(node, node + 1), requested[:, None], binding=True)[0])
         fitting = np.flatnonzero(snapshot.devices.free[node] >= snapshot.devices.incoming.request[pod]).tolist()
         if device not in (-1, *fitting):
+            self._raise_own_error(snapshot, pod, node, requested)
             raise PluginError(
                 f"plugin {self.name!r} chose GPU {device:g} for pod {snapshot.pods.names[pod]!r} on node "
                 f"{snapshot.nodes.names[node]!r}; expected one that can hold the pod's share, {fitting}, or -1\n"

@@ -152,9 +152,28 @@ def test_exception_in_a_filter_is_an_error(path):
     policy = FIRST_FIT.with_filter(k8slab.node_filter(_tenth_gpu))
     with (
         pytest.warns(k8slab.errors.InputWarning, match="the inputs have no GPUs"),
-        pytest.raises(PluginError, match="raised an exception for pod 'a' on node 'small'"),
+        pytest.raises(PluginError, match="raised an exception for pod 'a' on node 'small': IndexError: index 9"),
     ):
         k8slab.schedule(CLUSTER, PODS, policy, path=path)
+
+
+@k8slab.node_score
+def picky(node, pod, limit=0):
+    if node.pod_count > limit and node.free[0] >= 0:
+        raise ValueError("the node is in use")
+    return 1.0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("path", ["stepwise", "tree", "scan", "simulation"])
+def test_exception_in_a_score_keeps_its_message(path):
+    policy = FIRST_FIT.with_score(picky)
+    run = partial(k8slab.schedule, CLUSTER, PODS, policy, path=path)
+    if path == "simulation":
+        run = partial(k8slab.Simulation(CLUSTER, PODS, policy=policy).run, "5m")
+    with pytest.raises(PluginError, match="for pod 'b' on node 'small': ValueError: the node is in use") as caught:
+        run()
+    assert isinstance(caught.value.__cause__, ValueError)
 
 
 def _tenth_gpu(node, pod):
