@@ -1,4 +1,4 @@
-"""Checks of numeric arguments, with one form of error message.
+"""Checks of arguments, with one form of error message.
 
 `where` names the argument, including its owner if it has one: `"Deployment 'web': replicas"`.
 """
@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from numbers import Integral, Real
 from typing import Any, Final, TypeGuard
 
@@ -22,6 +23,11 @@ def is_integer(value: object) -> TypeGuard[int]:
 def is_number(value: object) -> bool:
     """Return whether `value` is a Python or NumPy real number. A bool is not."""
     return isinstance(value, Real) and not isinstance(value, bool)
+
+
+def names_variants(value: object) -> TypeGuard[Mapping[Any, Any]]:
+    """Return whether `value` maps names to variants. The result of `dict.fromkeys` only lists its keys."""
+    return isinstance(value, Mapping) and any(variant is not None for variant in value.values())
 
 
 def check_integer(value: Any, where: str, minimum: int | None = None, maximum: int | None = None) -> int:

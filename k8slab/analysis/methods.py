@@ -33,6 +33,11 @@ _MAX_SEEDS_LISTED: Final = 10
 # `_model_sentence` lists the settings except those of these two groups, which have sentences of their own.
 _MAIN_SETTINGS: Final = ("policy", "queue", "load_factor")
 _INPUTS: Final = ("cluster", "parts", "seed")
+_POD_ORDERS: Final = {
+    "given": "in the order of the input",
+    "shuffled": "in an order that each seed shuffled",
+    "decreasing": "by decreasing sum of their shares of the cluster's resources",
+}
 _NODE_ORDERS: Final = {
     "given": "Nodes were listed in the order of the input.",
     "shuffled": "Each seed shuffled the order of the nodes.",
@@ -132,7 +137,7 @@ def comparison_methods(comparison: Comparison) -> str:
     """Describe a comparison."""
     cluster, workload = comparison.cluster, comparison.workload
     names = [policy.name for policy in comparison.policies]
-    order = "in the order of the input" if comparison.order == "given" else "in an order that each seed shuffled"
+    order = _POD_ORDERS[comparison.order]
     planned = len(names) * len(comparison.seeds)
     manifest = comparison.manifest()
     return paragraph(

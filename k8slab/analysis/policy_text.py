@@ -51,7 +51,7 @@ def policy_sentence(entry: Mapping[str, Any]) -> str:
     """Describe a policy from its `arguments`. Empty if it is the built-in policy of its name."""
     name = entry["name"]
     version = entry.get("kubernetes_version")
-    if _is_built_in(entry):
+    if is_built_in(entry):
         # A name with "@" already includes the version.
         return f"The policy {name} follows Kubernetes {version}." if version and "@" not in name else ""
     if "profiles" in entry:
@@ -62,7 +62,8 @@ def policy_sentence(entry: Mapping[str, Any]) -> str:
     return f"The policy {name} has {_profile_text(entry)}."
 
 
-def _is_built_in(entry: Mapping[str, Any]) -> bool:
+def is_built_in(entry: Mapping[str, Any]) -> bool:
+    """Return whether the `arguments` of a policy are those of the built-in policy of its name."""
     try:
         built_in = policy(entry["name"].partition("@")[0], kubernetes_version=entry.get("kubernetes_version"))
     except InputError:

@@ -106,6 +106,7 @@ class Order(StrEnum):
 
     shuffled = "shuffled"
     given = "given"
+    decreasing = "decreasing"
 
 
 class NodeOrder(StrEnum):
@@ -125,7 +126,8 @@ class GpuModelChoice(StrEnum):
 
 
 OrderOption = Annotated[
-    Order, typer.Option("--order", metavar="ORDER", help="Arrival order of the pods: given, or shuffled by the seed.")
+    Order,
+    typer.Option("--order", metavar="ORDER", help="Arrival order of the pods: given, shuffled or decreasing."),
 ]
 NodeOrderOption = Annotated[
     NodeOrder,

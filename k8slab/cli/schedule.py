@@ -50,7 +50,6 @@ def schedule_command(
       k8slab schedule --policy best-fit > placement.csv
       k8slab schedule --cluster dump.json --out placement.csv
     """
-    from k8slab.experiments.scheduling.orders import order_pods
     from k8slab.experiments.scheduling.schedule import schedule
     from k8slab.policies.python_file import load_policy
     from k8slab.policies.routing import scheduler_names
@@ -60,9 +59,8 @@ def schedule_command(
     report_version(nodes, [chosen])
     if out is not None:
         check_output_file(out)
-    arrivals = order_pods(pods, order.value, seed)
     placement = schedule(
-        nodes, pods, chosen, seed=seed, order=arrivals, node_order=node_order.value, gpu_model=gpu_model.value
+        nodes, pods, chosen, seed=seed, order=order.value, node_order=node_order.value, gpu_model=gpu_model.value
     )
     frame = placement.to_frame()
     if pods.current_nodes is not None:

@@ -22,6 +22,7 @@ from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import array, filter_plugin, kernel, label, score_plugin, taint
 from k8slab.policies.versions import DEFAULT_LATER_PLUGINS, LaterPlugins, split_version
+from k8slab.validation import names_variants
 
 __all__ = [
     "Decisions",
@@ -367,8 +368,10 @@ def as_policy(given: PolicyLike | PathLike[str]) -> Policy:
     )
 
 
-def as_policies(given: Iterable[PolicyLike] | PolicyLike) -> tuple[Policy, ...]:
-    """Apply `as_policy` to one value, or to each of several."""
+def as_policies(given: Iterable[PolicyLike] | Mapping[str, PolicyLike] | PolicyLike) -> tuple[Policy, ...]:
+    """Apply `as_policy` to one value, or to each of several. The keys of a mapping become the policies' names."""
+    if names_variants(given) and not any(isinstance(key, Policy) or is_plugin(key) for key in given):
+        return tuple(as_policy(value).renamed(str(name)) for name, value in given.items())
     if isinstance(given, str) or not isinstance(given, Iterable):
         return (as_policy(given),)
     return tuple(map(as_policy, given))

@@ -8,7 +8,8 @@ import textwrap
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.methods import has_earlier_score
-from k8slab.policies import gpu_policy_names, plugin_policy_names, policy_names
+from k8slab.analysis.policy_text import is_built_in
+from k8slab.policies import as_policy, gpu_policy_names, plugin_policy_names, policy_names
 from k8slab.units import comment
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ def example_code(comparison: Comparison, recipe: str | None) -> str:
     The report lacks the code of the user's own policies, so the example runs without them.
     """
     current = _current_names(comparison)
-    built_in = [current[name] for name in comparison.ranked() if _is_built_in(name)]
+    built_in = [current[name] for name in comparison.ranked() if name in _built_in_names(comparison)]
     best = json.dumps(built_in[0] if built_in else _DEFAULT_POLICY)
     return f"""\
 import numpy as np
@@ -48,8 +49,15 @@ k8slab.compare(cluster, workload, [{best}, custom]).to_html("custom.html")
 """
 
 
-def _is_built_in(name: str) -> bool:
-    return name in (*policy_names(), *gpu_policy_names(), *plugin_policy_names())
+def _built_in_names(comparison: Comparison) -> list[str]:
+    """Return the names of the built-in policies. A user's policy may have the name of one, but not its summary too."""
+    known = (*policy_names(), *gpu_policy_names(), *plugin_policy_names())
+    return [
+        item.name
+        for item in comparison.policies
+        if item.name in known
+        and (has_earlier_score(item) or is_built_in(item.arguments()) or item.summary == as_policy(item.name).summary)
+    ]
 
 
 def _current_names(comparison: Comparison) -> dict[str, str]:
@@ -63,10 +71,11 @@ def _current_names(comparison: Comparison) -> dict[str, str]:
 
 def _compare_call(comparison: Comparison) -> str:
     """The call to compare(), with the options that differ from their defaults."""
-    names = list(_current_names(comparison).values())
-    built_in = [name for name in names if _is_built_in(name)] or [_DEFAULT_POLICY]
+    current = _current_names(comparison)
+    known = _built_in_names(comparison)
+    built_in = [current[name] for name in known] or [_DEFAULT_POLICY]
     lines = textwrap.wrap(f"policies = {json.dumps(built_in)}", 96, subsequent_indent=" " * 12, break_on_hyphens=False)
-    custom = [name for name in names if not _is_built_in(name)]
+    custom = [name for name in current if name not in known]
     if custom:
         lines.append(comment(f"add your own policies: {', '.join(custom)}"))
     arguments = ["cluster", "workload", "policies"]

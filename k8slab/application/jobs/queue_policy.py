@@ -7,7 +7,7 @@ policies, and the conversion of a name or a function to a policy. `JobScheduler`
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from html import escape
@@ -29,6 +29,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.policies.python_file import load_object, names_python_file
 from k8slab.policies.source_code import lambda_safe_hash
 from k8slab.units import duration_ns
+from k8slab.validation import names_variants
 
 Order = Callable[[QueuedJob], Any]
 WhenBlocked = Literal["wait", "skip", "backfill", "hold"]
@@ -382,6 +383,28 @@ def as_queue(queue: QueueLike) -> QueuePolicy:
     if name not in QUEUES:
         raise UnknownName("queue", queue, QUEUES)
     return QUEUES[name]
+
+
+class RenamedKubernetes(QueuePolicy):
+    """KUBERNETES under another name in a comparison, which runs KUBERNETES itself in its place.
+
+    A plain copy with another name would select the job scheduler, which gives other results.
+    """
+
+
+def _renamed(queue: QueuePolicy, name: str) -> QueuePolicy:
+    if queue == KUBERNETES and name != queue.name:
+        return RenamedKubernetes(queue.order, queue.when_blocked, name=name)
+    return replace(queue, name=name)
+
+
+def as_queues(given: QueueLike | Iterable[QueueLike] | Mapping[str, QueueLike]) -> list[QueuePolicy]:
+    """Apply `as_queue` to one value, or to each of several. The keys of a mapping become the policies' names."""
+    if names_variants(given):
+        return [_renamed(as_queue(queue), str(name)) for name, queue in given.items()]
+    if isinstance(given, str) or not isinstance(given, Iterable):
+        return [as_queue(given)]
+    return [as_queue(queue) for queue in given]
 
 
 def load_queue(text: str, folder: Path = Path()) -> QueuePolicy:

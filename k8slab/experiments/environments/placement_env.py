@@ -51,7 +51,7 @@ class PlacementEnv(Environment):
         The pods of an episode. By default, pods of openb that request all GPUs of those nodes.
     policy : str, Policy or plugin, default "kube-default"
         Supplies the filters, the preemption and the choice of GPU devices. Its scores give `baseline_action`.
-    order : {"shuffled", "given"}, default "shuffled"
+    order : {"shuffled", "given", "decreasing"}, default "shuffled"
         Whether each seed shuffles the arrival order, as in `compare`.
     reward : callable, optional
         Takes the observation and the info after a step, and returns the reward.

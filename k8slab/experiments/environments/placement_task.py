@@ -15,9 +15,9 @@ from k8slab.domain.devices import MILLI_PER_UNIT, milli_units
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import GPU
-from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.errors import InputError, PluginError
 from k8slab.experiments.environments.contract import Agent, ask, checked_function
-from k8slab.experiments.scheduling.orders import ORDER_RULES, is_per_node, order_pods
+from k8slab.experiments.scheduling.orders import check_order, is_per_node, order_pods
 from k8slab.experiments.scheduling.placement_inputs import build_columns, check_inputs, mismatch_notices
 from k8slab.experiments.scheduling.placement_metrics import dominant_resource
 from k8slab.policies import Policy, PolicyLike, as_policy
@@ -158,8 +158,7 @@ class PlacementTask:
         check_inputs(cluster, workload)
         if not len(cluster) or not len(workload):
             raise InputError(f"got {len(cluster):,} nodes and {len(workload):,} pods; expected at least one of each")
-        if order not in ORDER_RULES:
-            raise UnknownName("order", order, ORDER_RULES)
+        check_order(order)
         self.cluster = cluster
         self.workload = workload
         self._order = order
@@ -183,7 +182,7 @@ class PlacementTask:
 
     def arrival_order(self, seed: int) -> Ints | None:
         """Return the workload rows in the order of `compare` for a seed, or None for the order of the workload."""
-        return order_pods(self.workload, self._order, seed, self._has_daemons)
+        return order_pods(self.workload, self._order, seed, self._has_daemons, cluster=self.cluster)
 
     def new_run(self, seed: int, order: Ints | None) -> PlacementRun:
         """Return a placement before its first pod."""

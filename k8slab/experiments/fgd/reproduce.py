@@ -24,9 +24,9 @@ from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.files.documents import parse_json
 from k8slab.files.output import AppendLog, OutputFolder
 from k8slab.limits import SEEDS as SEED_LIMIT
-from k8slab.policies import Policy, PolicyLike, as_policy
+from k8slab.policies import Policy, PolicyLike, as_policies, as_policy
 from k8slab.policies.python_file import load_policy
-from k8slab.validation import check_seed
+from k8slab.validation import check_seed, names_variants
 
 if TYPE_CHECKING:
     from distributed import Client
@@ -71,7 +71,7 @@ def reproduce_fgd(
         and version are not repeated. A path is locked for the duration of the call.
     traces : iterable of str, optional
         The trace names. By default, all 17, or only "default" if `folder` is None.
-    policies : iterable of str or Policy, optional
+    policies : iterable or mapping of str or Policy, optional
         Published names such as "06-FGD", or k8slab names such as "fgd". By default, all six. Any other policy, also as
         FILE.py:NAME, gets the same pods and order of nodes. Its runs are not recorded, because its code may change.
     seeds : iterable of int, optional
@@ -210,6 +210,12 @@ def _policies(given: Iterable[PolicyLike] | None) -> dict[str, str | Policy]:
     published_names = {name: label for label, k8slab_name in POLICIES.items() for name in (label, k8slab_name)}
     chosen = set()
     others = dict[str, Policy]()
+    if names_variants(given):
+        # The study's own names stand for its policies only if the value is that policy too.
+        given = [
+            name if published_names.get(name, "") == published_names.get(value) else as_policies({name: value})[0]
+            for name, value in given.items()
+        ]
     for requested in dict.fromkeys(given or POLICIES):
         if isinstance(requested, str) and requested in published_names:
             chosen.add(published_names[requested])

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from k8slab.application.jobs.queue_policy import QueuePolicy
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueuePolicy, RenamedKubernetes
 from k8slab.datasets import Cluster, Trace, Workload
 from k8slab.domain.notices import Notice, collected_warnings, emit_warnings
 from k8slab.errors import InputError, Interrupted
@@ -140,7 +140,8 @@ class QueueRunner:
                 # A sample runs on the pool of the whole trace, even if it lacks the largest job.
                 _, pods = self._inputs_of(self._blocks.sample(seed))
                 simulation = Simulation(self._nodes, pods, **self._settings)
-            simulation = simulation.replaced(queue=queue, seed=seed, kueue=self._kueue_of.get(queue.name))
+            simulated = KUBERNETES if isinstance(queue, RenamedKubernetes) else queue
+            simulation = simulation.replaced(queue=simulated, seed=seed, kueue=self._kueue_of.get(queue.name))
             return copy_for_run(simulation).run(self._until, progress=progress)
 
     def _add_interval_notices(self, result: QueueComparison) -> None:

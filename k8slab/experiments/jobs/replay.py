@@ -9,7 +9,7 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, overload
 
-from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queues
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import warn_of_input
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
 Jobs = Trace | Workload | str | PathLike[str]
+Queues = QueueLike | Sequence[QueueLike] | Mapping[str, QueueLike]
 
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
 
@@ -45,16 +46,16 @@ def replay(*, suite: SuiteLike, **options: Any) -> SuiteComparison: ...
 def replay(
     trace: Jobs | Cluster | None = ...,
     cluster: Cluster | Jobs | None = ...,
-    queues: QueueLike | Sequence[QueueLike] = ...,
+    queues: Queues = ...,
     **options: Any,
 ) -> QueueComparison: ...
 @with_seeds_of_suite
 def replay(
     trace: Jobs | Cluster | None = None,
     cluster: Cluster | Jobs | None = None,
-    queues: QueueLike | Sequence[QueueLike] = DEFAULT_QUEUES,
+    queues: Queues = DEFAULT_QUEUES,
     *,
-    kueue: KueueLike | Sequence[KueueLike] = (),
+    kueue: KueueLike | Sequence[KueueLike] | Mapping[str, KueueLike] = (),
     warmup: str | float = 0,
     until: str | float | None = "completion",
     cores_per_pod: int | None = None,
@@ -79,9 +80,10 @@ def replay(
     cluster : Cluster, optional
         The nodes. By default the trace runs on one pool of processors; see `Trace.pool`. The trace and the cluster may
         be given in either order, so `replay(cluster, trace)` reads like `Simulation(cluster, trace)`.
-    queues : str, QueuePolicy or callable, or a sequence of these, default ("fcfs", "easy")
-        The queue policies; see `Simulation`. Different policies with the same name are numbered.
-    kueue : Kueue or path, or a sequence of these, default ()
+    queues : str, QueuePolicy or callable, or a sequence or mapping of these, default ("fcfs", "easy")
+        The queue policies; see `Simulation`. The keys of a mapping name them. In a sequence, different policies with
+        the same name are numbered.
+    kueue : Kueue or path, or a sequence or mapping of these, default ()
         Kueue configurations, each of which is one more queue of the comparison. They replace the default `queues`.
         Without a `cluster`, the pool is as large as their quotas, so that only quota limits.
     warmup : str or float, default 0
@@ -188,7 +190,7 @@ def replay(
 
 def _replay_suite(
     suite: Suite,
-    queues: QueueLike | Sequence[QueueLike],
+    queues: Queues,
     seeds: Iterable[int] | int | None,
     *,
     workers: int | None,
@@ -199,7 +201,7 @@ def _replay_suite(
     from k8slab.experiments.suites.runs import run_suite
 
     has_default_queues = queues is DEFAULT_QUEUES
-    policies = _named_queues(SUITE_QUEUES if has_default_queues else _listed(queues), [])
+    policies = _named_queues(as_queues(SUITE_QUEUES if has_default_queues else queues), [])
     return run_suite(
         suite,
         list(map(contestant, policies)),
@@ -212,7 +214,7 @@ def _replay_suite(
     )
 
 
-def _queues_or_queue(queues: QueueLike | Sequence[QueueLike], queue: QueueLike) -> QueueLike | Sequence[QueueLike]:
+def _queues_or_queue(queues: Queues, queue: QueueLike) -> Queues:
     """Return the queues of a call that has the argument `queue` of `Simulation`."""
     if queues is DEFAULT_QUEUES:
         return queue
@@ -242,18 +244,12 @@ def _node_groups(autoscalers: Iterable[object]) -> list[NodeGroup]:
     return [group for autoscaler in autoscalers for group in getattr(autoscaler, "groups", ())]
 
 
-def _queues_with_kueue(
-    queues: QueueLike | Sequence[QueueLike], configurations: Sequence[Kueue]
-) -> tuple[list[QueuePolicy], dict[str, Kueue]]:
+def _queues_with_kueue(queues: Queues, configurations: Sequence[Kueue]) -> tuple[list[QueuePolicy], dict[str, Kueue]]:
     """Return all queues to compare, and the Kueue configuration of each queue that has one, by the queue's name."""
-    listed = [] if configurations and queues is DEFAULT_QUEUES else _listed(queues)
+    listed = [] if configurations and queues is DEFAULT_QUEUES else as_queues(queues)
     policies = _named_queues(listed, [kueue.name for kueue in configurations])
     with_kueue = policies[len(listed) :]
     return policies, {policy.name: kueue for policy, kueue in zip(with_kueue, configurations, strict=True)}
-
-
-def _listed(queues: QueueLike | Sequence[QueueLike]) -> Sequence[QueueLike]:
-    return queues if isinstance(queues, Sequence) and not isinstance(queues, str) else [queues]
 
 
 def _trace_and_cluster(
@@ -276,9 +272,8 @@ def _trace_and_cluster(
     )
 
 
-def _named_queues(queues: Sequence[QueueLike], kueue_names: Sequence[str]) -> list[QueuePolicy]:
+def _named_queues(given: Sequence[QueuePolicy], kueue_names: Sequence[str]) -> list[QueuePolicy]:
     """Return the policies, followed by kube-scheduler's queue policy under the name of each Kueue configuration."""
-    given = [as_queue(queue) for queue in queues]
     policies = [*given, *(replace(KUBERNETES, name=name) for name in kueue_names)]
     names = [policy.name for policy in policies]
     if not policies or any(given.count(policy) > 1 for policy in given):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from copy import copy
 from dataclasses import replace
 from typing import Any, Final
@@ -22,6 +22,7 @@ from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
 from k8slab.simulation.kueue.building import quota_resources
 from k8slab.simulation.kueue.settings import Kueue, as_kueue
+from k8slab.validation import names_variants
 
 KueueLike = Kueue | Source
 _CONSTRAINT_LABELS: Final = (TOPOLOGY_KEY, SPEC_LABEL, INDEX_LABEL)
@@ -34,12 +35,19 @@ _UNCONSTRAINED: Final = Notice(
 _NO_TOPOLOGY: Final = Notice("no-cluster", "Without a cluster, the topologies of Kueue's flavors are ignored.")
 
 
-def configurations(given: KueueLike | Sequence[KueueLike], *, has_cluster: bool) -> list[Kueue]:
+def configurations(
+    given: KueueLike | Sequence[KueueLike] | Mapping[str, KueueLike], *, has_cluster: bool
+) -> list[Kueue]:
     """Return a copy of each configuration for this replay. Without a cluster, flavors select no nodes."""
     # A list that contains dicts is the manifests of one configuration.
     is_list = isinstance(given, list | tuple) and not any(isinstance(item, dict) for item in given)
-    items: Any = given if is_list else [given]
-    found = [copy(as_kueue(item)) for item in items]
+    if names_variants(given) and not {"apiVersion", "kind", "items"} & given.keys():
+        found = [copy(as_kueue(item)) for item in given.values()]
+        for name, kueue in zip(given, found, strict=True):
+            kueue.name = str(name)
+    else:
+        items: Any = given if is_list else [given]
+        found = [copy(as_kueue(item)) for item in items]
     if not has_cluster:
         for kueue in found:
             if kueue.config.topologies:

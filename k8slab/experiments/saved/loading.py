@@ -61,7 +61,7 @@ def load(path: str | Path, *, policies: Iterable[PolicyLike] = ()) -> Any:
     ----------
     path : str or Path
         A folder written by a result's `save`, by `sweep`, or by a command with `--out DIR`.
-    policies : iterable of Policy, optional
+    policies : iterable or mapping of Policy, optional
         The original policies that have custom plugins. They are needed only to replay decisions, as `explain` does.
 
     Returns

@@ -24,7 +24,7 @@ from k8slab.experiments.released_inputs import recorded_inputs
 from k8slab.experiments.scheduling.comparison import Comparison
 from k8slab.experiments.scheduling.comparison_runs import Runner, Task
 from k8slab.experiments.scheduling.current_placement import current_placement
-from k8slab.experiments.scheduling.orders import ORDER_RULES, check_node_order
+from k8slab.experiments.scheduling.orders import check_node_order, check_order
 from k8slab.experiments.scheduling.placement_inputs import check_inputs, checked_departures, mismatch_notices
 from k8slab.experiments.scheduling.placement_metrics import (
     Measurement,
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from k8slab.datasets.suites.suite import Suite
     from k8slab.experiments.suites.result import SuiteComparison
 
-Policies = Iterable[PolicyLike] | PolicyLike
+Policies = Iterable[PolicyLike] | Mapping[str, PolicyLike] | PolicyLike
 
 _BASELINE: Final = "kube-default"
 _DEFAULT_SEEDS: Final = range(10)
@@ -94,14 +94,16 @@ def compare(  # type: ignore[misc]
         The nodes, including any pods that already run on them. Required unless there is a `suite`.
     workload : Workload, optional
         The pods to place. If they are the running pods of a dump, their current placement is measured too.
-    policies : iterable of str, Policy or plugin, optional
+    policies : iterable or mapping of str, Policy or plugin, optional
+        The keys of a mapping name the policies in the result.
         By default `policy_names()`, plus "fgd" and "least-stranded" if pods share GPUs and `gpu_model` is "devices".
     seeds : iterable of int or int, default range(10)
         Distinct seeds, or their number. A suite has its own default.
-    order : {"shuffled", "given"}, default "shuffled"
-        Whether each seed shuffles the arrival order or the pods arrive in the order of the workload.
+    order : {"shuffled", "given", "decreasing"}, default "shuffled"
+        Whether each seed shuffles the arrival order, the pods arrive in the order of the workload, or the largest
+        arrive first; see `schedule`.
     daemons_first : bool, default True
-        Whether DaemonSet and static pods arrive before all other pods in a shuffled order.
+        Whether DaemonSet and static pods arrive before all other pods in a shuffled or decreasing order.
     node_order : {"given", "shuffled", "smallest-first", "largest-first"}, default "given"
         The order of the nodes, by which most policies break ties. "shuffled" draws one order per seed.
     gpu_model : {"devices", "pooled"}, default "devices"
@@ -183,7 +185,7 @@ def compare(  # type: ignore[misc]
     _check_runnable(cluster, workload)
     total = len(chosen) * len(all_seeds)
     runner = Runner(
-        cluster, workload, _checked_order(order), daemons_first, departs_at, gpu_model, dict(metrics or {}), total
+        cluster, workload, check_order(order), daemons_first, departs_at, gpu_model, dict(metrics or {}), total
     )
     current = _current_metrics(runner)
     runs: dict[Task, Measurement] = {}
@@ -276,7 +278,7 @@ def rerun(
         The original cluster. A suite needs none.
     workload : Workload, optional
         The original workload. A suite needs none.
-    policies : iterable of Policy, optional
+    policies : iterable or mapping of Policy, optional
         The policies that have custom plugins, or the custom queues of a suite. A manifest does not store code.
     progress : bool, default True
         Whether to show a progress bar.
@@ -415,12 +417,6 @@ def _checked_policies(requested: Policies) -> tuple[Policy, ...]:
     if count > 1:
         raise InputError(f"policy {name!r} is listed twice; remove or rename one of them")
     return policies
-
-
-def _checked_order(order: str) -> str:
-    if order not in ORDER_RULES:
-        raise UnknownName("order", order, ORDER_RULES)
-    return order
 
 
 def _choose_baseline(baseline: PolicyLike | None, policies: Sequence[Policy]) -> str:

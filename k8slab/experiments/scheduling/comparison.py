@@ -67,8 +67,8 @@ class Comparison(TrialResult):
         The compared policies.
     seeds : tuple of int
         The requested seeds.
-    order : {"shuffled", "given"}
-        Whether each seed shuffled the arrival order.
+    order : {"shuffled", "given", "decreasing"}
+        The arrival order of the pods.
     departures : ndarray of shape (pods,) or None
         The departures for the order of the workload; see `schedule`. None if no pod departs.
     baseline : str
@@ -338,7 +338,7 @@ class Comparison(TrialResult):
         if example is not None and example.seed == seed:
             return example
         chosen = self.policies[self._names.index(policy)]
-        order = order_pods(self.workload, self.order, seed, self.daemons_first)
+        order = order_pods(self.workload, self.order, seed, self.daemons_first, cluster=self.cluster)
         return schedule(
             self.cluster,
             self.workload,

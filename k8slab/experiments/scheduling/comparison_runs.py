@@ -123,7 +123,7 @@ class Runner:
     def _place(self, task: Task) -> Placement:
         cluster = order_nodes(self.cluster, task.node_order, task.seed)
         workload = self.workload
-        order = order_pods(workload, self.order, task.seed, self.daemons_first)
+        order = order_pods(workload, self.order, task.seed, self.daemons_first, cluster=self.cluster)
         return place_columns(
             cluster,
             workload,

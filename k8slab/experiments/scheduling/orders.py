@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 ORDER_RULES: Final = {
     "shuffled": "each seed shuffles the arrival order, identically for all policies, and breaks random ties",
     "given": "pods arrive in the order of the workload; the seed breaks random ties",
+    "decreasing": "pods arrive by decreasing sum of their shares of the cluster; the seed breaks random ties",
 }
 NODE_ORDERS: Final = ("given", "shuffled", "smallest-first", "largest-first")
 
@@ -27,19 +28,42 @@ def arrival_order(pods: int, seed: int) -> Ints:
     return _permutation(pods, np.random.SeedSequence(seed))
 
 
-def order_pods(workload: Workload, order: str, seed: int, daemons_first: bool = True) -> Ints | None:
+def check_order(order: str) -> str:
+    """Return the name of an arrival order. Raises UnknownName unless it is one of ORDER_RULES."""
+    if not isinstance(order, str) or order not in ORDER_RULES:
+        raise UnknownName("order", str(order), ORDER_RULES)
+    return order
+
+
+def order_pods(
+    workload: Workload, order: str, seed: int, daemons_first: bool = True, *, cluster: Cluster | None = None
+) -> Ints | None:
     """int64[P]: the arrival order for one of ORDER_RULES; None for the order of the workload.
 
     A DaemonSet pod fits only one node. If it arrived late, a packing policy would already have filled that node.
+    The order "decreasing" needs the cluster.
     """
     if order == "given":
         return None
-    rows = arrival_order(len(workload), seed)
+    if order == "decreasing":
+        assert cluster is not None
+        rows = np.argsort(-_pod_sizes(workload, cluster), kind="stable").astype(np.int64)
+    else:
+        rows = arrival_order(len(workload), seed)
     if not daemons_first:
         return rows
-    # False sorts first, and the stable sort keeps the shuffled order within both groups.
+    # False sorts first, and the stable sort keeps the order within both groups.
     is_ordinary = ~is_per_node(workload)[rows]
     return rows[np.argsort(is_ordinary, kind="stable")]
+
+
+def _pod_sizes(workload: Workload, cluster: Cluster) -> npt.NDArray[np.float64]:
+    """float64[P]: the sum of each pod's shares of the cluster's resources, without the pod limit."""
+    sizes = np.zeros(len(workload))
+    for name, total in zip(cluster.schema.names, cluster.totals().tolist(), strict=True):
+        if name != PODS and total > 0 and name in workload.schema.names:
+            sizes += workload.requests[:, workload.schema.index(name)] / total
+    return sizes
 
 
 def is_per_node(pods: Workload) -> npt.NDArray[np.bool_]:

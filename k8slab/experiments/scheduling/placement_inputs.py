@@ -13,6 +13,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.errors import InputError
+from k8slab.experiments.scheduling.orders import check_order, order_pods, reorder_departures
 from k8slab.files.loaders import loader_advice
 from k8slab.policies.absent_resources import Resources, nonzero_resources, policy_notices, request_notices
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
@@ -92,6 +93,18 @@ def with_host_names_if_needed(cluster: Cluster, workload: Workload) -> Cluster:
     pods = (workload, cluster.bound, cluster.nominated)
     needed = cluster.objects != NOTHING or any(part is not None and part.specs.values for part in pods)
     return cluster.with_host_names() if needed else cluster
+
+
+def checked_arrivals(
+    cluster: Cluster, workload: Workload, order: npt.ArrayLike | None, departures: npt.ArrayLike | None, seed: int
+) -> tuple[Ints | None, Ints | None]:
+    """Return the arrival order and the departures, for the arguments of `schedule`."""
+    pods = len(workload)
+    if not isinstance(order, str):
+        arrival = checked_order(order, pods)
+        return arrival, checked_departures(departures, arrival, pods)
+    arrival = checked_order(order_pods(workload, check_order(order), seed, cluster=cluster), pods)
+    return arrival, reorder_departures(checked_departures(departures, None, pods), arrival)
 
 
 def checked_order(order: npt.ArrayLike | None, pods: int) -> Ints | None:

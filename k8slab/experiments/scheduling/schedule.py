@@ -20,8 +20,7 @@ from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import (
     build_columns,
     check_inputs,
-    checked_departures,
-    checked_order,
+    checked_arrivals,
     mismatch_notices,
 )
 from k8slab.policies import Path, Policy, PolicyLike, Ties, as_policy
@@ -69,14 +68,16 @@ def schedule(
     ties : {"lowest", "random"}, optional
         How to choose among nodes with equal scores: the first in node order, or at random. By default the policy's
         rule.
-    order : array-like of int, shape (pods,), optional
-        The workload rows in arrival order. By default pods arrive in the order of the workload.
+    order : {"given", "shuffled", "decreasing"} or array-like of int, shape (pods,), optional
+        The arrival order: a name, or the workload rows. By default pods arrive in the order of the workload.
+        "decreasing" starts with the largest pod, so "first-fit" becomes first-fit decreasing. A pod's size is the sum
+        of its shares of the cluster's resources. With "shuffled" and "decreasing", DaemonSet and static pods are first.
     node_order : {"given", "shuffled", "smallest-first", "largest-first"}, default "given"
         The order of the nodes, by which most policies break ties. The result's `cluster` and `node_rows` use this
         order.
     departures : array-like of int, shape (pods,), optional
         For each workload row, the arrival index (from 0) before which the pod leaves its node, or -1 if it stays. By
-        default all pods stay.
+        default all pods stay. With a named `order`, the indices are for the order of the workload, as in `compare`.
     path : {"tree", "groups", "scan", "stepwise"}, optional
         The implementation to use; by default the fastest that supports the inputs. All make the same decisions.
     progress : bool or callable, default True
@@ -129,8 +130,7 @@ def schedule(
         raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
     emit_warnings([*mismatch_notices([chosen_policy], cluster, workload), *ignored_pod_groups(workload.labels)])
     cluster = order_nodes(cluster, node_order, seed)
-    arrival = checked_order(order, len(workload))
-    departs_at = checked_departures(departures, arrival, len(workload))
+    arrival, departs_at = checked_arrivals(cluster, workload, order, departures, seed)
     shows_progress = progress is not False
     with progress_bar(
         "placing pods", len(workload), show=shows_progress and not callable(progress), announce=shows_progress

@@ -29,8 +29,7 @@ from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import (
     build_columns,
     check_inputs,
-    checked_departures,
-    checked_order,
+    checked_arrivals,
     mismatch_notices,
 )
 from k8slab.experiments.scheduling.placement_metrics import measured_row
@@ -203,8 +202,8 @@ def what_if(
         The seed of variants that do not set one.
     ties : {"lowest", "random"}, optional
         The tie-breaking rule of variants that do not set one. By default the policy's rule.
-    order : array-like of int, shape (pods,), optional
-        The workload rows in arrival order, for all variants. By default the order of the workload.
+    order : str or array-like of int, shape (pods,), optional
+        As in `schedule`. All variants get the order that the unchanged workload and `seed` give.
     departures : array-like of int, shape (pods,), optional
         As in `schedule`, for all variants.
     progress : bool, optional
@@ -312,8 +311,7 @@ class _VariantPlan:
             raise InputError(f"variants is {variants!r}; expected a non-empty mapping of names to changes")
         if not len(cluster):
             raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
-        arrival = checked_order(order, len(workload))
-        departs_at = checked_departures(departures, arrival, len(workload))
+        arrival, departs_at = checked_arrivals(cluster, workload, order, departures, seed)
         # The scaled workload and its columns, for each distinct set of request factors.
         shared: dict[str, tuple[Workload, tuple[NodeColumns, PodColumns]]] = {}
         cases = {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy, as_queue
+from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy, as_queue, as_queues
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite
 from k8slab.datasets.suites.directions import HIGHER, LOWER
 from k8slab.datasets.suites.suite import Suite
@@ -38,7 +38,7 @@ def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suit
 
 def recorded_queues(manifest: Mapping[str, Any], custom: Iterable[Any]) -> list[QueuePolicy]:
     """Return the manifest's queues in order: the built-in ones by name, and the others from `custom`."""
-    given = {queue.name: queue for queue in map(as_queue, custom)}
+    given = {queue.name: queue for queue in as_queues(custom)}
     queues = []
     for entry in manifest["policies"]:
         name = entry["name"]
