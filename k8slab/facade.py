@@ -703,9 +703,9 @@ class KubernetesOrchestrator:
         StateConflict
             If this method has already been called. Settings that came from `storage` are replaced instead.
         """
-        from k8slab.domain.health.detectors import LeaseMonitor
+        from k8slab.domain.health.detectors import LeaseMonitor, as_detector
 
-        chosen = detector if detector is not None else LeaseMonitor()
+        chosen = LeaseMonitor() if detector is None else as_detector(detector, "detector")
         with self._changing():
             self._coordinator.heal(chosen, dict(probes or {}), move_after)
 

@@ -8,11 +8,11 @@ are the exception: kube-scheduler treats an invalid term as matching nothing, so
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from dataclasses import fields
 from numbers import Number
-from typing import Any, Final, Never
+from typing import Any, Final, Never, TypeVar
 
 import numpy as np
 
@@ -20,6 +20,8 @@ from k8slab.domain.pod_spec import NodeTerm, NodeTerms, Requirement, Selector, S
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import MAX_INT32
 from k8slab.validation import is_integer
+
+T = TypeVar("T")
 
 _LABEL_OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
 _NODE_OPERATORS: Final = (*_LABEL_OPERATORS, "Gt", "Lt")
@@ -236,6 +238,28 @@ def expect_list(value: Any, where: str, what: str, kind: Any = object) -> tuple[
         if not isinstance(item, kind):
             raise InputError(f"{where} contains {_describe_item(item, 'a')}; expected a list of {what}")
     return items
+
+
+def as_instance(
+    cls: type[T], value: Any, where: str, translate: Callable[[Any], Mapping[str, Any]] = dict, **defaults: Any
+) -> T:
+    """Return `value` as an instance of a dataclass, converting a mapping. Raises UnknownName for an unknown key.
+
+    `translate` first converts a mapping in the form of a Kubernetes manifest to the arguments of `cls`.
+    """
+    if isinstance(value, cls):
+        return value
+    if not isinstance(value, Mapping):
+        raise InputError(f"{where}: {value!r}; expected a {cls.__name__} or a mapping of its arguments")
+    value = translate(value)
+    known = [item.name for item in fields(cls)]  # type: ignore[arg-type]
+    for key in value:
+        if key not in known:
+            raise UnknownName("key", str(key), known, f"In {where}.")
+    try:
+        return cls(**{**defaults, **value})
+    except TypeError as error:
+        raise InputError(f"{where}: {error}") from error
 
 
 def _describe_item(value: object, article: str) -> str:

@@ -15,6 +15,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Node types: InstanceType, InstanceCatalogue, SpotPrices, NodeGroup, and cluster_of for the initial cluster
 - Faults: NodeFailures, ZoneFailures, SpotInterruptions, PodCrashes and others
 - Healing and disruption: Health, DisruptionBudget, Drain, Descheduler
+- Failure detection: LeaseMonitor, FixedTimeout, PhiAccrual, the protocol FailureDetector, and Probes with Probe
 - Admission: Namespace, Quota, LimitRange
 - Replicated storage of decisions: Store
 - Custom controllers: Controller, which receives a ClusterView and ClusterActions

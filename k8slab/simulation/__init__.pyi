@@ -22,6 +22,12 @@ from k8slab.application.jobs.queued_job import QueuedJob as QueuedJob
 from k8slab.application.jobs.speed_models import CpuContention as CpuContention
 from k8slab.application.jobs.speed_models import GpuTypeSpeed as GpuTypeSpeed
 from k8slab.application.jobs.speed_models import LocalitySpeed as LocalitySpeed
+from k8slab.domain.health.detectors import FailureDetector as FailureDetector
+from k8slab.domain.health.detectors import FixedTimeout as FixedTimeout
+from k8slab.domain.health.detectors import LeaseMonitor as LeaseMonitor
+from k8slab.domain.health.detectors import PhiAccrual as PhiAccrual
+from k8slab.domain.health.probe_times import Probes as Probes
+from k8slab.domain.health.probes import Probe as Probe
 from k8slab.simulation.disruption.descheduling import Descheduler as Descheduler
 from k8slab.simulation.disruption.drains import Drain as Drain
 from k8slab.simulation.distributions import Empirical as Empirical
@@ -34,6 +40,7 @@ from k8slab.simulation.health.cloud_faults import SpotInterruptions as SpotInter
 from k8slab.simulation.health.cloud_faults import UnavailableOfferings as UnavailableOfferings
 from k8slab.simulation.health.faults import CorrelatedFailures as CorrelatedFailures
 from k8slab.simulation.health.faults import FlappingHeartbeats as FlappingHeartbeats
+from k8slab.simulation.health.faults import GroupFailures as GroupFailures
 from k8slab.simulation.health.faults import LateHeartbeats as LateHeartbeats
 from k8slab.simulation.health.faults import ListedFailures as ListedFailures
 from k8slab.simulation.health.faults import LostHeartbeats as LostHeartbeats

@@ -7,9 +7,14 @@ from its last heartbeat.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from datetime import timedelta
+from inspect import getattr_static, isfunction
+from numbers import Integral
 from statistics import NormalDist
-from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Final, NamedTuple, Protocol, cast, runtime_checkable
 
 import numpy as np
 import numpy.typing as npt
@@ -17,10 +22,13 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.domain.health.node_lifecycle.heartbeats import GRACE_NS
 from k8slab.domain.instants import SECOND_NS
-from k8slab.errors import InputError, PluginError
-from k8slab.validation import check_positive
+from k8slab.domain.notices import warn_of_input
+from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.units import duration_ns
+from k8slab.validation import check_integer, check_positive, is_number
 
 MILLISECOND_NS: Final = 1_000_000
+_Time = str | float | timedelta
 
 
 @runtime_checkable
@@ -54,14 +62,16 @@ class FailureDetector(Protocol):
         """
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class FixedTimeout:
     """Failure detector that suspects a node a fixed time after its last heartbeat.
 
     Parameters
     ----------
-    timeout_ns : int
-        Time without a heartbeat after which the node is suspected, in nanoseconds.
+    timeout_ns : str or int
+        Time without a heartbeat after which the node is suspected: a duration such as "20s", or nanoseconds.
+    timeout : str or float, optional
+        The same setting, for which a number means seconds.
 
     Attributes
     ----------
@@ -71,11 +81,27 @@ class FixedTimeout:
     Raises
     ------
     InputError
-        If `timeout_ns` is not positive.
+        If the timeout is missing or not positive.
+
+    Warns
+    -----
+    InputWarning
+        If a number of nanoseconds is below one millisecond.
+
+    Examples
+    --------
+    >>> FixedTimeout("20s") == FixedTimeout(timeout=20) == FixedTimeout(20 * 10**9)
+    True
     """
 
     timeout_ns: int
     memory = 1
+
+    def __init__(self, timeout_ns: _Time | None = None, *, timeout: _Time | None = None) -> None:
+        if timeout_ns is None and timeout is None:
+            raise InputError('FixedTimeout: timeout is missing; expected a duration such as "20s"')
+        _set_time(self, "timeout", timeout_ns, timeout)
+        self.__post_init__()
 
     def __post_init__(self) -> None:
         check_positive(self.timeout_ns, f"{self}: timeout_ns", allow_infinity=True)
@@ -101,7 +127,7 @@ class FixedTimeout:
         return arrivals_ns + self.timeout_ns
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class LeaseMonitor:
     """Failure detector of the node lifecycle controller, which checks node leases periodically.
 
@@ -111,10 +137,12 @@ class LeaseMonitor:
 
     Parameters
     ----------
-    grace_ns : int, default 50 s
-        Node monitor grace period, in nanoseconds.
-    period_ns : int, default 5 s
-        Time between passes, in nanoseconds.
+    grace_ns : str or int, default "50s"
+        Node monitor grace period (``--node-monitor-grace-period``): a duration, or nanoseconds.
+    period_ns : str or int, default "5s"
+        Time between passes (``--node-monitor-period``): a duration, or nanoseconds.
+    grace, period : str or float, optional
+        The same settings, for which a number means seconds.
 
     Examples
     --------
@@ -126,22 +154,46 @@ class LeaseMonitor:
     period_ns: int = 5 * SECOND_NS
     memory = 1
 
+    def __init__(
+        self,
+        grace_ns: _Time | None = None,
+        period_ns: _Time | None = None,
+        *,
+        grace: _Time | None = None,
+        period: _Time | None = None,
+    ) -> None:
+        _set_time(self, "grace", grace_ns, grace)
+        _set_time(self, "period", period_ns, period)
+        self.__post_init__()
+
     def __post_init__(self) -> None:
         for name in ("grace_ns", "period_ns"):
             check_positive(getattr(self, name), f"{self}: {name}", allow_infinity=True)
 
     @property
     def patience_ns(self) -> int:
-        """Longest gap that never causes suspicion: no heartbeat is dated before its arrival."""
+        """Longest heartbeat gap that never causes suspicion, in nanoseconds."""
+        # No heartbeat is dated before its arrival.
         return self.grace_ns
 
     def deadlines(self, arrivals_ns: Ints) -> Ints:
-        """Return, for each arrival, the time of the first pass that finds it expired."""
+        """Return, for each arrival, the time of the first pass that finds it expired.
+
+        Parameters
+        ----------
+        arrivals_ns : ndarray of int64, shape (K,)
+            Heartbeat arrival times in nanoseconds, ascending.
+
+        Returns
+        -------
+        ndarray of int64, shape (K,)
+            When the node is suspected if no later heartbeat arrives, in nanoseconds.
+        """
         seen = -(-arrivals_ns // self.period_ns) * self.period_ns
         return ((seen + self.grace_ns) // self.period_ns + 1) * self.period_ns
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class PhiAccrual:
     """Failure detector that adapts its timeout to the observed heartbeat intervals.
 
@@ -153,13 +205,15 @@ class PhiAccrual:
         Value of phi at which the node is suspected; at most 300.
     window : int, default 100
         Number of recent intervals from which the mean and standard deviation are estimated.
-    expected_ns : int, default 10 s
-        Interval assumed until one has been observed, in nanoseconds.
-    min_deviation_ns : int, default 500 ms
-        Lower bound on the standard deviation, in nanoseconds. Without it, perfectly regular heartbeats would make
-        a delay of one millisecond look like a failure.
-    longest_ns : int, default 120 s
-        Intervals longer than this, in nanoseconds, are treated as outages and excluded from the estimates.
+    expected_ns : str or int, default "10s"
+        Interval assumed until one has been observed. This and the next two are durations, or nanoseconds.
+    min_deviation_ns : str or int, default "500ms"
+        Lower bound on the standard deviation. Without it, perfectly regular heartbeats would make a delay of one
+        millisecond look like a failure.
+    longest_ns : str or int, default "120s"
+        Intervals longer than this are treated as outages and excluded from the estimates.
+    expected, min_deviation, longest : str or float, optional
+        The same settings, for which a number means seconds.
 
     Raises
     ------
@@ -182,9 +236,29 @@ class PhiAccrual:
     min_deviation_ns: int = 500 * MILLISECOND_NS
     longest_ns: int = 120 * SECOND_NS
 
+    def __init__(
+        self,
+        threshold: float = 8.0,
+        window: int = 100,
+        expected_ns: _Time | None = None,
+        min_deviation_ns: _Time | None = None,
+        longest_ns: _Time | None = None,
+        *,
+        expected: _Time | None = None,
+        min_deviation: _Time | None = None,
+        longest: _Time | None = None,
+    ) -> None:
+        object.__setattr__(self, "threshold", threshold)
+        object.__setattr__(self, "window", window)
+        _set_time(self, "expected", expected_ns, expected)
+        _set_time(self, "min_deviation", min_deviation_ns, min_deviation)
+        _set_time(self, "longest", longest_ns, longest)
+        self.__post_init__()
+
     def __post_init__(self) -> None:
         for name in ("threshold", "window", "expected_ns", "min_deviation_ns", "longest_ns"):
             check_positive(getattr(self, name), f"{self}: {name}", allow_infinity=True)
+        check_integer(self.window, f"{self}: window")
         if self.threshold > 300:
             raise InputError(f"{self}: probability 10^-{self.threshold:g} is too small; expected a threshold <= 300")
 
@@ -234,6 +308,60 @@ class PhiAccrual:
         # One interval has no deviation. Like Akka, start with a quarter of the expected interval.
         mean = np.where(count > 0, mean, expected)
         return mean, np.maximum(np.where(count > 1, deviation, expected / 4), floor)
+
+
+def _set_time(detector: object, name: str, released: Any, standard: _Time | None) -> None:
+    """Set the field `{name}_ns` from the argument of that name, or from the argument `name`, or to its default."""
+    where = f"{type(detector).__name__}, {name}"
+    if standard is not None:
+        if released is not None:
+            raise InputError(f"{where}: got both {name} and {name}_ns; expected one of them")
+        value = duration_ns(standard, where, least_ns=1)
+    elif released is None:
+        value = getattr(detector, f"{name}_ns")
+    elif is_number(released) and not isinstance(released, np.timedelta64):
+        if 0 < released < MILLISECOND_NS:
+            warn_of_input(f'{where}: {released:g} means {released:g} ns. For seconds, pass "{released:g}s".')
+        # Deadlines must be integers, also for a number such as 20e9.
+        value = math.ceil(released) if math.isfinite(released) else released
+    else:
+        value = duration_ns(released, where, least_ns=1)
+    object.__setattr__(detector, f"{name}_ns", value)
+
+
+DETECTORS: Final[dict[str, type]] = {"lease": LeaseMonitor, "timeout": FixedTimeout, "phi": PhiAccrual}
+
+
+def as_detector(value: Any, where: str) -> FailureDetector:
+    """Return a detector as it is, or build one from a mapping such as {"kind": "timeout", "timeout": "20s"}.
+
+    Raises InputError for any other value.
+    """
+    if callable(getattr(value, "deadlines", None)):
+        if isinstance(value, type) and isfunction(getattr_static(value, "deadlines")):
+            raise InputError(f"{where}: got the class {value.__name__}; expected an instance, {value.__name__}(...)")
+        if not isinstance(memory := getattr(value, "memory", None), Integral):
+            raise InputError(
+                f"{where}: {type(value).__name__}.memory is {memory!r}; expected the number of recent heartbeats on "
+                "which a deadline depends, such as memory = 1"
+            )
+        return cast(FailureDetector, value)
+    if not isinstance(value, Mapping):
+        raise InputError(
+            f'{where}: {value!r} is not a failure detector; expected one such as FixedTimeout("20s"), LeaseMonitor() '
+            "or PhiAccrual() from k8slab.simulation, or an object with memory and deadlines(arrivals_ns)"
+        )
+    arguments = dict(value)
+    if "kind" not in arguments:
+        raise InputError(f"{where}: kind is missing; expected one of {', '.join(DETECTORS)}")
+    kind = str(arguments.pop("kind"))
+    if kind not in DETECTORS:
+        raise UnknownName("kind", kind, DETECTORS, f"In {where}.")
+    known = [item.name.removesuffix("_ns") for item in fields(DETECTORS[kind])]
+    for key in arguments:
+        if key not in known:
+            raise UnknownName("key", str(key), known, f"In {where}.")
+    return cast(FailureDetector, DETECTORS[kind](**arguments))
 
 
 class Suspicions(NamedTuple):

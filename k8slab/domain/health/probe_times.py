@@ -9,12 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from numbers import Real
 from typing import Final, NamedTuple
 
+from k8slab.domain.api_parsing import as_instance
 from k8slab.domain.columns import NEVER
 from k8slab.domain.health.probes import INITIAL_RESULT, Probe, ProbeKind, ProbeResult
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
+from k8slab.units import duration_ns
 
 _SUCCESS: Final = ProbeResult.SUCCESS
 _FAILURE: Final = ProbeResult.FAILURE
@@ -22,10 +25,26 @@ _FAILURE: Final = ProbeResult.FAILURE
 
 @dataclass(frozen=True)
 class Probes:
-    """The probes of a container; None for a probe that is not configured.
+    """The probes of a workload's containers, for `Health`. Times are seconds, or text such as "500ms".
 
-    timeout_seconds : a probe that takes longer fails
-    latency_seconds : the application's response time, which a slow node multiplies
+    Parameters
+    ----------
+    startup, liveness, readiness : Probe or mapping, optional
+        A `Probe`, or its arguments without `kind`, such as ``{"period_seconds": 5}``. ``{}`` has the defaults.
+    timeout_seconds : float or str, default 1.0
+        A probe that takes longer fails.
+    latency_seconds : float or str, default 0.1
+        The application's response time, which a slow node multiplies.
+
+    Raises
+    ------
+    InputError
+        If a value is invalid.
+
+    Examples
+    --------
+    >>> Probes(liveness={"period_seconds": "1m"}).liveness.period_seconds
+    60
     """
 
     startup: Probe | None = None
@@ -36,9 +55,15 @@ class Probes:
 
     def __post_init__(self) -> None:
         for kind in ProbeKind:
-            probe: Probe | None = getattr(self, kind.value)
-            if probe is not None and probe.kind is not kind:
+            if getattr(self, kind.value) is None:
+                continue
+            probe = as_instance(Probe, getattr(self, kind.value), f"probes, {kind.value}", kind=kind)
+            if probe.kind is not kind:
                 raise InputError(f"probes, {kind.value}: got a {probe.kind.value} probe; expected a {kind.value} probe")
+            object.__setattr__(self, kind.value, probe)
+        for name in ("timeout_seconds", "latency_seconds"):
+            if not isinstance(value := getattr(self, name), Real):
+                object.__setattr__(self, name, duration_ns(value, f"probes, {name}") / SECOND_NS)
         if not 0 <= self.latency_seconds <= self.timeout_seconds:
             raise InputError(
                 f"probes: latency_seconds={self.latency_seconds:g}, timeout_seconds={self.timeout_seconds:g}; "
@@ -46,7 +71,17 @@ class Probes:
             )
 
     def time_out_at(self, factor: float) -> bool:
-        """Return whether the probes time out if the latency is multiplied by `factor`."""
+        """Return whether the probes time out on a slow node.
+
+        Parameters
+        ----------
+        factor : float
+            The factor by which the node multiplies the latency.
+
+        Returns
+        -------
+        bool
+        """
         return self.latency_seconds * factor > self.timeout_seconds
 
 

@@ -9,9 +9,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from enum import Enum
+from numbers import Real
 from typing import Final
 
-from k8slab.errors import InputError
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError, UnknownName
+from k8slab.units import duration_ns
 
 
 class ProbeKind(Enum):
@@ -49,7 +52,26 @@ INITIAL_RESULT: Final = {
 
 @dataclass(frozen=True)
 class Probe:
-    """A container's probe configuration, with the field names of the Kubernetes API."""
+    """A container's probe, with the field names of the Kubernetes API. Times are whole seconds, or text such as "5s".
+
+    Parameters
+    ----------
+    kind : {"startup", "liveness", "readiness"}
+        The type of the probe.
+    initial_delay_seconds : int or str, default 0
+        Time from the start of the container to the first probe.
+    success_threshold : int, default 1
+        Consecutive successes after which the probe passes. Only a readiness probe can require more than one.
+    failure_threshold : int, default 3
+        Consecutive failures after which the probe fails.
+    period_seconds : int or str, default 10
+        Time between probes.
+
+    Raises
+    ------
+    InputError
+        If a value is invalid.
+    """
 
     kind: ProbeKind
     initial_delay_seconds: int = 0
@@ -58,6 +80,20 @@ class Probe:
     period_seconds: int = 10
 
     def __post_init__(self) -> None:
+        kinds = [kind.value for kind in ProbeKind]
+        if self.kind not in (*ProbeKind, *kinds):
+            raise UnknownName("probe kind", str(self.kind), kinds)
+        object.__setattr__(self, "kind", ProbeKind(self.kind))
+        where = f"{self.kind.value} probe"
+        for name in ("initial_delay_seconds", "period_seconds"):
+            if not isinstance(value := getattr(self, name), Real):
+                seconds, rest = divmod(duration_ns(value, f"{where}, {name}"), SECOND_NS)
+                if rest:
+                    raise InputError(f"{where}, {name}={value!r}; expected whole seconds, as in Kubernetes")
+                object.__setattr__(self, name, seconds)
+        for name in ("success_threshold", "failure_threshold"):
+            if not isinstance(value := getattr(self, name), Real):
+                raise InputError(f"{where}, {name}={value!r}; expected an integer, 1 or more")
         if self.period_seconds < 1:
             raise InputError(f"{self}: expected a period of 1 s or more")
         if self.success_threshold < 1 or self.failure_threshold < 1 or self.initial_delay_seconds < 0:

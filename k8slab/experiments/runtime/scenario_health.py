@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.domain.health.detectors import FailureDetector, FixedTimeout, LeaseMonitor, PhiAccrual
+from k8slab.domain.health.detectors import DETECTORS, FailureDetector
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.errors import UnknownName
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 Table = Mapping[str, Any]
 FAULTS: Final = {kind: f"{fault.__module__}:{fault.__name__}" for kind, fault in KINDS.items()}
-DETECTORS: Final[dict[str, type]] = {"lease": LeaseMonitor, "timeout": FixedTimeout, "phi": PhiAccrual}
 # The scalar keys of [health]. Detectors, budgets, drains and probes have their own tables.
 _SCALAR_KEYS: Final = tuple(
     one.name for one in fields(Health) if one.name not in ("detector", "compare", "budgets", "drains", "probes")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
+from dataclasses import is_dataclass
 from typing import TYPE_CHECKING, Any
 
 from k8slab._suggestions import SuggestsNames
@@ -14,7 +15,7 @@ from k8slab.analysis.runtime.time_steps import check_reporter_steps
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue, queue_names_text
 from k8slab.application.jobs.speed import Speed, SpeedLike, as_speeds
-from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.api_parsing import as_instance, expect_list
 from k8slab.domain.notices import emit_warnings, warn_of_input
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, Interrupted, UnknownName
@@ -76,9 +77,9 @@ class Simulation(SuggestsNames):
         now. ``run.controllers[name]`` is that copy at the end of the run.
     faults : sequence of Fault, default ()
         The faults to inject, such as `NodeFailures`.
-    health : Health, optional
+    health : Health or mapping, optional
         Failure detection, probes, disruption budgets and drains. By default, the Kubernetes defaults.
-    store : Store, optional
+    store : Store or mapping, optional
         A replicated store that controllers write through. Their actions take effect when it commits, and stall while it
         has no leader. By default, actions take effect immediately.
     policy : str, Policy or plugin, default "kube-default"
@@ -174,8 +175,8 @@ class Simulation(SuggestsNames):
         autoscalers: Sequence[Any] = (),
         controllers: Sequence[Controller] = (),
         faults: Sequence[Fault] = (),
-        health: Health | None = None,
-        store: Store | None = None,
+        health: Health | Mapping[str, Any] | None = None,
+        store: Store | Mapping[str, Any] | None = None,
         policy: PolicyLike = "kube-default",
         namespaces: Sequence[Namespace] = (),
         priority_classes: Mapping[str, int] | None = None,
@@ -221,8 +222,8 @@ class Simulation(SuggestsNames):
         if launched := launch_labels_of(self):
             warn_of_missing_labels(self.parts, cluster, launched)
         self.faults = _checked_faults(faults)
-        self.health = health
-        self.store = store
+        self.health = _checked_health(health)
+        self.store = _checked_store(store)
         self.policy = following_cluster(as_policy(policy), cluster.objects)
         emit_warnings(missing_profile_notices(self.policy, pods_by_scheduler(self.parts)))
         self.namespaces = expect_list(namespaces, "namespaces", "Namespaces")
@@ -539,7 +540,7 @@ def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
     from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet
 
     kinds = (Workload, PodStream, Deployment, StatefulSet, Job, DaemonSet)
-    parts = (workload,) if isinstance(workload, kinds) else tuple(workload)
+    parts = (workload,) if isinstance(workload, kinds) or not isinstance(workload, Iterable) else tuple(workload)
     for part in parts:
         if not isinstance(part, kinds):
             names = ", ".join(kind.__name__ for kind in kinds)
@@ -553,12 +554,29 @@ def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
 def _checked_faults(faults: Sequence[Fault]) -> tuple[Fault, ...]:
     items = expect_list(faults, "faults", "faults")
     for item in items:
+        if isinstance(item, type) and is_dataclass(item):
+            raise InputError(f"faults contains the class {item.__name__}; expected an instance, {item.__name__}(...)")
         if not hasattr(item, "enabled"):
             raise InputError(
                 f"faults contains a {type(item).__name__}; expected faults such as NodeFailures. "
                 "Drains and disruption budgets are arguments of Health"
             )
     return items
+
+
+def _checked_health(health: Any) -> Health | None:
+    from k8slab.simulation.health.specs import Health
+
+    # Any object with the attributes of `Health` works, such as that of a reloaded module.
+    return health if health is None or hasattr(health, "probes") else as_instance(Health, health, "health")
+
+
+def _checked_store(store: Any) -> Store | None:
+    if store is None:
+        return None
+    from k8slab.simulation.raft.store import Store
+
+    return store if store is not Store and hasattr(store, "losses") else as_instance(Store, store, "store")
 
 
 def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank
+from k8slab.domain.api_parsing import check_field_types
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import UnknownName
 from k8slab.units import duration_ns
@@ -46,6 +47,7 @@ class Drain:
     reason: str = "maintenance"
 
     def __post_init__(self) -> None:
+        check_field_types(self, f"drain of {self.node!r}")
         duration_ns(self.at, f"drain of {self.node!r}, at")
         if self.uncordon is not None:
             duration_ns(self.uncordon, f"drain of {self.node!r}, uncordon", least_ns=1)

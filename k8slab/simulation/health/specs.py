@@ -8,7 +8,7 @@ of a pod's workload, or negative for a pod without one.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from numbers import Real
@@ -24,10 +24,11 @@ from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.health.pod_prober import PodProber, ready_after
 from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.scheduling.preemptor import Preemptor
+from k8slab.domain.api_parsing import as_instance, expect_list
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.disruption.budgets import IntOrPercent, parse_budget_spec
-from k8slab.domain.health.detectors import FailureDetector, LeaseMonitor
+from k8slab.domain.health.detectors import FailureDetector, LeaseMonitor, as_detector
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
 from k8slab.domain.health.node_lifecycle.zones import UNHEALTHY_ZONE_THRESHOLD, EvictionRates
 from k8slab.domain.health.probe_times import Probes
@@ -100,6 +101,11 @@ class DisruptionBudget:
     unhealthy_pod_eviction_policy: str | None = None
 
     def __post_init__(self) -> None:
+        for key in ("name", "workload", "namespace"):
+            if not isinstance(getattr(self, key), Hashable):
+                raise InputError(f"budget {self.name!r}: {key}={getattr(self, key)!r}; expected a string")
+        if self.labels and not isinstance(self.labels, Mapping):
+            raise InputError(f"budget {self.name!r}: labels={self.labels!r}; expected a mapping of labels to values")
         if bool(self.workload) == (self.labels is not None):
             raise InputError(f"budget {self.name!r}: expected exactly one of workload and labels")
         if self.min_available is None and self.max_unavailable is None:
@@ -131,9 +137,11 @@ class Health:
 
     Parameters
     ----------
-    detector : FailureDetector, optional
-        Decides when a node is suspected. Defaults to the Kubernetes behavior: a 50 s grace period, checked every 5 s.
-    compare : mapping of str to FailureDetector, optional
+    detector : FailureDetector or mapping, optional
+        Decides when a node is suspected: a `FixedTimeout`, a `PhiAccrual`, your own `FailureDetector`, or the keys of
+        a scenario file, such as ``{"kind": "timeout", "timeout": "20s"}``. The default is Kubernetes' `LeaseMonitor`:
+        a 50 s grace period, checked every 5 s.
+    compare : mapping of str to FailureDetector or mapping, optional
         Further detectors, by name. They are scored in the ``detectors`` frame but do not affect the run.
     heartbeat : str or float, default "10s"
         Heartbeat interval of a healthy node.
@@ -155,8 +163,8 @@ class Health:
         namespace.
     drains : sequence of Drain, default ()
         Scheduled node drains.
-    probes : mapping of str to Probes, optional
-        Container probes, by workload name.
+    probes : mapping of str to Probes or mapping, optional
+        Container probes, or the arguments of `Probes`, by workload name.
     move_after : int, optional
         Number of restarts on one node after which a failing pod is rescheduled. By default it never is.
 
@@ -181,6 +189,10 @@ class Health:
     move_after: int | None = None
 
     def __post_init__(self) -> None:
+        detector = LeaseMonitor() if self.detector is None else as_detector(self.detector, "health, detector")
+        object.__setattr__(self, "detector", detector)
+        self._convert_values("compare", as_detector, '{"phi": PhiAccrual()}')
+        self._convert_values("probes", partial(as_instance, Probes), '{"web": Probes(liveness={})}')
         duration_ns(self.heartbeat, "health, heartbeat", least_ns=1)
         duration_ns(self.pod_grace, "health, pod_grace")
         duration_ns(self.drain_retry, "health, drain_retry", least_ns=1)
@@ -190,11 +202,26 @@ class Health:
         if not (isinstance(self.unhealthy_zone_threshold, Real) and 0 <= self.unhealthy_zone_threshold <= 1):
             raise InputError(f"health, unhealthy_zone_threshold={self.unhealthy_zone_threshold!r}; expected 0 to 1")
         for kind, key in ((DisruptionBudget, "budgets"), (Drain, "drains")):
-            invalid = [item for item in getattr(self, key) if not isinstance(item, kind)]
+            given = getattr(self, key)
+            if not isinstance(given, Collection):
+                # This also keeps the items of a generator, which the check below would use up.
+                given = expect_list(given or (), f"health, {key}", f"{kind.__name__}s")
+                object.__setattr__(self, key, given)
+            invalid = [item for item in given if not isinstance(item, kind)]
             if invalid:
                 raise InputError(f"health, {key}: {invalid[0]!r} is not a {kind.__name__}")
-        if self.move_after is not None and self.move_after < 0:
+        if self.move_after is not None and not (isinstance(self.move_after, Real) and self.move_after >= 0):
             raise InputError(f"health, move_after={self.move_after!r}; expected a number of restarts, 0 or more")
+        if not isinstance(self.large_cluster_size, Real):
+            raise InputError(f"health, large_cluster_size={self.large_cluster_size!r}; expected a number of nodes")
+
+    def _convert_values(self, key: str, convert: Callable[[Any, str], object], example: str) -> None:
+        """Replace each value of the mapping in the field `key` by its component."""
+        given = getattr(self, key) or {}
+        if not isinstance(given, Mapping):
+            raise InputError(f"health, {key}: {given!r}; expected a mapping by name, such as {example}")
+        converted = {name: convert(value, f"health, {key} {name!r}") for name, value in given.items()}
+        object.__setattr__(self, key, converted)
 
 
 def build_health(world: World, faults: Sequence[Fault] = (), health: Health | None = None) -> None:

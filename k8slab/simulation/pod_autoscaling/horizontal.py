@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeVar
 
-from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
+from k8slab.domain.api_parsing import as_instance, check_field_types, expect_integer, expect_list
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.notices import warn_of_input
@@ -98,9 +98,9 @@ class Metric:
     source: Series | MetricSource | Quantity | Mapping[str, Any] | None = None
 
     def __post_init__(self) -> None:
-        if self.kind not in _TARGETS:
+        if not isinstance(self.kind, str) or self.kind not in _TARGETS:
             raise UnknownName(
-                "metric kind", self.kind, _TARGETS, 'For CPU, write Metric(resource="cpu", utilization=60).'
+                "metric kind", str(self.kind), _TARGETS, 'For CPU, write Metric(resource="cpu", utilization=60).'
             )
         allowed = _TARGETS[self.kind]
         targets = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
@@ -111,7 +111,7 @@ class Metric:
         if custom and (not self.name or self.source is None):
             raise InputError(f"{self.kind} metric: name={self.name!r}, source={self.source!r}; both are required")
         if isinstance(self.source, Mapping):
-            object.__setattr__(self, "source", _coerce(Series, self.source, "source"))
+            object.__setattr__(self, "source", as_instance(Series, self.source, "source"))
         self.spec()
 
     def spec(self) -> MetricSpec:
@@ -196,7 +196,11 @@ class ScalingBehavior:
     def __post_init__(self) -> None:
         if self.policies is not None:
             policies = expect_list(self.policies, "policies", "Policy objects or mappings")
-            _set(self, "policies", tuple(_coerce(Policy, policy, "policies", policy_arguments) for policy in policies))
+            _set(
+                self,
+                "policies",
+                tuple(as_instance(Policy, policy, "policies", policy_arguments) for policy in policies),
+            )
 
     def rules(self) -> ScalingRules:
         """Convert to the controller's representation.
@@ -343,7 +347,7 @@ class HorizontalAutoscaler:
             self._split_behavior()
             self._convert_behavior("scale_up")
             self._convert_behavior("scale_down")
-            _set(self, "flags", _coerce(AutoscalerFlags, self.flags, "flags"))
+            _set(self, "flags", as_instance(AutoscalerFlags, self.flags, "flags"))
             self.hpa()
         for metric in self._metrics:
             if metric.kind == "ContainerResource" and metric.container != self.deployment:
@@ -364,7 +368,7 @@ class HorizontalAutoscaler:
             raise InputError(
                 f"{error}, as in metrics=[Metric(utilization=60)]. For CPU alone, pass target=60"
             ) from None
-        return tuple(_coerce(Metric, item, "metrics", metric_arguments) for item in metrics)
+        return tuple(as_instance(Metric, item, "metrics", metric_arguments) for item in metrics)
 
     def _target_metrics(self) -> tuple[Metric, ...]:
         if self.metrics != _DEFAULT_METRICS and not isinstance(self.metrics, _TargetMetrics):
@@ -395,7 +399,7 @@ class HorizontalAutoscaler:
                 f'arguments, as in {direction}={{"window": "10m"}} or {direction}={{"select": "Disabled"}}'
             )
         if value is not None:
-            _set(self, direction, _coerce(ScalingBehavior, value, direction, rules_arguments))
+            _set(self, direction, as_instance(ScalingBehavior, value, direction, rules_arguments))
 
     def hpa(self) -> HorizontalPodAutoscaler:
         """Return the spec as a `HorizontalPodAutoscaler`, which `KubernetesOrchestrator.autoscale` accepts."""
@@ -674,26 +678,6 @@ def _check_replica_bounds(scaler: HorizontalAutoscaler | ThresholdAutoscaler) ->
     REPLICAS.check(minimum, f"{scaler}: min_replicas")
     if minimum > maximum:
         raise InputError(f"{scaler}: min_replicas={minimum} is above max_replicas={maximum}")
-
-
-def _coerce(kind: type[T], value: Any, where: str, translate: Callable[[Table], Table] = dict) -> T:
-    """Return `value` as an instance of `kind`, converting a mapping. Raises UnknownName for an unknown key.
-
-    `translate` first converts a mapping in the form of a Kubernetes manifest to the arguments of `kind`.
-    """
-    if isinstance(value, kind):
-        return value
-    if not isinstance(value, Mapping):
-        raise InputError(f"{where}: {value!r}; expected a {kind.__name__} or a mapping of its arguments")
-    value = translate(value)
-    known = [item.name for item in fields(kind)]  # type: ignore[arg-type]
-    for key in value:
-        if key not in known:
-            raise UnknownName("key", str(key), known, f"In {where}.")
-    try:
-        return kind(**value)
-    except TypeError as error:
-        raise InputError(f"{where}: {error}") from error
 
 
 def _set(instance: object, key: str, value: object) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Sized
 from dataclasses import dataclass
 from enum import StrEnum
 from heapq import heapify, heappop, heappush
@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.distributions import Duration
@@ -92,6 +93,8 @@ class Store:
         if self.ns("heartbeat") >= self.ns("election_timeout"):
             expected = f"expected less than election_timeout, {self.election_timeout!r}"
             raise InputError(f"store, heartbeat: {self.heartbeat!r}; {expected}")
+        if not isinstance(self.losses, Sized) or len(self.losses):
+            expect_list(self.losses, "store, losses", 'mappings such as {"at": "1h", "duration": "5m"}', Mapping)
         for number in range(len(self.losses)):
             self.loss(number)
 

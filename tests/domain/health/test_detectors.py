@@ -78,18 +78,18 @@ def test_phi_deadline_matches_worked_example():
     # Intervals of 9, 10 and 11 s: mean 10 s, deviation sqrt(2/3) s. The probability of exceeding 3.09 deviations is
     # 0.001.
     arrivals = arrivals_of([1000, 9000, 10_000, 11_000])
-    deadline = PhiAccrual(threshold=3, min_deviation_ns=1).deadlines(arrivals)[-1]
+    deadline = PhiAccrual(threshold=3, min_deviation="1ns").deadlines(arrivals)[-1]
     assert (deadline - arrivals[-1]) / SECOND_NS == pytest.approx(10 + 3.0902 * (2 / 3) ** 0.5, abs=1e-3)
 
 
 def test_node_is_suspected_until_next_heartbeat():
     arrivals = np.array([0, 10, 20, 100, 110], dtype=np.int64)
-    begin, end = suspected(FixedTimeout(30), arrivals, until_ns=200)
+    begin, end = suspected(FixedTimeout("30ns"), arrivals, until_ns=200)
     assert (begin.tolist(), end.tolist()) == ([50, 140], [100, 200])
 
 
 def test_a_heartbeat_at_the_deadline_is_in_time():
-    begin, _ = suspected(FixedTimeout(30), np.array([0, 30], dtype=np.int64), until_ns=60)
+    begin, _ = suspected(FixedTimeout("30ns"), np.array([0, 30], dtype=np.int64), until_ns=60)
     assert begin.tolist() == []
 
 
