@@ -106,13 +106,13 @@ def sweep_command(
     with result_folder(out, (*SWEEP_FILES, JOURNAL, REPORT)) as output:
         with nullcontext() if scheduler is None else connect(scheduler) as client:
             result = run_plan(plan, output, client, workers, progress=True)
-        shown = _shown_metrics(result, metric)
+        shown = _requested_metrics(result, metric)
         report = None
         if not no_report:
             with report_spinner():
                 report = output.write_text(REPORT, result.report(shown))
     if as_json:
-        answer = result.answer(next(iter(shown), None))
+        answer = result.answer(shown[0] if shown else None)
         manifest = result.manifest()
         print_json(answer=answer, summary=result.summary(), failures=result.failures, folder=out, manifest=manifest)
     else:
@@ -121,18 +121,18 @@ def sweep_command(
         raise typer.Exit(1)
 
 
-def _shown_metrics(result: Sweep, requested: list[str] | None) -> list[str]:
+def _requested_metrics(result: Sweep, requested: list[str] | None) -> list[str] | None:
     if not requested or not result.metrics:
-        return result.main_metrics
+        return None
     for name in requested:
         if name not in result.metrics:
             raise UnknownName("metric", name, result.metrics, "The runs are stored, and will not be repeated.")
     return requested
 
 
-def _print_summary(result: Sweep, metrics: list[str], report: Path | None) -> None:
+def _print_summary(result: Sweep, metrics: list[str] | None, report: Path | None) -> None:
     cells = result.table(metrics)
     print_table(cells.head(_MAX_ROWS_PRINTED), len(result.grid))
     if len(cells) > _MAX_ROWS_PRINTED:
         print(f"... and {len(cells) - _MAX_ROWS_PRINTED:,} more rows in summary.csv")
-    show_answer(result.answer(next(iter(metrics), None)), report)
+    show_answer(result.answer(metrics[0] if metrics else None), report)

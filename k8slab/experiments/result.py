@@ -16,6 +16,7 @@ from k8slab.files.output import OutputFolder, write_text
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.analysis.trials.effects import Effect
     from k8slab.analysis.trials.plots import TrialPlots
     from k8slab.experiments.trials import Trials
 
@@ -31,7 +32,29 @@ class TrialResult(FrameResult, TextFromAnswer):
     @property
     @abstractmethod
     def main_metrics(self) -> list[str]:
-        """The metrics that tables and plots show by default."""
+        """The metrics with which tables start by default."""
+
+    @property
+    def leading_metrics(self) -> list[str]:
+        """The outcomes that differ between the variants: at most three, and the most important first.
+
+        The text is about them, plots show the first by default, and tables include them. A comparison of placements and
+        a suite have none, because they rank by one metric.
+        """
+        return [effect.metric for effect in self._effects if effect.metric in self.trials.metrics]
+
+    @property
+    def _effects(self) -> Sequence[Effect]:
+        """The `leading_metrics`, each with what the seeds say about it."""
+        return ()
+
+    def _table_metrics(self, count: int | None = None) -> list[str]:
+        """Return the first `count` of `main_metrics`, and then the other `leading_metrics`."""
+        return list(dict.fromkeys([*self.main_metrics[:count], *self.leading_metrics]))
+
+    def _plot_metrics(self) -> list[str]:
+        """Return `leading_metrics`, and then the other `main_metrics`."""
+        return list(dict.fromkeys([*self.leading_metrics, *self.main_metrics]))
 
     @abstractmethod
     def methods(self) -> str:
@@ -109,7 +132,7 @@ class TrialResult(FrameResult, TextFromAnswer):
         Parameters
         ----------
         metrics : str or iterable of str, optional
-            The columns; by default `main_metrics`.
+            The columns; by default `main_metrics` and `leading_metrics`.
 
         Returns
         -------
@@ -117,7 +140,7 @@ class TrialResult(FrameResult, TextFromAnswer):
         """
         from k8slab.analysis.trials.text import table
 
-        return table(self, self.main_metrics if metrics is None else self.trials.select(metrics))
+        return table(self, self._table_metrics() if metrics is None else self.trials.select(metrics))
 
     def to_latex(
         self,
@@ -134,7 +157,7 @@ class TrialResult(FrameResult, TextFromAnswer):
         path : str or Path, optional
             A file to write the table to.
         metrics : str or iterable of str, optional
-            The metrics; by default the first three of `main_metrics`, which fit the width of a page.
+            The metrics; by default the first three of `main_metrics`, and `leading_metrics`.
         caption, label : str, optional
             With either, the table is a float.
 
@@ -144,7 +167,7 @@ class TrialResult(FrameResult, TextFromAnswer):
         """
         from k8slab.analysis.trials.text import omission_cautions
 
-        names = self.main_metrics[:3] if metrics is None else self.trials.select(metrics)
+        names = self._table_metrics(3) if metrics is None else self.trials.select(metrics)
         table, note = self._page_table(names)
         note = with_cautions(note, [*omission_cautions(self, names), *self._cautions(names)])
         return latex_table(table, path, caption, label, text_columns=self.trials.keys.shape[1], note=note)

@@ -127,6 +127,10 @@ class Trials:
         values = self._raw_values(metric)
         return np.where(np.isfinite(values), values, np.nan)
 
+    def used_values(self, metric: str) -> Floats:
+        """Return float64[variants, seeds], with NaN where the means leave out a run. It issues no warning."""
+        return np.where(self.omissions(metric).used, self._raw_values(metric), np.nan)
+
     def omissions(self, metric: str) -> Omissions:
         """Return what the means of a metric leave out."""
         values = self._raw_values(metric)

@@ -80,7 +80,7 @@ def recoveries(mean_s, unfinished):
 def test_setting_does_not_win_by_unfinished_recoveries():
     result = sweep_of(lambda setting, seed: recoveries(*((9 + seed, 0) if setting == "safe" else (seed, 1))), seeds=6)
     assert "Not ranked: setting=risky" in result.text
-    assert result.text.endswith("6 unfinished recoveries with setting=risky are left out.")
+    assert "6 unfinished recoveries with setting=risky are left out." in result.text
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["not distinguishable"]
 
 
@@ -91,7 +91,7 @@ def test_undefined_metric_and_runs_without_failures_give_no_warning():
 
     result = sweep_of(measure, seeds=7)
     assert result.summary()["seeds"].tolist() == [7, 6, 7, 7, 0, 0]
-    assert result.text.endswith("The means also omit 1 run without a lost replica.")
+    assert "The means also omit 1 run without a lost replica." in result.text
     assert result.text.startswith("Over 6 to 7 seeds, the mean of recovery mean ranges from")
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
 
@@ -99,7 +99,7 @@ def test_undefined_metric_and_runs_without_failures_give_no_warning():
 @pytest.mark.parametrize("metric", ["cost", "pending_p95"])
 def test_autoscaler_with_missing_values_is_neither_best_nor_on_the_front(metric):
     rows = [
-        {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 0.0), "cost": value, "pending_p95": value}
+        {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 0.0), "cost": value, "pending_p95": 10 * value}
         for seed in range(3)
         for name, value in {"safe": 9.0, "risky": 1.0}.items()
     ]
@@ -107,9 +107,9 @@ def test_autoscaler_with_missing_values_is_neither_best_nor_on_the_front(metric)
     result = Backtest.of(rows, ("safe", "risky"), HOUR_NS, HOUR_NS)
     with pytest.warns(InputWarning, match=f"{metric} is NaN in 1 run"):
         assert result.pareto() == ["safe"]
-    assert ("safe has the lowest cost" if metric == "cost" else "is shortest with safe") in result.text
+    assert ("safe has the lowest cost" if metric == "cost" else "wait time (s) is 90 with safe.") in result.text
     assert "1 of 3 runs with risky has no value for" in result.text
-    assert result.table(metric).iloc[1, 1] == "1; 2 of 3 runs"
+    assert result.table(metric).iloc[1, 1] == f"{1 if metric == 'cost' else 10}; 2 of 3 runs"
 
 
 @pytest.mark.long

@@ -26,8 +26,7 @@ def test_backtest_with_all_usual_caveats_is_short():
         for name, (cost, wait, overload, never) in variants.items()
     ]
     result = Backtest.of(rows, tuple(variants), 10**9, 3600 * 10**9)
-    assert result.text.startswith("Over 1h and 3 seeds, cheap has the lowest cost")
-    for caveat in "never scheduled", "exceeded the requests", "Too few seeds":
+    for caveat in "never scheduled", "overload", "cheap has the lowest cost", "Too few seeds":
         assert caveat in result.text
     assert words(result) <= MAX_WORDS
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from k8slab.analysis.frames.column import POLICY, SEED, Column
+from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES
 
 _ALLOCATED: Final = Column(
     "<resource>_allocated_percent",
@@ -203,6 +204,7 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("pods_never_placed", "float64", "pods", "pods that were never scheduled"),
         Column("overload_percent", "float64", "percent", "CPU demand above the serving pods' requests", optional=True),
         Column("cpu_requested_percent", "float64", "percent", "mean CPU requests, on a fixed cluster", optional=True),
+        *(Column(metric.name, "float64", metric.unit, metric.label, optional=True) for metric in BACKTEST_OUTCOMES),
     ),
     # Backtest.summary(): one row per autoscaler and metric.
     "backtest.summary": (

@@ -1,13 +1,30 @@
 """The label, unit and meaning of each built-in metric of a run. `docs/metrics.py` writes the reference page from them.
 
 `<resource>` in a name or a label stands for a resource, such as cpu, memory or gpu. `<name>` stands for the name of a
-reporter.
+reporter. Some metrics are also outcomes, with which a result can lead; `analysis/outcomes.py` chooses among them.
 """
 
 from __future__ import annotations
 
 import re
 from typing import Final, NamedTuple
+
+
+class Outcome(NamedTuple):
+    """What makes a metric an outcome.
+
+    topic            : a result leads with at most one outcome of each topic
+    least            : the smallest amount that matters, in the unit of the metric
+    is_harm          : whether that amount is bad in a single run. A cost is not; only its change matters
+    higher_is_better : the direction
+    rank             : the position in `OUTCOMES`
+    """
+
+    topic: str
+    least: float
+    is_harm: bool = True
+    higher_is_better: bool = False
+    rank: int = 0
 
 
 class MetricDefinition(NamedTuple):
@@ -343,7 +360,99 @@ METRIC_GROUPS: Final = (
     MetricGroup("Event counts", "Every run has these metrics.", _EVENTS),
 )
 
+# The most important outcome comes first. Some names belong to Raft's lab or to backtests, and not to a run.
+_REPORTED: Final = {
+    "<name>response_time_missed_percent": Outcome("response time", 1),
+    "<name>response_time_p99": Outcome("response time", 1, is_harm=False),
+    "<name>response_time_mean": Outcome("response time", 1, is_harm=False),
+    "<name>elasticity_under_timeshare": Outcome("under-provisioning", 1, is_harm=False),
+    "<name>elasticity_over_accuracy": Outcome("over-provisioning", 0.1, is_harm=False),
+    "energy": Outcome("energy", 0.001, is_harm=False),
+    "carbon": Outcome("carbon", 0.001, is_harm=False),
+    "traffic_between_zones": Outcome("traffic", 0.001, is_harm=False),
+    "traffic_between_nodes": Outcome("traffic", 0.001, is_harm=False),
+    "traffic_cost": Outcome("traffic", 0.01, is_harm=False),
+}
+_CAUSES: Final = {
+    "violations": Outcome("safety", 0.001),
+    "store_outage_s": Outcome("store", 10),
+    "leaderless": Outcome("store", 10),
+    "without_leader_max_ms": Outcome("store", 10),
+    "availability_percent": Outcome("availability", 1, is_harm=False, higher_is_better=True),
+    "rollouts_stuck": Outcome("rollout", 1),
+    "blocked_drains": Outcome("drain", 1),
+    "failed_jobs": Outcome("failed jobs", 1),
+    "jobs_too_large": Outcome("failed jobs", 1),
+    "oom_kills": Outcome("containers", 1),
+    "memory_evictions": Outcome("containers", 1),
+    "false_alarms": Outcome("false alarms", 1),
+    "recoveries_unfinished": Outcome("recovery", 1),
+    "pods_refused": Outcome("admission", 1),
+    "pods_never_placed": Outcome("unscheduled", 1),
+    "jobs_unfinished": Outcome("unscheduled", 1, is_harm=False),
+}
+_HARMS: Final = {
+    "cpu_throttled_percent": Outcome("overload", 1),
+    "overload_percent": Outcome("overload", 1),
+    "recovery_mean": Outcome("recovery", 10),
+    "lost_replica_seconds": Outcome("recovery", 10),
+    "deadline_misses": Outcome("deadlines", 1),
+    "lost_gpu_hours": Outcome("lost work", 0.1),
+    "lost_cpu_hours": Outcome("lost work", 0.1),
+    "spot_work_lost": Outcome("lost work", 60),
+    "spot_interruptions": Outcome("spot", 1),
+    "restarts": Outcome("containers", 1, is_harm=False),
+    "job_preemptions": Outcome("evictions", 1),
+    "pods_evicted": Outcome("evictions", 1),
+    "evictions": Outcome("evictions", 1),
+    "jct_mean": Outcome("delay", 10, is_harm=False),
+    "total_wait_mean": Outcome("delay", 10),
+    "wait_mean": Outcome("delay", 10),
+    "pending_p95": Outcome("delay", 10),
+    "pending_mean": Outcome("delay", 10),
+    "pending_p99": Outcome("delay", 10),
+    "bounded_slowdown_mean": Outcome("delay", 0.1, is_harm=False),
+    "unavailable_mean": Outcome("unavailability", 2),
+    "launches_failed": Outcome("launches", 1),
+    "commit_latency_p50": Outcome("commit latency", 5, is_harm=False),
+    "write_latency_median_ms": Outcome("commit latency", 1, is_harm=False),
+    "leader_losses": Outcome("store", 1, is_harm=False),
+    "leaders_elected": Outcome("elections", 1, is_harm=False),
+    "jain_slowdown": Outcome("fairness", 0.05, is_harm=False, higher_is_better=True),
+}
+_COSTS: Final = {
+    "cost": Outcome("cost", 0.01, is_harm=False),
+    "node_hours": Outcome("cost", 0.1, is_harm=False),
+    "cpu_requested_percent": Outcome("cost", 1, is_harm=False),
+    "cpu_requested_mean": Outcome("cost", 1, is_harm=False),
+    "gpu_requested_mean": Outcome("cost", 1, is_harm=False),
+    "memory_requested_mean": Outcome("cost", 1, is_harm=False),
+    "running_mean": Outcome("cost", 1, is_harm=False),
+    "messages": Outcome("cost", 1, is_harm=False),
+}
+OUTCOMES: Final = {
+    name: outcome._replace(rank=rank)
+    for rank, (name, outcome) in enumerate((_REPORTED | _CAUSES | _HARMS | _COSTS).items())
+}
+# The members `featured`, `main_metrics` and `changed_metrics` keep the order of earlier releases. No text follows it.
+RELEASED_DEFAULTS: Final = {
+    "sweep": (
+        "pending_p95", "cost", "pending_mean", "cpu_requested_mean", "pods_never_placed", "unavailable_mean",
+        "recovery_mean",
+    ),
+    "sweep of jobs": ("jct_mean", "jobs_unfinished", "wait_mean", "bounded_slowdown_mean"),
+    "counterfactual": ("jobs_unfinished", "jct_mean", "cost", "pending_p95", "pods_never_placed", "unavailable_mean"),
+    "backtest": ("pending_p95", "slo_missed_percent", "evictions", "pods_never_placed", "overload_percent"),
+}  # fmt: skip
+
 DEFINITIONS: Final = {metric.name: metric for group in METRIC_GROUPS for metric in group.metrics}
+# The outcomes that a backtest copies from its runs, apart from those for which it has its own columns.
+BACKTEST_OUTCOMES: Final = tuple(
+    DEFINITIONS[name]
+    for name in _CAUSES | _HARMS
+    if name in DEFINITIONS
+    and name not in (*RELEASED_DEFAULTS["backtest"], "pods_evicted", "pending_mean", "pending_p99")
+)
 _PLACEHOLDER: Final = re.compile("<resource>|<name>")
 _FAMILIES: Final = {
     re.compile(name.replace("<resource>", "(.+)").replace("<name>", r"(\w*)")): metric
@@ -366,3 +475,22 @@ def definition_of(name: str) -> MetricDefinition | None:
             before, after = _PLACEHOLDER.split(metric.label)
             return metric._replace(name=name, label=before + subject + after)
     return None
+
+
+def outcome_of(name: str) -> Outcome | None:
+    """Return what makes a metric an outcome, or None if it is none.
+
+    >>> outcome_of("api_response_time_p99").topic, outcome_of("attempts")
+    ('response time', None)
+    """
+    return OUTCOMES.get(_family_of(name))
+
+
+def is_reported(name: str) -> bool:
+    """Return whether a metric belongs to one of the reporters of k8slab, such as `Energy`."""
+    return _family_of(name) in (metric.name for metric in (*_ELASTICITY, *_MEASURES))
+
+
+def _family_of(name: str) -> str:
+    """Return the name of a metric with its placeholder, if it has one."""
+    return next((metric.name for pattern, metric in _FAMILIES.items() if pattern.fullmatch(name)), name)

@@ -82,8 +82,10 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
     if comparison.kueue_frames:
         sections += render_sections(kueue_sections(comparison.kueue_frames))
     distributions = _distributions(comparison) if len(jobs) else []
+    metric = comparison._plot_metrics()[0]
     # The means of a single seed have no intervals, so the distribution of JCT says more.
-    lead = distributions.pop(0) if distributions and seeds == 1 else means_figures(comparison, ["jct_mean"])[0]
+    shows_distribution = distributions and seeds == 1 and metric == "jct_mean"
+    lead = distributions.pop(0) if shows_distribution else means_figures(comparison, [metric])[0]
     details = [section("All metrics", table=metric_table(comparison, comparison.trials.metrics))]
     if len(jobs):
         sections += _waits(comparison)
@@ -98,9 +100,9 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
 
 def _result_sections(comparison: QueueComparison) -> list[dict[str, Any]]:
     """Return the tables of metrics and differences. A resampled trace also gets a ranking and intervals."""
-    table = metric_table(comparison, dict.fromkeys(["jobs_completed", *comparison.main_metrics]))
+    table = metric_table(comparison, dict.fromkeys(["jobs_completed", *comparison._table_metrics()]))
     metrics = section("Metrics", _metrics_text(comparison), table=table)
-    differences = differences_sections(comparison, comparison.main_metrics)
+    differences = differences_sections(comparison, comparison._table_metrics())
     if not comparison.trials.blocks:
         return [metrics, *differences]
     shown = with_total_wait(["jct_mean", "wait_mean", "wait_p50", "bounded_slowdown_mean"], comparison.frame)

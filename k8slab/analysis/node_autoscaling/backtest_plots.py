@@ -1,4 +1,4 @@
-"""The plots and the report of a backtest, which show the trade-off between node cost and pod wait time."""
+"""The plots and the report of a backtest, which show the trade-off between the cost and the other outcomes."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab.analysis import style
-from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD, REQUESTED
-from k8slab.analysis.node_autoscaling.backtest_text import elasticity_reporters
+from k8slab.analysis.node_autoscaling.backtest_text import drawbacks, elasticity_reporters
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.plot_namespace import bind
 from k8slab.analysis.trials.plots import TrialPlots
@@ -36,28 +35,30 @@ _ELASTICITY_PANELS: Final = {
 def render(result: Backtest) -> str:
     """Return the report as HTML with embedded plots."""
     manifest = result.manifest()
-    metrics = result.main_metrics
+    metrics = result._table_metrics()
     facts = [
         ("autoscalers", f"{len(result.names):,}"),
         ("seeds", f"{len(manifest['seeds']):,}"),
         ("simulated time", format_duration(result.until_ns)),
         ("wait time SLO", format_duration(result.slo_ns)),
     ]
-    if result.cost_metric == REQUESTED and OVERLOAD in metrics:
-        lead = _embedded_pareto(result, OVERLOAD, "overload")
-    else:
-        lead = _embedded_pareto(result, "pending_p95", "wait time")
+    lead = _embedded_pareto(result, _default_x(result))
     sections = [means_section(result, metrics)]
     of_reporters = [name for name in manifest.get("custom_units", ()) if result.frame[name].nunique() > 1]
     if of_reporters:
-        figures = [_embedded_pareto(result, metric, _name(result, metric)) for metric in of_reporters]
+        figures = [_embedded_pareto(result, metric) for metric in of_reporters]
         sections.append(section("Metrics of reporters", figures=figures))
     sections += folded(differences_sections(result, metrics))
     return page(result, f"Backtest of {joined(result.names)}", lead, facts, sections, manifest.get("notices", ()))
 
 
-def _embedded_pareto(result: Backtest, x: str, subject: str) -> dict[str, str]:
-    description = style.sentence(f"{_name(result, result.cost_metric)} against {subject}")
+def _default_x(result: Backtest) -> str:
+    """Return the first outcome that moved, apart from the cost. Without one, return the wait."""
+    return next((effect.metric for effect in drawbacks(result)), "pending_p95")
+
+
+def _embedded_pareto(result: Backtest, x: str) -> dict[str, str]:
+    description = style.sentence(f"{_name(result, result.cost_metric)} against {_name(result, x)}")
     return embed_plot(lambda ax: pareto(result, x, ax=ax), 4.2, description)
 
 
@@ -66,15 +67,15 @@ def _name(result: Backtest, metric: str) -> str:
     return result.heading(metric).partition(" (")[0]
 
 
-def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes | None = None) -> Axes:
+def pareto(result: Backtest, x: str | None = None, y: str = "cost", ax: Axes | None = None) -> Axes:
     """Plot two metrics, with a point per run, a larger point per mean, and the Pareto front.
 
     Parameters
     ----------
     result : Backtest
         The backtest.
-    x : str, default "pending_p95"
-        The metric on the horizontal axis.
+    x : str, optional
+        The metric on the horizontal axis. By default, the first of `leading_metrics` that is no cost, or `pending_p95`.
     y : str, default "cost"
         The metric on the vertical axis. See `Backtest.pareto` for fixed clusters, and for which direction is better.
     ax : matplotlib.axes.Axes, optional
@@ -90,6 +91,7 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
     UnknownName
         If a metric is unknown.
     """
+    x = x or _default_x(result)
     front = result.pareto(x, y)
     x, y = (result.cost_metric if metric == "cost" else metric for metric in (x, y))
     ax = style.new_axes(ax, 7.6, 4.6)

@@ -2,42 +2,69 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD, REQUESTED, ZERO_IS_BEST
+from k8slab.analysis.frames.run_metrics import outcome_of
+from k8slab.analysis.methods import paragraph
+from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED, ZERO_IS_BEST
+from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
-from k8slab.analysis.trials.text import omission_sentences
+from k8slab.analysis.trials.effects import (
+    NO_CLEAR_EFFECT,
+    Effect,
+    are_doubtful,
+    chance_sentence,
+    ranges_sentence,
+    subject_of,
+)
+from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.node_autoscaling.backtest import Backtest
 
-_UNRANKED: Final = "the means are incomplete and cannot be ranked."
-
 
 def answer(result: Backtest) -> str:
-    """Name the cheapest variant and what it costs in other metrics."""
-    text = _requests_and_wait(result) if result.cost_metric == REQUESTED else _cost_and_wait(result)
-    text += _left_out(result, result.cost_metric) + _left_out(result, "pending_p95")
-    # A high HPA target looks cheap, and no pod waits, because it runs too few pods for the load.
-    if OVERLOAD in result.frame:
-        text += _drawback(result, OVERLOAD, "of the CPU demand exceeded the requests of the serving pods")
-    for metric in result.frame.filter(regex="response_time_missed_percent$"):
-        goal = metric_label(str(metric).removesuffix("_missed_percent"))
-        text += _drawback(result, str(metric), f"of the requests missed the {goal} goal")
-        text += _assumed_range(result, str(metric).replace("_missed_percent", "_p99"))
-    for name in elasticity_reporters(result):
-        text += _provisioning(result, name)
-    return text + _seed_note(result)
+    """Give the outcomes that moved, and then the cost and what the cheapest variant gives up for it."""
+    place = " on a fixed cluster" if result.cost_metric == REQUESTED else ""
+    opening = f"Over {format_duration(result.until_ns)} and {counted(result.frame['seed'].nunique(), 'seed')}{place},"
+    effects = drawbacks(result)
+    costs = [effect for effect in result._effects if effect not in effects]
+    cost = result.trials.ranked_means([result.cost_metric])[result.cost_metric].dropna()
+    cheapest = _lowest(cost)
+    has_finding = len(cost) < 2 or (bool(result._effects) and not are_doubtful(result._effects))
+    cost_text = _cost_text(result, cost, names_cheapest=has_finding)
+    if are_doubtful(result._effects):
+        opening += f" {NO_CLEAR_EFFECT}"
+    describe = result.names.__getitem__
+
+    def write(count: int) -> str:
+        shown = effects[:count]
+        if shown:
+            lead = [ranges_sentence(result, shown, describe, opening), f"In these runs, {cost_text}."]
+        elif costs or len(cost) < 2:
+            lead = [f"{opening} {cost_text}."]
+        else:
+            lead = [f"{opening} {NO_EFFECT}; {cost_text}."]
+        omissions = [
+            sentence
+            for metric in (result.cost_metric, *(effect.metric for effect in shown))
+            for sentence in omission_sentences(result.trials, metric, describe, metric_label(metric))
+        ]
+        caveats = _caveats(result, cheapest[0], shown) if cheapest else []
+        return paragraph(*lead, *caveats, *omissions, _seed_note(result, [*shown, *costs]))
+
+    return shortened(write, len(effects))
 
 
-def _left_out(result: Backtest, metric: str) -> str:
-    """Say what the means of a metric leave out. Each sentence starts with a space."""
-    sentences = omission_sentences(result.trials, metric, result.names.__getitem__, metric_label(metric))
-    return "".join(f" {sentence}" for sentence in sentences)
+def drawbacks(result: Backtest) -> list[Effect]:
+    """Return the outcomes that moved, apart from the cost."""
+    outcomes = {effect: outcome_of(effect.metric) for effect in result._effects}
+    return [effect for effect, outcome in outcomes.items() if outcome is None or outcome.topic != "cost"]
 
 
 def elasticity_reporters(result: Backtest) -> list[str]:
@@ -47,127 +74,53 @@ def elasticity_reporters(result: Backtest) -> list[str]:
     return [name for name in names if {f"{name}_under_timeshare", f"{name}_over_accuracy"} <= set(result.frame)]
 
 
-def _provisioning(result: Backtest, reporter: str) -> str:
-    """Name the variants with the least under-provisioning and the least over-provisioning."""
-    text = ""
-    for name in ("under_timeshare", "over_accuracy"):
-        metric = f"{reporter}_{name}"
-        means = result.trials.ranked_means([metric])[metric]
-        unit = "% of the time" if name == "under_timeshare" else "replicas"
-        if best := _lowest(means):
-            text += f" The {metric_label(metric)} is lowest with {joined(best)}, at {means.min():,.2f} {unit}."
-        text += _left_out(result, metric)
-    return text
-
-
-def _drawback(result: Backtest, metric: str, meaning: str) -> str:
-    """Give a percentage for the cheapest variant, unless it is 0, and for the variant with the lowest percentage."""
-    means = result.trials.ranked_means([result.cost_metric, metric])
-    cost = means[result.cost_metric]
-    percent = means[metric]
-    # Among the variants with the lowest cost, those with the lowest percentage.
-    cheapest = _lowest(percent[_lowest(cost)])
-    if not cheapest or not percent[cheapest[0]]:
-        return _left_out(result, metric)
-    chosen = cheapest[0]
-    best = _cheapest_of(_lowest(percent), cost)[0]
-    text = f" With {chosen}, {percent[chosen]:.2f} % {meaning}"
-    text += "." if best == chosen else f"; with {best}, {percent[best]:.2f} %."
-    return text + _left_out(result, metric)
-
-
-def _assumed_range(result: Backtest, p99: str) -> str:
-    """Say how far the p99 of the cheapest variant depends on what `ResponseTime` assumed."""
-    ends = [f"{p99}_low", f"{p99}_high"]
-    cheapest = _lowest(result.trials.ranked_means([result.cost_metric])[result.cost_metric])
-    if not cheapest or not set(ends) <= set(result.frame):
-        return ""
-    low, high = result.frame.loc[result.frame["autoscaler"] == cheapest[0], ends].mean()
-    if not low < high:  # also true for NaN
-        return ""
-    return (
-        f" With {cheapest[0]}, the {metric_label(p99)} is {format_metric(low, 'ms')} to {format_metric(high, 'ms')}, "
-        "depending on the assumed sigma or balancer, which methods() names."
-    )
-
-
-def _requests_and_wait(result: Backtest) -> str:
-    """Name the variants that request the least CPU of a fixed cluster, and compare their pending times."""
-    means = result.trials.ranked_means([REQUESTED, "pending_p95", "pods_never_placed"])
-    seeds = counted(result.frame["seed"].nunique(), "seed")
-    text = f"Over {format_duration(result.until_ns)} and {seeds} on a fixed cluster, "
-    least = _lowest(means[REQUESTED])
-    if not least:
-        return text + (_UNRANKED if result.frame[REQUESTED].count() else "no node with CPU was ready.")
-    text += f"{joined(least)} {'requests' if len(least) == 1 else 'request'} the least CPU, "
-    text += f"{means.loc[least[0], REQUESTED]:.1f} % of the cluster on average."
-    waits = means["pending_p95"]
-    if waits.max() > 0 and not np.isnan(waits[least[0]]):
-        text += f" The 95th percentile pending time is {waits[least[0]]:,.0f} s with {least[0]}"
-        fastest = _lowest(waits)
-        text += "." if least[0] in fastest else f", and {waits.min():,.0f} s with {joined(fastest)}."
-    # A variant can request little because its pods are not scheduled.
-    never = means.loc[least, "pods_never_placed"]
-    return text + "".join(
-        f" With {name}, {pods:,.1f} pods were never scheduled." for name, pods in never.items() if pods
-    )
-
-
-def _cost_and_wait(result: Backtest) -> str:
-    """Name the cheapest variants, and compare them with the variants that have the shortest pending time."""
-    means = result.trials.ranked_means(["cost", "pending_p95", "pods_never_placed"])
-    cost = means["cost"]
-    waits = means["pending_p95"]
-    cheapest = _lowest(cost)
-    fastest = _lowest(waits)
-    seeds = counted(result.frame["seed"].nunique(), "seed")
-    text = f"Over {format_duration(result.until_ns)} and {seeds}, "
-    if not cheapest:
-        return text + _UNRANKED
-    text += f"{joined(cheapest)} "
-    text += f"{'has' if len(cheapest) == 1 else 'have'} the lowest cost, {cost[cheapest[0]]:,.2f}"
-    if not fastest:
-        # No pod arrived.
-        return f"{text}."
-    # Break ties in one metric by the other.
-    fastest_of_cheapest = _lowest(waits[cheapest])
-    cheapest_of_fastest = _cheapest_of(fastest, cost)
-    price_of_speed = cost[cheapest_of_fastest[0]]
-    if not fastest_of_cheapest or np.isnan(price_of_speed):
-        # The cheapest variants have no pending time that can be ranked, or the fastest variants have no such cost.
-        text += f"; the 95th percentile pending time is shortest with {joined(cheapest_of_fastest)}."
-    elif set(cheapest) <= set(fastest):
-        text += "; no other has a shorter 95th percentile pending time."
-    elif fastest_of_cheapest[0] in fastest:
-        text += f"; the 95th percentile pending time is shortest with {joined(fastest_of_cheapest)}."
+def _cost_text(result: Backtest, cost: pd.Series, *, names_cheapest: bool) -> str:
+    """Give the lowest and the highest of the costs that can be ranked. On a fixed cluster, the cost is the CPU."""
+    is_fixed = result.cost_metric == REQUESTED
+    if cost.empty:
+        has_values = result.frame[result.cost_metric].count()
+        return "the means are incomplete and cannot be ranked" if has_values else "no node with CPU was ready"
+    cheapest, dearest = _lowest(cost), _lowest(-cost)
+    low, high = (f"{value:.1f} %" if is_fixed else f"{value:,.2f}" for value in (cost.min(), cost.max()))
+    if not names_cheapest or (low == high and len(cost) > 1):
+        amount = " to ".join(dict.fromkeys([low, high]))
+        return f"the variants request {amount} of the CPU on average" if is_fixed else f"the variants cost {amount}"
+    if is_fixed:
+        text = f"{'requests' if len(cheapest) == 1 else 'request'} the least CPU, {low} of the cluster on average"
     else:
-        # A shorter pending time costs more, so give both figures.
-        cheap_names = "it" if len(cheapest) == 1 else joined(fastest_of_cheapest)
-        verb = "costs" if len(cheapest_of_fastest) == 1 else "cost"
-        text += (
-            f"; the 95th percentile pending time is {waits[fastest_of_cheapest[0]]:,.0f} s with {cheap_names}, and "
-            f"{waits[fastest[0]]:,.0f} s with {joined(cheapest_of_fastest)}, which {verb} {price_of_speed:,.2f}."
-        )
-    named = [*(fastest_of_cheapest or cheapest), *cheapest_of_fastest]
-    # An autoscaler can look cheap because it leaves pods unscheduled.
-    never = {name: means.loc[name, "pods_never_placed"] for name in dict.fromkeys(named)}
-    notes = [f" With {name}, {pods:,.1f} pods were never scheduled." for name, pods in never.items() if pods]
-    return text + "".join(notes)
+        text = f"{'has' if len(cheapest) == 1 else 'have'} the lowest cost, {low}"
+    return f"{joined(cheapest)} {text}" + (f", against {high} with {dearest[0]}" if len(cost) > 1 else "")
 
 
-def _seed_note(result: Backtest) -> str:
-    seeds = result.frame["seed"].nunique()
-    needed = result.seeds_needed
-    if seeds < needed:
-        return f" Too few seeds: a significant difference needs at least {needed}."
-    if len(result.names) > 1 and result.trials.seed_independent.all():
-        return " All seeds gave the same result, so the differences are exact."
-    return ""
+def _caveats(result: Backtest, cheapest: str, shown: Sequence[Effect]) -> list[str]:
+    """Say what the ranges of the `shown` outcomes do not tell about the cheapest variant."""
+    runs = result.frame[result.frame["autoscaler"] == cheapest]
+    sentences = []
+    if shown:
+        metric = shown[0].metric
+        means = result.trials.ranked_means([metric])[metric]
+        if means.min() < means[cheapest] < means.max():
+            value = NumberFormat(result.trials.intervals(metric))(means[cheapest])
+            sentences.append(f"With {cheapest}, the {subject_of(result, metric)} is {value}.")
+    # A variant can look cheap because it leaves pods unscheduled.
+    never = runs["pods_never_placed"].mean()
+    if never and not (shown and shown[0].metric == "pods_never_placed"):
+        sentences.append(f"With {cheapest}, {never:,.1f} pods were never scheduled.")
+    for column in runs.filter(regex="response_time_p99_low$"):
+        p99 = str(column).removesuffix("_low")
+        low, high = runs.reindex(columns=[column, f"{p99}_high"]).mean()
+        if low < high:  # false for NaN
+            sentences.append(
+                f"With {cheapest}, the {metric_label(p99)} is {format_metric(low, 'ms')} to "
+                f"{format_metric(high, 'ms')}, depending on the assumed sigma or balancer."
+            )
+    return sentences
 
 
-def _cheapest_of(names: list[str], cost: pd.Series) -> list[str]:
-    """Break a tie by cost, unless none of these autoscalers has a cost that can be ranked."""
-    return _lowest(cost[names]) or names
+def _seed_note(result: Backtest, effects: Sequence[Effect]) -> str:
+    if effects and result.frame["seed"].nunique() < result.seeds_needed:
+        return f"Too few seeds: a significant difference needs at least {result.seeds_needed}."
+    return chance_sentence(result, effects)
 
 
 def _lowest(values: pd.Series) -> list[str]:

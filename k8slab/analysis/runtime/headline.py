@@ -1,4 +1,4 @@
-"""The text of a run: its main events first, and then its pod counts, wait times and utilization.
+"""The text of a run: the outcomes that are bad first, and then its faults, pod counts, wait times and requests.
 
 It reads only what a saved run keeps, so a loaded run has the same text.
 """
@@ -6,13 +6,16 @@ It reads only what a saved run keeps, so a loaded run has the same text.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
+import pandas as pd
 
-from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD
-from k8slab.analysis.runtime.metric_text import format_metric
-from k8slab.analysis.runtime.replica_losses import CRASHED
+from k8slab.analysis.frames.run_metrics import is_reported, outcome_of
+from k8slab.analysis.outcomes import MAX_OUTCOMES, choose_outcomes, shortened
+from k8slab.analysis.runtime.metric_text import format_metric, metric_label
+from k8slab.analysis.runtime.replica_losses import CRASHED, Cause
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING
@@ -20,16 +23,25 @@ from k8slab.simulation.overcommit.memory import OOM_KILLED
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
-    import pandas as pd
-
     from k8slab.analysis.runtime.record import RunRecord
 
-MAX_WORDS: Final = 80
-# Without a failure, less than this share of missing replicas or unscheduled pods is the ordinary cost of starting up.
-_NOTABLE_PERCENT: Final = 10.0
-# An autoscaler that follows a load is briefly behind it in every run.
-_NOTABLE_OVERLOAD_PERCENT: Final = 1.0
 _NODE_FAILURES: Final = ("down", "partition", "not_ready", "delete")
+_NODE_CAUSES: Final = {Cause.NODE_DOWN, Cause.PARTITION, Cause.NOT_READY, Cause.NODE_DELETED}
+_MAX_NAMES: Final = 3
+# The sentences about the outcomes that need only their amount.
+_SENTENCES: Final = {
+    "rollouts_stuck": "{} rollout{s} got stuck.",
+    "blocked_drains": "A disruption budget blocked {} drain{s}.",
+    "false_alarms": "The failure detector raised {} false alarm{s}.",
+    "pods_never_placed": "{} pod{s} {were} never scheduled.",
+    "cpu_throttled_percent": "Throttling withheld {} of the CPU that pods wanted.",
+    "overload_percent": "Pods were overloaded: {} of the CPU demand exceeded their requests.",
+    "lost_gpu_hours": "Jobs lost {} GPU-hours of work.",
+    "lost_cpu_hours": "Jobs lost {} core-hours of work.",
+    "job_preemptions": "Jobs were preempted {} time{s}.",
+    "total_wait_mean": "Jobs waited {} on average.",
+    "unavailable_mean": "On average, {} of the replicas were unavailable.",
+}
 
 Values = dict[str, float]
 
@@ -45,17 +57,6 @@ class FailedWork(NamedTuple):
     jobs: int = 0
     pods: int = 0
     percent: float = 0.0
-
-
-class _Event(NamedTuple):
-    """Something notable that happened in a run.
-
-    text    : the sentences that describe the event; empty if it did not happen
-    percent : the share of the cluster's work that it concerns. The event with the largest share comes first
-    """
-
-    text: str
-    percent: float
 
 
 def failed_work(run: RunRecord) -> FailedWork:
@@ -76,35 +77,63 @@ def failed_work(run: RunRecord) -> FailedWork:
     return FailedWork(jobs, pods, max(_percent(jobs, all_jobs), _percent(pods, state.pod_count)))
 
 
-def headline(run: RunRecord) -> str:
-    """Return the text of a run. Sentences that are not about events are dropped as needed to meet the word limit."""
+def bad_outcomes(run: RunRecord) -> list[str]:
+    """Return the metrics that the text of a run leads with."""
+    return choose_outcomes(_values(run))
+
+
+def _values(run: RunRecord) -> Values:
+    """Return the built-in metrics and those of the reporters of k8slab, without what is no harm in this run."""
     value = {name: number for name, (number, _) in run.built_in_metrics.items()}
-    events = [_failures(run, value), _overload(value), _failed_work(run, value), _unscheduled(value)]
-    events = sorted((event for event in events if event.text), key=lambda event: -event.percent)
-    lead = [event.text for event in events]
+    value |= {name: run.metrics[name][0] for name in run.custom_metrics if is_reported(name)}
+    value.setdefault("failed_jobs", run.failed_work.jobs + run.failed_work.pods)  # earlier releases saved no metric
+    if "oom_kills" not in value and value["healing_told"]:  # a fault can kill containers in a run without `usage`
+        value["oom_kills"] = int((run.frames.healing["reason"] == OOM_KILLED).sum())
+    if "cpu_throttled_percent" in value:
+        # With `usage`, pods can use idle CPU above their requests, and only throttling harms them.
+        value.pop("overload_percent", None)
+    if value["pods_never_placed"] and _end_cut_off_the_waits(run):
+        value["pods_never_placed"] = 0
+    return value
+
+
+def _end_cut_off_the_waits(run: RunRecord) -> bool:
+    """Return whether the pods that were never scheduled had waited no longer than some scheduled pod did."""
+    pods = run.frames.pods
+    is_scheduled = pods["bound_s"].notna()
+    return bool(pods.loc[~is_scheduled, "pending_s"].max() <= pods.loc[is_scheduled, "pending_s"].max())
+
+
+def headline(run: RunRecord) -> str:
+    """Return the text of a run: a sentence for each bad outcome, and as many details as the word limit allows."""
+    value = _values(run)
+    lead = [_outcome_sentence(run, value, metric) for metric in choose_outcomes(value)]
     interruption = " before the run was interrupted" if run.interrupted else ""
     period = f"in {format_duration(run.until_ns)}{interruption}"
-    if not value["pods_arrived"]:
-        return _sentences(*lead, f"No pods arrived {period}.", _rejections(run))
-    running = f"{value['running_mean']:,.0f}"
-    arrivals = (
-        f"{counted(int(value['pods_arrived']), 'pod')} arrived {period}; "
-        f"{running} {'was' if running == '1' else 'were'} running on average."
-    )
-    # The details are dropped from the end until the text is short enough. The user asked for what a reporter measures,
-    # so its sentences come early.
-    routine = [_waits(value, has_events=bool(events)), _utilization(value)]
-    if run.interrupted:
-        # The sentence about arrivals reports the interruption, of which a reader must learn however long the text is.
-        details = [arrivals, *run.reporter_sentences, *routine]
-        least_kept = 1
-    else:
-        details = [*run.reporter_sentences, arrivals, *routine]
-        least_kept = 0 if events else 1
-    rejections = _rejections(run)
-    while len(details) > least_kept and len(_sentences(*lead, *details, rejections).split()) > MAX_WORDS:
-        details.pop()
-    return _sentences(*lead, *details, rejections)
+    arrivals = f"No pods arrived {period}."
+    routine = []
+    if value["pods_arrived"]:
+        running = f"{value['running_mean']:,.0f}"
+        arrivals = (
+            f"{counted(int(value['pods_arrived']), 'pod')} arrived {period}; "
+            f"{running} {'was' if running == '1' else 'were'} running on average."
+        )
+        # The pods that `_values` left out, because only the end of the run kept them from being scheduled.
+        cut_off = int(run.built_in_metrics["pods_never_placed"][0] - value["pods_never_placed"])
+        pending = f"{_were(cut_off, 'pod')} not yet scheduled at the end." if cut_off else ""
+        routine = [_waits(value, has_events=bool(lead or cut_off)), pending, _requests(value)]
+    faults = [_recovery(run, value), _node_failures(run), _spot_interruptions(value), _container_failures(run, value)]
+    # The user asked for what a reporter measures, so it comes first among the details.
+    details = [*run.reporter_sentences, _measures(run), *faults, _rejections(run), arrivals, *routine]
+    if run.interrupted:  # a reader must learn of the interruption however long the text is
+        lead.append(arrivals)
+    sentences: list[str] = []
+    for sentence in (*lead, *details):
+        # A sentence may already be a clause of an earlier one, as the cause of a recovery is.
+        if sentence and not any(sentence.rstrip(".") in earlier for earlier in sentences):
+            sentences.append(sentence)
+    least = max(1, len(lead))
+    return shortened(lambda count: " ".join(sentences[:count]), len(sentences), least)
 
 
 def recovery_sentence(run: RunRecord) -> str:
@@ -125,28 +154,72 @@ def recovery_sentence(run: RunRecord) -> str:
     return f"{took}, but {never}." if unfinished else f"{took}."
 
 
-# -- Events ---------------------------------------------------------------------------------
+# -- Outcomes and faults ----------------------------------------------------------------------
 
 
-def _failures(run: RunRecord, value: Values) -> _Event:
-    """Describe what failed, and what that did to the replicas."""
-    causes = [_node_failures(run), _spot_interruptions(value), _container_failures(run, value)]
+def _outcome_sentence(run: RunRecord, value: Values, metric: str) -> str:
+    """Describe an outcome that is bad."""
+    amount = value[metric]
+    _, unit = run.built_in_metrics.get(metric) or run.metrics.get(metric, (amount, "count"))
+    text = format_metric(amount, unit)
+    if metric in _SENTENCES:
+        return _SENTENCES[metric].format(text, s="" if amount == 1 else "s", were="was" if amount == 1 else "were")
+    describe: dict[str, Callable[[], str]] = {
+        "response time": lambda: _sentences(*run.reporter_sentences, f"{text} of the requests missed the goal."),
+        "store": lambda: f"The store was unavailable for {_rounded_duration(amount)}.",
+        "failed jobs": lambda: _failed_work(run, value),
+        "containers": lambda: _container_failures(run, value),
+        "recovery": lambda: _recovery(run, value),
+        "admission": lambda: _rejections(run),
+        "spot": lambda: _spot_interruptions(value),
+        "evictions": lambda: _evictions(run),
+        "delay": lambda: _waits(value, has_events=True),
+    }
+    outcome = outcome_of(metric)
+    sentence = describe[outcome.topic]() if outcome and outcome.topic in describe else ""
+    return sentence or f"The {'number of ' if unit == 'count' else ''}{metric_label(metric)} was {text}."
+
+
+def _recovery(run: RunRecord, value: Values) -> str:
+    """Give the recoveries after the causes that their frame records; empty if no failure took a replica."""
     recovery = recovery_sentence(run)
-    if recovery and not any(causes):
-        first = run.recoveries.iloc[0]
-        causes = [f"Replicas were first lost at {_rounded_duration(first['start_s'])} ({first['cause']})."]
-    unavailable = value.get("unavailable_mean", 0.0)
-    effects = [recovery]
-    if unavailable >= _NOTABLE_PERCENT or (recovery and unavailable):
-        missing = f"On average, {_share(unavailable)} of the replicas were unavailable"
-        if recovery and not value["recoveries_completed"]:
-            effects = [f"{missing}, and they did not recover."]
-        else:
-            effects = [f"{missing}.", recovery]
-    if stuck := int(value.get("rollouts_stuck", 0)):
-        causes.append(f"{counted(stuck, 'rollout')} got stuck.")
-    text = _sentences(*causes, *effects)
-    return _Event(text, max(unavailable, _downtime_percent(run)) if text else 0.0)
+    if not recovery:
+        return ""
+    causes = run.recoveries["cause"].value_counts().index.tolist()
+    cause = ""
+    if set(causes) <= _NODE_CAUSES:
+        cause = _node_failures(run)
+    elif causes == [Cause.SPOT]:
+        cause = _spot_interruptions(value)
+    first = _rounded_duration(run.recoveries["start_s"].min())
+    cause = cause or f"Replicas were first lost at {first} ({', '.join(causes)})."
+    return f"{cause.rstrip('.')}; {recovery[0].lower()}{recovery[1:]}"
+
+
+def _evictions(run: RunRecord) -> str:
+    """Count the preemptions and the other evictions, and name the workloads that they displaced."""
+    healing = run.frames.healing
+    healing = healing[healing["reason"] != "rollout"]
+    pods = run.frames.pods
+    clauses = []
+    for action, verb in ("preempt", "preempted"), ("evict", "evicted"):
+        names = healing.loc[healing["action"] == action, "pod"]
+        if len(names):
+            workloads = pods.loc[pods["pod"].isin(names), "workload"].replace("", None).unique()
+            is_named = 0 < len(workloads) <= _MAX_NAMES and not pd.isna(workloads).any()
+            owners = f" of {joined(list(workloads))}" if is_named else ""
+            clauses.append(f"{counted(len(names), 'pod')}{owners} {'was' if len(names) == 1 else 'were'} {verb}")
+    return f"{', and '.join(clauses)}." if clauses else ""
+
+
+def _measures(run: RunRecord) -> str:
+    """Give one outcome per topic of the reporters of k8slab, except the response time, which has its own sentence."""
+    by_topic: dict[str, str] = {}
+    for name in filter(is_reported, run.custom_metrics):
+        outcome = outcome_of(name)
+        if outcome and outcome.topic != "response time":
+            by_topic.setdefault(outcome.topic, f"the {metric_label(name)} was {format_metric(*run.metrics[name])}")
+    return f"T{joined(list(by_topic.values())[:MAX_OUTCOMES])[1:]}." if by_topic else ""
 
 
 def _node_faults(run: RunRecord) -> pd.DataFrame:
@@ -168,13 +241,6 @@ def _node_failures(run: RunRecord) -> str:
         return f"{counted(nodes, 'node')} failed at {first}."
     times = f" {len(faults):,} times" if len(faults) > nodes else ""
     return f"{counted(nodes, 'node')} failed{times}, first at {first}."
-
-
-def _downtime_percent(run: RunRecord) -> float:
-    """Return the mean number of failed nodes, as a percentage of the failed and ready nodes."""
-    faults = _node_faults(run)
-    failed_nodes = float((faults["end_ns"] - faults["start_ns"]).astype(np.float64).sum()) / max(run.until_ns, 1)
-    return _percent(failed_nodes, failed_nodes + run.built_in_metrics["nodes_ready_mean"][0])
 
 
 def _spot_interruptions(value: Values) -> str:
@@ -201,52 +267,32 @@ def _container_failures(run: RunRecord, value: Values) -> str:
     return text
 
 
-def _overload(value: Values) -> _Event:
-    if throttled := value.get("cpu_throttled_percent"):
-        return _Event(f"Throttling withheld {_share(throttled)} of the CPU that pods wanted.", throttled)
-    overload = value.get(OVERLOAD, 0.0)
-    # With `usage`, pods can use idle CPU above their requests, and only throttling harms them.
-    if "cpu_throttled_percent" in value or overload < _NOTABLE_OVERLOAD_PERCENT:
-        return _Event("", 0.0)
-    return _Event(f"Pods were overloaded: {_share(overload)} of the CPU demand exceeded their requests.", overload)
-
-
-def _failed_work(run: RunRecord, value: Values) -> _Event:
+def _failed_work(run: RunRecord, value: Values) -> str:
     work = run.failed_work
     failed = [counted(count, noun) for count, noun in ((work.jobs, "job"), (work.pods, "pod")) if count]
     text = f"{joined(failed)} failed." if failed else ""
     if too_large := int(value.get("jobs_too_large", 0)):
-        text = _sentences(text, f"{_were(too_large, 'job')} too large for the cluster.")
-    return _Event(text, max(work.percent, _percent(too_large, value.get("jobs_submitted", 0))))
-
-
-def _unscheduled(value: Values) -> _Event:
-    percent = _percent(value["pods_never_placed"], value["pods_arrived"])
-    return _Event(_never_scheduled(value) if percent >= _NOTABLE_PERCENT else "", percent)
+        return _sentences(text, f"{_were(too_large, 'job')} too large for the cluster.")
+    return text
 
 
 # -- The ordinary run -------------------------------------------------------------------------
 
 
 def _waits(value: Values, *, has_events: bool) -> str:
-    if not value["pending_max"] > 0 and not value["pods_never_placed"]:
+    if not value["pending_max"] > 0:
         # After an outage, the sentence would read as if all had been well.
         return "" if has_events else "Every pod was scheduled on arrival."
     p95, p99 = (format_metric(value[f"pending_{name}"], "s") for name in ("p95", "p99"))
-    unscheduled = "" if _unscheduled(value).text else _never_scheduled(value)
-    return _sentences(f"The p95 wait time was {p95}, and the p99 wait time was {p99}.", unscheduled)
+    return f"The p95 wait time was {p95}, and the p99 wait time was {p99}."
 
 
-def _never_scheduled(value: Values) -> str:
-    pods = int(value["pods_never_placed"])
-    return f"{_were(pods, 'pod')} never scheduled." if pods else ""
-
-
-def _utilization(value: Values) -> str:
+def _requests(value: Values) -> str:
+    """Give the share that pods requested. Their usage is left out, because it is often an assumption."""
     stem = "cpu" if math.isfinite(value["cpu_requested_mean"]) else "gpu"  # a pool of GPUs has no cores
     if math.isfinite(value.get(f"{stem}_requested_mean", math.nan)):
-        requested, used = (format_metric(value[f"{stem}_{name}_mean"], "percent") for name in ("requested", "used"))
-        return f"Pods requested {requested} of the allocatable {stem.upper()} of ready nodes and used {used}."
+        requested = format_metric(value[f"{stem}_requested_mean"], "percent")
+        return f"Pods requested {requested} of the allocatable {stem.upper()} of ready nodes."
     return "The nodes had no allocatable CPU." if value["nodes_ready_mean"] else "No node was ready."
 
 
@@ -273,11 +319,6 @@ def _were(count: int, noun: str) -> str:
 
 def _percent(part: float, total: float) -> float:
     return 100.0 * part / total if total else 0.0
-
-
-def _share(percent: float) -> str:
-    """Format a positive percentage so that it does not round to zero."""
-    return format_metric(percent, "percent") if percent >= 0.05 else "less than 0.1\u00a0%"
 
 
 def _rounded_duration(seconds: float) -> str:

@@ -601,8 +601,8 @@ class RunRecord(TextFromAnswer):
         Returns
         -------
         str
-            The main events, such as failures, lost replicas, overload, OOM kills and failed jobs. The pod counts, wait
-            times and CPU utilization follow, as far as they fit into 80 words.
+            Up to three outcomes that are bad, such as a blocked drain, overload or the recovery from a failure. Other
+            faults, the pod counts, wait times and CPU requests follow, as far as they fit into 80 words.
         """
         from k8slab.analysis.runtime.headline import headline
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -13,6 +12,7 @@ import pandas as pd
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.methods import run_methods
 from k8slab.analysis.page import embed_plot, folded, section, template
+from k8slab.analysis.runtime.headline import bad_outcomes
 from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.plots.run_plots import timeline
@@ -43,9 +43,9 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
         details.append(metrics)
     else:
         sections.append(metrics)
-    if against is not None and against.changed_metrics:
+    if against is not None and against.leading_metrics:
         sections.insert(0, section("Pods", figures=[lead]))
-        (lead,) = means_figures(against, against.changed_metrics[:1])
+        (lead,) = means_figures(against, against.leading_metrics[:1])
     return template("sections.html").render(
         kind="simulation",
         title=f"{run.simulation.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
@@ -70,15 +70,14 @@ def _first_seed_note(run: RunRecord, seeds: int) -> str:
 
 
 def _facts(run: RunRecord) -> list[tuple[str, str]]:
-    metrics = run.metrics
-    requested, _ = metrics["cpu_requested_mean"]
+    metrics = run.built_in_metrics
+    shown = bad_outcomes(run) or ["pending_p95", "cpu_requested_mean"]
     return [
         ("simulated time", format_duration(run.until_ns)),
         ("nodes", run.nodes_text().removesuffix(" nodes").removesuffix(" node")),
         ("pods arrived", f"{metrics['pods_arrived'][0]:,.0f}"),
         ("mean running pods", f"{metrics['running_mean'][0]:,.0f}"),
-        ("p95 wait time", format_metric(*metrics["pending_p95"])),
-        ("mean CPU requested", "-" if math.isnan(requested) else f"{requested:.1f} %"),
+        *((metric_label(name), format_metric(*metrics[name])) for name in shown if name in metrics),
         ("seed", f"{run.simulation.seed}"),
     ]
 
@@ -94,7 +93,11 @@ def _metric_table(run: RunRecord, against: Counterfactual | None) -> pd.DataFram
 
     The metrics that end in "_told" count the rows of event tables. They are omitted if they are zero.
     """
-    table = pd.DataFrame(columns=["metric", run.simulation.policy.name]) if against is None else against.table()
+    table = (
+        pd.DataFrame(columns=["metric", run.simulation.policy.name])
+        if against is None
+        else against.table(against._plot_metrics())
+    )
     compared = () if against is None else against.trials.metrics
     dashes = ["-"] * (table.shape[1] - 2)
     rows = []

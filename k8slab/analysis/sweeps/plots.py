@@ -57,7 +57,7 @@ class SweepPlots(TrialPlots):
         Parameters
         ----------
         metric : str, optional
-            One of `Sweep.metrics`; by default the first of `Sweep.main_metrics`.
+            One of `Sweep.metrics`; by default the first of `Sweep.leading_metrics`, if there is one.
         x : str, optional
             The parameter on the x axis; by default the numeric one with the most values. Other values than numbers are
             shown as points with error bars.
@@ -97,7 +97,7 @@ class SweepPlots(TrialPlots):
         Parameters
         ----------
         metric : str, optional
-            One of `Sweep.metrics`; by default the first of `Sweep.main_metrics`.
+            One of `Sweep.metrics`; by default the first of `Sweep.leading_metrics`, if there is one.
         x, y : str, optional
             The parameters on the axes; by default those with the most values.
         where : mapping of str to value, optional
@@ -163,7 +163,7 @@ class _Section:
     def of(cls, sweep: Sweep, metric: str | None, x: str, rows: str | None, where: Where) -> _Section:
         if not sweep.metrics:
             raise InputError(f"nothing to plot: {sweep.failure_summary()}")
-        metric = metric or sweep.main_metrics[0]
+        metric = metric or sweep._plot_metrics()[0]
         grid = sweep.grid
         # For each parameter that is not on an axis, the position of its value: that in `where`, or else the first.
         fixed = {name: 0 for name in grid if name not in (x, rows)}

@@ -19,7 +19,7 @@ _MAX_FAILURES: Final = 20
 
 def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     """Return the report as HTML with embedded plots."""
-    shown = sweep.main_metrics if metrics is None else sweep.trials.select(metrics)
+    shown = sweep._plot_metrics() if metrics is None else sweep.trials.select(metrics)
     sections = [_failures(sweep)] if len(sweep.failures) else []
     lead = None
     if shown:
@@ -30,7 +30,8 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     counts = {"combinations": sweep.trials.keys, "seeds": sweep.seeds, "runs": sweep.frame, "failed": sweep.failures}
     facts = [(name, f"{len(items):,}") for name, items in counts.items()]
     title = f"{sweep.name} over {joined(sweep.grid)}" if sweep.grid else sweep.name
-    return page(sweep, title, lead, facts, sections, answer=sweep.answer(next(iter(shown), None)))
+    answer = sweep.answer(None if metrics is None else next(iter(shown), None))
+    return page(sweep, title, lead, facts, sections, answer=answer)
 
 
 def _title(sweep: Sweep, metric: str) -> str:

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Final
 
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software, statistics_sentences
+from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.runtime.metric_text import RECOVERY_TIMES, UNFINISHED_RECOVERIES
 from k8slab.analysis.sweeps.labels import Label, label_text
+from k8slab.analysis.trials.effects import NO_CLEAR_EFFECT, are_doubtful, chance_sentence, ranges_sentence, subject_of
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 from k8slab.units import counted, joined
 
@@ -21,12 +23,30 @@ _MAX_VALUES_LISTED: Final = 8
 
 
 def answer(sweep: Sweep, metric: str | None) -> str:
-    """Name the combinations with the lowest and the highest mean. A sweep does not know which is better."""
-    metric = metric or next(iter(sweep.main_metrics), None)
-    sentences = [*_extremes(sweep, metric), *omission_sentences(sweep.trials, metric, sweep.describe)] if metric else []
-    if metric not in RECOVERY_TIMES:
-        sentences.append(_never_recovered(sweep))
-    return paragraph(*sentences, sweep.failure_summary(), _unfinished(sweep))
+    """Name the combinations with the lowest and the highest mean of a metric, or of each leading metric."""
+    effects = () if metric else sweep._effects
+    has_outcomes = sweep.kind == "run" and sweep.trials.finished.any(axis=1).sum() > 1
+    over_seeds = f"Over {counted(len(sweep.seeds), 'seed')},"
+    if not metric and (effects or not has_outcomes):
+        metric = next(iter(sweep._plot_metrics()), None)
+    lead, omissions = [], []
+    if metric:
+        lead = _extremes(sweep, metric)
+        omissions = omission_sentences(sweep.trials, metric, sweep.describe)
+    elif has_outcomes:
+        lead = [f"{over_seeds} {NO_EFFECT}."]
+    if has_outcomes and are_doubtful(effects):
+        lead = [ranges_sentence(sweep, effects[:1], sweep.describe, f"{over_seeds} {NO_CLEAR_EFFECT}")]
+    caveats = [sweep.failure_summary(), _unfinished(sweep)]
+    if metric not in (*RECOVERY_TIMES, UNFINISHED_RECOVERIES):
+        caveats.insert(0, _never_recovered(sweep))
+
+    def write(count: int) -> str:
+        others = ranges_sentence(sweep, effects[1:count], sweep.describe)
+        # What the first mean leaves out must follow it directly.
+        return paragraph(*lead, *omissions, others, chance_sentence(sweep, effects[:count]), *caveats)
+
+    return shortened(write, len(effects))
 
 
 def _never_recovered(sweep: Sweep) -> str:
@@ -41,7 +61,7 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
     """Give the range of the means that can be ranked, and then the range of the incomplete means."""
     intervals = sweep.intervals(metric)
     number = NumberFormat(intervals)
-    subject = sweep.heading(metric)
+    subject = subject_of(sweep, metric)
     rows = intervals.assign(ranked=sweep.trials.omissions(metric).ranked).dropna(subset="mean")
     rows = rows.sort_values("mean", kind="stable")
     if rows.empty:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence, Sized
 from dataclasses import fields, is_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import changes_text
-from k8slab.analysis.runtime.metric_text import format_metric, metric_label
+from k8slab.analysis.methods import changes_text, paragraph
+from k8slab.analysis.outcomes import shortened
+from k8slab.analysis.runtime.metric_text import format_metric, metric_label, unit_symbol
+from k8slab.analysis.trials.effects import are_doubtful, chance_sentence
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.units import counted, format_duration, joined
@@ -132,21 +135,36 @@ def _difference_text(row: Any) -> str:
 def answer(result: Counterfactual) -> str:
     """Name what differs and the main changes, and say whether chance can explain them."""
     cause = f"Changing {changes_text(result.changes)}" if result.changes else "Repeating the run"
-    changed = result.changed_metrics
     skipped = len(result.manifest()["uncompared_metrics"])
-    note = f" Not compared: {counted(skipped, 'metric')} that only one side has." if skipped else ""
-    if not changed:
-        return f"{cause} changed no metric in {counted(len(result.pairs), 'pair')} of runs.{note}"
-    examples = joined([f"{row[0]} from {row[1]} to {row[2]}" for row in table(result, changed[:3]).to_numpy()])
-    verdicts = result.frame["verdict"]
-    if result.exact:
-        evidence = "All seeds gave the same result, so the differences are exact."
-    elif (verdicts == "too few seeds").any() or len(result.pairs) == 1:
-        evidence = f"With {counted(len(result.pairs), 'seed')}, this may be chance; a test needs 6 or more."
-    else:
-        significant = counted(int(verdicts.isin(["higher", "lower"]).sum()), "metric")
-        evidence = f"Over {len(result.pairs)} seeds, the difference is significant in {significant}."
-    return f"{cause} changed {len(changed)} of {len(verdicts)} metrics: {examples}. {evidence}{note}"
+    note = f"Not compared: {counted(skipped, 'metric')} that only one side has." if skipped else ""
+    effects = result._effects
+    pairs = f"{counted(len(result.pairs), 'pair')} of runs"
+    if not effects and not result.changed_metrics:
+        return paragraph(f"{cause} changed no metric in {pairs}.", note)
+    if list(result.changes) == ["seed"]:
+        return "The runs differ only in their seed, so every difference is chance, and none is an effect."
+    if not effects:
+        return paragraph(f"{cause} changed no outcome by an amount that matters in {pairs}.", note)
+
+    def write(count: int) -> str:
+        changes = joined([_change_text(result, effect.metric) for effect in effects[:count]])
+        verb = "had no clear effect, although it moved" if are_doubtful(effects) else "changed"
+        chance = chance_sentence(result, effects[:count]) or "The means are incomplete, so this may be chance."
+        return paragraph(f"{cause} {verb} {changes}, in {pairs}.", chance, note)
+
+    return shortened(write, len(effects))
+
+
+def _change_text(result: Counterfactual, metric: str) -> str:
+    """Give the mean of a metric on both sides, with what each mean leaves out."""
+    trials = result.trials if metric in result.trials.metrics else result._outcome_trials
+    means = trials.intervals(metric)["mean"]
+    texts = [format_metric(mean, result._unit_of(metric)) if math.isfinite(mean) else "none" for mean in means]
+    if texts[0] == texts[1]:  # the unit's usual decimals hide the change
+        texts = [f"{mean:.4g}\u00a0{unit_symbol(result._unit_of(metric))}".rstrip() for mean in means]
+    marks = omission_marks(trials, metric)
+    first, second = (f"{text} ({mark})" if mark else text for text, mark in zip(texts, marks, strict=True))
+    return f"the {metric_label(metric)} from {first} to {second}"
 
 
 def render(result: Counterfactual, difference: RunExplanation | None) -> str:
@@ -154,14 +172,14 @@ def render(result: Counterfactual, difference: RunExplanation | None) -> str:
     from k8slab.analysis.page import section
     from k8slab.analysis.trials.report import means_figures, page
 
-    changed = result.changed_metrics
+    changed = list(dict.fromkeys([*result.leading_metrics, *result.changed_metrics]))
     first, second = result.names
     text = (
         f"Means over the seeds. A difference is {second} minus {first} (pp: percentage points), with its 95 % "
         "confidence interval if the seeds differ."
     )
     sections = [section("Metrics that changed", text, table=table(result, changed))] if changed else []
-    lead, *others = means_figures(result, changed[:3] or result.main_metrics[:1])
+    lead, *others = means_figures(result, result.leading_metrics or result.main_metrics[:1])
     sections += [section("Other main changes", figures=others)] if others else []
     if difference is not None:
         sections.append(section("First difference", " ".join([difference.answer, *difference.details])))

@@ -33,7 +33,7 @@ class TrialPlots(PlotNamespace):
         Parameters
         ----------
         metric : str, optional
-            The metric; by default the first of `main_metrics`.
+            The metric; by default the first of `leading_metrics`, or else of `main_metrics`.
         ax : matplotlib.axes.Axes, optional
             The axes to draw on. By default, a new figure is created.
 
@@ -46,7 +46,7 @@ class TrialPlots(PlotNamespace):
         trials = self._result.trials
         if not trials.metrics:
             raise InputError("nothing to plot: no run succeeded")
-        metric = metric or result.main_metrics[0]
+        metric = metric or result._plot_metrics()[0]
         intervals = trials.intervals(metric)
         values = trials.values(metric)
         rows = np.arange(len(trials.keys))

@@ -12,8 +12,10 @@ from k8slab.analysis.jobs.sample_tables import format_ratio
 from k8slab.analysis.jobs.shown_waits import mean_wait
 from k8slab.analysis.jobs.small_pool import is_pool_too_small
 from k8slab.analysis.methods import paragraph
+from k8slab.analysis.outcomes import shortened
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.trials.effects import chance_sentence, ranges_sentence
 from k8slab.analysis.trials.text import omission_sentences
 from k8slab.experiments.jobs.doubts import Doubt
 from k8slab.experiments.jobs.ranking import OrderDoubt, Rank
@@ -38,7 +40,7 @@ _SMALL_POOL: Final = "Nearly all of that time is waiting, and the pool may be to
 
 
 def answer(result: QueueComparison) -> str:
-    """Give the mean JCT of each queue, lowest first. A queue that lacks the value of a run comes last.
+    """Give the outcomes that moved, and the mean JCT of each queue, lowest first. An incomplete mean comes last.
 
     With samples, the ranking leads, and only the baseline's mean follows: the ratios give the other means.
     """
@@ -51,19 +53,39 @@ def answer(result: QueueComparison) -> str:
     ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples] if trials.blocks else []
     baseline_row = result.summary[:1]
     text = _completion_times(result, baseline_row if ranks else rows)
-    if set(overcommit.METRICS) <= set(result.frame):
-        text += overcommit.summary(result.frame[list(overcommit.METRICS)].max().to_dict(), "up to ")
     queues = list(result.metrics)
-    return paragraph(
+    # The sentences about the JCT also give the number of unfinished jobs.
+    effects = [effect for effect in result._effects if effect.metric not in ("jct_mean", "jobs_unfinished")]
+    if len(queues) == 1:  # there is nothing to compare
+        effects = []
+    harm = ""
+    is_harm_compared = any(effect.metric in overcommit.METRICS for effect in effects)
+    if set(overcommit.METRICS) <= set(result.frame) and not is_harm_compared:
+        harm = overcommit.summary(result.frame[list(overcommit.METRICS)].max().to_dict(), "up to ")
+    times = paragraph(
         _wins(ranks),
         _order_doubts(ranks),
-        text,
-        *omission_sentences(trials, "jct_mean", lambda number: queues[number], "the completion time"),
+        text + harm,
+        *omission_sentences(trials, "jct_mean", queues.__getitem__, "the completion time"),
+    )
+    caveats = paragraph(
         _trace_itself(result),
         _uncertain_size(result),
         _SMALL_POOL if is_pool_too_small(result.notices, result.summary) else "",
         _EQUAL_SEEDS if len(trials.seeds) > 1 and trials.seed_independent.all() else "",
     )
+
+    def write(count: int) -> str:
+        shown = effects[:count]
+        moved = ranges_sentence(result, shown, queues.__getitem__)
+        # A replay of a trace with one seed has no chance, and samples have their own caveats.
+        is_random = len(trials.seeds) > 1 and not trials.blocks and not trials.seed_independent.all()
+        chance = chance_sentence(result, shown) if is_random else ""
+        if shown and shown[0] == result._effects[0] and not ranks:
+            return paragraph(moved, times, chance, caveats)
+        return paragraph(times, moved, chance, caveats)
+
+    return shortened(write, len(effects), least=0)
 
 
 def _wins(ranks: list[Rank]) -> str:

@@ -16,6 +16,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.explain.evidence import encode_evidence
+from k8slab.analysis.frames.run_metrics import is_reported
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.jobs.sample_tables import narrow_table, replay_cautions, table_note, wide_table
 from k8slab.analysis.jobs.shown_waits import mean_wait, waits_again, with_total_wait
@@ -23,6 +24,7 @@ from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
 from k8slab.analysis.methods import replay_methods, replay_sentences
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.input_summary import input_rows
+from k8slab.analysis.trials.effects import Effect, find_effects
 from k8slab.analysis.trials.text import run_heading
 from k8slab.datasets import Workload
 from k8slab.domain.notices import Notice
@@ -152,7 +154,7 @@ class QueueComparison(TrialResult):
 
     @property
     def main_metrics(self) -> list[str]:
-        """The metrics that tables and plots show by default. They include `jobs_unfinished` unless it is always 0."""
+        """The metrics with which tables start by default. They include `jobs_unfinished` unless it is always 0."""
         unfinished = ["jobs_unfinished"] if self.frame["jobs_unfinished"].any() else []
         used = [name for name in self.frame.filter(regex="(^cpu|^gpu|/gpu)_utilization$") if self.frame[name].count()]
         custom = self._about.get("custom_metrics", ())
@@ -160,6 +162,11 @@ class QueueComparison(TrialResult):
         harm = [name for name in overcommit.METRICS if name in self.frame and name not in custom]
         harm = [name for name in harm if self.frame[name].any()]
         return ["jct_mean", *unfinished, mean_wait(self.frame), "bounded_slowdown_mean", *used, *harm, *custom]
+
+    @cached_property
+    def _effects(self) -> Sequence[Effect]:
+        custom = self._about.get("custom_metrics", ())
+        return find_effects(self.trials, [name for name in custom if not is_reported(name)])
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
@@ -350,7 +357,7 @@ class QueueComparison(TrialResult):
         Parameters
         ----------
         metrics : str or iterable of str, optional
-            The columns; by default `main_metrics`.
+            The columns; by default `main_metrics` and `leading_metrics`.
 
         Returns
         -------
@@ -367,7 +374,7 @@ class QueueComparison(TrialResult):
         return replay_cautions(self, metrics)
 
     def _selected(self, metrics: str | Iterable[str] | None) -> list[str]:
-        return self.main_metrics if metrics is None else self.trials.select(metrics)
+        return self._table_metrics() if metrics is None else self.trials.select(metrics)
 
     def answer(self) -> str:
         """Summarize the comparison in a few sentences.

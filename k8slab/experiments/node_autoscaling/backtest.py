@@ -12,6 +12,7 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.methods import backtest_methods
 from k8slab.analysis.node_autoscaling.backtest_metrics import (
@@ -25,6 +26,7 @@ from k8slab.analysis.node_autoscaling.backtest_metrics import (
 )
 from k8slab.analysis.node_autoscaling.backtest_text import answer
 from k8slab.analysis.runtime.input_summary import summarize_inputs
+from k8slab.analysis.trials.effects import Effect, find_effects
 from k8slab.analysis.trials.text import run_heading
 from k8slab.application.custom_controllers.protocol import read_settings
 from k8slab.domain.api_parsing import expect_list
@@ -125,8 +127,8 @@ def backtest(
     -------
     Backtest
         The metrics of each variant and seed. If a workload has a load, they include `overload_percent`, the share of
-        the CPU demand that exceeded the requests of its serving pods. The metrics of the simulation's reporters come
-        last.
+        the CPU demand that exceeded the requests of its serving pods. The metrics of the simulation's reporters follow,
+        and then the other outcomes of the runs, such as `oom_kills` and `recovery_mean`.
 
     Raises
     ------
@@ -267,14 +269,26 @@ class Backtest(TrialResult):
     @cached_property
     def trials(self) -> Trials:
         """The runs by autoscaler and seed. Two identical runs show that the seed has no effect."""
-        metrics = [name for name in (*UNITS, *self._custom_units) if name in self.frame]
-        return Trials.by_name(self.frame, "autoscaler", self.names, metrics, exact=2)
+        return Trials.by_name(self.frame, "autoscaler", self.names, self._units, exact=2)
+
+    @cached_property
+    def _units(self) -> dict[str, str]:
+        """The unit of each metric: the backtest's own, those of reporters, and the other outcomes."""
+        units = {name: unit for name, unit in {**UNITS, **self._custom_units}.items() if name in self.frame}
+        for metric in BACKTEST_OUTCOMES:
+            if metric.name in self.frame:
+                units.setdefault(metric.name, metric.unit)
+        return units
+
+    @cached_property
+    def _effects(self) -> Sequence[Effect]:
+        return find_effects(self.trials, [name for name in self._custom_units if not is_reported(name)])
 
     @property
     def main_metrics(self) -> list[str]:
-        """The metrics that tables and plots show by default."""
-        metrics = [self.cost_metric, "pending_p95", "slo_missed_percent", "evictions", "pods_never_placed", OVERLOAD]
-        return [name for name in (*metrics, *self._custom_units) if name in self.frame]
+        """The metrics with which tables start by default."""
+        metrics = (self.cost_metric, *RELEASED_DEFAULTS["backtest"], *self._custom_units)
+        return [name for name in metrics if name in self.frame]
 
     @property
     def cost_metric(self) -> str:
@@ -288,9 +302,7 @@ class Backtest(TrialResult):
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
-        if metric in self._custom_units:
-            return run_heading(metric, self._custom_units[metric])
-        return "{} ({})".format(*LABELS[metric])
+        return "{} ({})".format(*LABELS[metric]) if metric in LABELS else run_heading(metric, self._units[metric])
 
     def summary(self) -> pd.DataFrame:
         """Return the mean of each metric over the seeds.
@@ -301,7 +313,7 @@ class Backtest(TrialResult):
             One row per autoscaler and metric. `low` and `high` bound the 95% bootstrap interval of the mean.
         """
         summary = self.trials.summary()
-        return summary.assign(unit=summary["metric"].map({**UNITS, **self._custom_units}))
+        return summary.assign(unit=summary["metric"].map(self._units))
 
     @property
     def seeds_needed(self) -> int:
@@ -357,7 +369,7 @@ class Backtest(TrialResult):
         return BacktestPlots(self)
 
     def answer(self) -> str:
-        """Summarize cost, pending time, overload, response times and elasticity, and whether the seeds suffice.
+        """Give the outcomes that differ between the variants and the cost, and say whether that may be chance.
 
         Returns
         -------
@@ -527,6 +539,10 @@ def _outcome(variant: str, run: Run, slo_ns: int, *, is_fixed: bool) -> _Outcome
             row[name], units[name] = run.metrics[name]
         else:
             notices.append(f"A reporter's metric {name!r} is left out, because a backtest has a column of that name.")
+    built_in = run.built_in_metrics
+    for metric in BACKTEST_OUTCOMES:
+        if metric.name in built_in:
+            row.setdefault(metric.name, float(built_in[metric.name][0]))  # a reporter's metric keeps its name
     return _Outcome(row, notices, units, run.assumptions, run.input_sentences, cautions_in(run.notices))
 
 

@@ -12,10 +12,13 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.frames.run_metrics import RELEASED_DEFAULTS, definition_of, outcome_of
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, omitted_wait_sentence, waits_again
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import run_methods
+from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials import counterfactual as text
+from k8slab.analysis.trials.effects import Effect, find_effects
 from k8slab.analysis.trials.text import run_heading
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.execution.copies import copy_for_run
@@ -40,8 +43,6 @@ if TYPE_CHECKING:
 Pair = tuple["Metrics", "Metrics"]
 # The columns of the pods whose differences `pods` reports.
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
-# Among equally certain changes, these metrics come first.
-_LEADING: Final = ("jobs_unfinished", "jct_mean", "cost", "pending_p95", "pods_never_placed", "unavailable_mean")
 
 
 def span_of(run: Run) -> str:
@@ -169,12 +170,36 @@ class Counterfactual(TrialResult):
         """The metrics that all runs have, by side and seed. Two identical runs show that the seed has no effect."""
         first_metrics, _ = self.pairs[0]
         metrics = [name for name in first_metrics if all(name in side for pair in self.pairs for side in pair)]
+        return self._trials_of(metrics)
+
+    def _trials_of(self, metrics: Sequence[str]) -> Trials:
+        """Return the trials of some metrics. A run that lacks one of them counts as 0."""
         runs = [
-            {"variant": variant, "seed": seed, **{name: side[name][0] for name in metrics}}
+            {"variant": variant, "seed": seed, **{name: side[name][0] if name in side else 0 for name in metrics}}
             for seed, pair in zip(self.seeds, self.pairs, strict=True)
             for variant, side in zip(self.names, pair, strict=True)
         ]
         return Trials.by_name(pd.DataFrame(runs), "variant", self.names, metrics, exact=2)
+
+    @cached_property
+    def _outcome_trials(self) -> Trials:
+        """`trials`, with the harms that only one side can have, such as the replica-seconds lost to added faults."""
+        metrics = list(self.trials.metrics)
+        base_metrics, other_metrics = self.pairs[0]
+        for name, (_, unit) in (base_metrics | other_metrics).items():
+            outcome = outcome_of(name)
+            # A total is 0 without its cause, but a mean or a share is unknown.
+            is_total = unit in ("count", "replica-seconds") or name == "store_outage_s"
+            if outcome and outcome.is_harm and is_total and name not in metrics:
+                metrics.append(name)
+        return self._trials_of(metrics)
+
+    @cached_property
+    def _effects(self) -> Sequence[Effect]:
+        if list(self.changes) == ["seed"]:
+            return ()
+        user_metrics = [name for name in self.trials.metrics if not definition_of(name.removeprefix(DISPLACED))]
+        return find_effects(self._outcome_trials, user_metrics)
 
     @cached_property
     def exact(self) -> bool:
@@ -216,10 +241,12 @@ class Counterfactual(TrialResult):
         # If jobs wait again, the wait to the first start is only a part, and must not stand for the whole.
         partial_waits = FIRST_WAITS if waits_again(self.trials.runs) else ()
 
+        order = RELEASED_DEFAULTS["counterfactual"]
+
         def rank(row: Any) -> tuple[Any, ...]:
-            """Sort significant changes first, minor metrics last, and then by `_LEADING` and by relative size."""
+            """Sort significant changes first, minor metrics last, and then by `order` and by relative size."""
             size = np.nan_to_num(abs(row.difference) / np.max(np.abs([row.base, row.other])), nan=1.0)
-            leading_position = _LEADING.index(row.metric) if row.metric in _LEADING else len(_LEADING)
+            leading_position = order.index(row.metric) if row.metric in order else len(order)
             # The metrics that end in "_told" are the row counts of the event frames.
             is_minor = row.metric.endswith("_told") or row.metric in partial_waits
             return row.verdict not in ("higher", "lower"), is_minor, leading_position, -size
@@ -237,8 +264,8 @@ class Counterfactual(TrialResult):
         return run_heading(metric, self._unit_of(metric))
 
     def _unit_of(self, metric: str) -> str:
-        base_metrics, _ = self.pairs[0]
-        _, unit = base_metrics[metric]
+        base_metrics, other_metrics = self.pairs[0]
+        _, unit = base_metrics.get(metric) or other_metrics[metric]
         return unit
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
@@ -255,8 +282,11 @@ class Counterfactual(TrialResult):
         """
         return text.table(self, self.main_metrics if metrics is None else self.trials.select(metrics))
 
+    def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
+        return self.table(self._plot_metrics() if metrics is None else metrics), ""
+
     def answer(self) -> str:
-        """Name the settings that differ and the metrics that changed most."""
+        """Name the settings that differ and the outcomes that they changed, and say whether that may be chance."""
         return text.answer(self)
 
     def first_difference(self) -> RunExplanation:

@@ -34,7 +34,15 @@ def _ranking(comparison: Comparison, best: str) -> list[str]:
         return [f"{_lead(comparison, best)} so far; no seed has been run with every policy yet."]
     excluded = _placing_fewer(comparison, best)
     if (gaps["verdict"] == "equal").all() and not excluded:
-        return [f"All {len(gaps) + 1} policies tie: {_result(comparison, best, subject='each')}."]
+        placed = _placed(comparison)
+        if placed.min() == placed.max():
+            return [f"All {len(gaps) + 1} policies tie: {_result(comparison, best, subject='each')}."]
+        most, fewest = str(placed.idxmax()), str(placed.idxmin())
+        return [
+            f"All {len(gaps) + 1} policies tie in {_headline_name(comparison)}: {_value(comparison, best)}.",
+            f"{most} places {_count(placed[most])} of {counted(len(comparison.workload), 'pod')}, and {fewest} places "
+            f"{_count(placed[fewest])}.",
+        ]
     tested = gaps["p_value"].notna()
     if (gaps["verdict"] == "too few seeds").any():
         seeds = comparison.paired_seeds
@@ -66,8 +74,11 @@ def _lead(comparison: Comparison, best: str) -> str:
 
 def _result(comparison: Comparison, policy: str, subject: str = "") -> str:
     pods = f"{_count(_placed(comparison)[policy])} of {counted(len(comparison.workload), 'pod')}"
-    metric = "nodes used" if comparison.headline in NODE_COUNTS else f"{resource_name(comparison.dominant)} allocated"
-    return f"{subject or policy} places {pods}; {metric}: {_value(comparison, policy)}"
+    return f"{subject or policy} places {pods}; {_headline_name(comparison)}: {_value(comparison, policy)}"
+
+
+def _headline_name(comparison: Comparison) -> str:
+    return "nodes used" if comparison.headline in NODE_COUNTS else f"{resource_name(comparison.dominant)} allocated"
 
 
 def _value(comparison: Comparison, policy: str) -> str:

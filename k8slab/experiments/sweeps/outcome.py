@@ -16,6 +16,7 @@ import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.frames import percent_column
+from k8slab.analysis.frames.run_metrics import RELEASED_DEFAULTS
 from k8slab.analysis.input_sentences import placement_sentences
 from k8slab.analysis.methods import setup_sentences, short_source
 from k8slab.domain.notices import collected_warnings
@@ -32,12 +33,6 @@ from k8slab.simulation.raft.run import LabRun
 from k8slab.units import counted
 
 CustomMetrics = Mapping[str, Callable[[Any], float]]
-_FEATURED_RUN_METRICS: Final = (
-    "pending_p95", "cost", "pending_mean", "cpu_requested_mean", "pods_never_placed", "unavailable_mean",
-    "recovery_mean",
-)  # fmt: skip
-# The mean JCT omits unfinished jobs, so their number follows it.
-_FEATURED_JOB_METRICS: Final = ("jct_mean", "jobs_unfinished", "wait_mean", "bounded_slowdown_mean")
 _NUMBER_TYPES: Final = ("int", "float", "bool")
 # The seed is an input, and the duration of a computation differs between equal runs.
 _NOT_METRICS: Final = ("seed", "first_seed", "seconds")
@@ -89,7 +84,7 @@ def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False
             outcome = _measure(result, jobs, has_custom_metrics=bool(custom))
             for name, metric in custom.items():
                 outcome.metrics[name] = _number(name, metric(result))
-        job_metrics = [name for name in _FEATURED_JOB_METRICS if jobs and name in outcome.metrics]
+        job_metrics = [name for name in RELEASED_DEFAULTS["sweep of jobs"] if jobs and name in outcome.metrics]
         outcome.featured = list(dict.fromkeys([*custom, *job_metrics, *outcome.featured]))
         outcome.files = {path: file_digest(path) for path in sorted(files)}
     except KeyboardInterrupt:  # first, because k8slab's Interrupted is also an Exception
@@ -112,7 +107,7 @@ def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
             {name: _number(name, value) for name, (value, _) in metrics.items()},
             "run",
             units={name: unit for name, (_, unit) in metrics.items()},
-            featured=[*result.custom_metrics, *(name for name in _FEATURED_RUN_METRICS if name in metrics)],
+            featured=[*result.custom_metrics, *(name for name in RELEASED_DEFAULTS["sweep"] if name in metrics)],
             sources=[short_source(source) for source in result.input_summary.sources],
             assumptions=list(result.assumptions),
             setup_sentences=setup_sentences(result),

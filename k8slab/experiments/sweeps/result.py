@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.frames.run_metrics import RELEASED_DEFAULTS, definition_of, is_reported, outcome_of
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence, with_total_wait
 from k8slab.analysis.sweeps.labels import Label, describe_combination
+from k8slab.analysis.trials.effects import Effect, find_effects
 from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments import statistics
@@ -57,7 +59,7 @@ class Sweep(TrialResult):
     units : mapping of str to str
         The units of a simulation's metrics.
     featured : tuple of str
-        The metrics that tables and the report prefer.
+        The metrics from which `main_metrics` are taken.
     sources : tuple of str
         The origins of the clusters and workloads.
     fingerprint : str
@@ -116,11 +118,24 @@ class Sweep(TrialResult):
 
     @cached_property
     def main_metrics(self) -> list[str]:
-        """Up to three metrics that plots and tables show by default. Metrics that vary come first."""
+        """Up to three metrics with which tables start by default. Metrics that vary come first."""
         candidates = self.featured if self.featured and self.kind != "values" else (*self.featured, *self.metrics)
         if self.kind == "run":
             candidates = tuple(with_total_wait(candidates, self.frame))
         return sorted(dict.fromkeys(candidates), key=lambda name: self.frame[name].nunique() < 2)[:3]
+
+    @cached_property
+    def _effects(self) -> Sequence[Effect]:
+        if self.kind == "run":
+            defaults = (*RELEASED_DEFAULTS["sweep"], *RELEASED_DEFAULTS["sweep of jobs"])
+            user_metrics = [name for name in self.featured if name not in defaults and not is_reported(name)]
+        elif self.kind == "placement":
+            user_metrics = self.main_metrics[:1]
+        elif any(map(outcome_of, self.featured)):  # the function returned a result of k8slab, such as a LabRun
+            user_metrics = [name for name in self.featured if not outcome_of(name) and not definition_of(name)]
+        else:
+            user_metrics = list(dict.fromkeys([*self.featured, *self.metrics]))
+        return find_effects(self.trials, user_metrics)
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:
         """Return the mean of each combination over the seeds, with a 95 % bootstrap confidence interval.
@@ -242,12 +257,12 @@ class Sweep(TrialResult):
         Parameters
         ----------
         metric : str, optional
-            One of `metrics`; by default the first of `main_metrics`.
+            One of `metrics`; by default `leading_metrics`.
 
         Returns
         -------
         str
-            The combinations with the lowest and the highest mean, and any failures.
+            The combinations with the lowest and the highest mean, whether that may be chance, and any failures.
         """
         from k8slab.analysis.sweeps.text import answer
 
@@ -294,7 +309,7 @@ class Sweep(TrialResult):
         path : str or Path
             The file to write.
         metrics : iterable of str, optional
-            The metrics to show; by default `main_metrics`.
+            The metrics to show; by default `leading_metrics` and `main_metrics`.
 
         Returns
         -------

@@ -17,18 +17,19 @@ def test_text_leads_with_an_outage_of_all_nodes():
     outage = sim.ListedFailures(events=[{"at": "10m", "duration": "50m", "node": name} for name in "abcdef"])
     run = k8slab.Simulation(nodes("abcdef"), web(replicas=12, startup=0), faults=[outage]).run("1h", progress=False)
     assert plain(run).startswith(
-        "6 nodes failed at 10m. On average, 83.3 % of the replicas were unavailable, and they did not recover. 12 pods"
+        "6 nodes failed at 10m; 1 workload did not recover. On average, 83.3 % of the replicas were unavailable."
     )
     assert "Every pod was scheduled" not in run.text
 
 
 def test_quiet_run_mentions_no_event():
-    assert incident([]).text.startswith("3 pods arrived in 15m; 3 were running on average. Every pod was scheduled")
+    run = incident([], web(startup=0))
+    assert run.text.startswith("3 pods arrived in 15m; 3 were running on average. Every pod was scheduled")
 
 
 def test_unfinished_recovery_is_named_beside_the_time_of_the_others():
     run = incident([DOWN], [web(), sim.StatefulSet("db", {"cpu": 1}, replicas=3)])
-    assert re.search(r"One recovery took 6m[ \ds]*, but 1 workload did not recover\.", run.text)
+    assert re.search(r"one recovery took 6m[ \ds]*, but 1 workload did not recover\.", run.text)
 
 
 def test_heavy_overload_comes_before_a_brief_failure():
@@ -38,7 +39,7 @@ def test_heavy_overload_comes_before_a_brief_failure():
 
 def test_lost_replicas_are_named_if_no_node_failed():
     run = incident([{**DOWN, "effect": "taint", "taint": "broken:NoExecute"}])
-    assert run.text.startswith("Replicas were first lost at 1m 40s (taint).")
+    assert run.text.startswith("Replicas were first lost at 1m 40s (taint); recovery took 20s.")
 
 
 def failing_job():

@@ -198,7 +198,8 @@ def outage(cpu, seed):
 def test_sweep_marks_the_recoveries_that_its_means_leave_out():
     result = k8slab.sweep(outage, {"cpu": [1, 4]}, seeds=2, workers=1, progress=False)
     assert result.answer("recovery_mean").endswith("2 unfinished recoveries with cpu=4 are left out.")
-    assert result.text.endswith("In 2 of 4 runs, a workload did not recover.")
+    assert result.leading_metrics[0] == "recoveries_unfinished"
+    assert result.answer("pending_p95").endswith("In 2 of 4 runs, a workload did not recover.")
     assert result.table("recovery_mean").iloc[1, 1] == "n/a; 2 never recovered"
     for plot in (result.plot.line, result.plot.means):
         ax = plot("recovery_mean", ax=Figure().subplots())

@@ -56,31 +56,18 @@ def test_interrupted_backtest_compares_only_common_seeds():
 @pytest.mark.parametrize(
     ("costs", "waits", "told"),
     [
-        ((2, 3), (60, 60), "a has the lowest cost, 2.00; no other has a shorter 95th percentile pending time."),
+        ((2, 3), (60, 60), "a has the lowest cost, 2.00, against 3.00 with b. Too few seeds"),
+        ((2, 3), (60, 5), "the p95 wait time (s) is 5 with b and 60 with a. In these runs, a has the lowest cost"),
+        ((2, 2, 2), (5, 5, 5), "no outcome differs by an amount that matters; the variants cost 2.00."),
+        ((2, 2, 3), (60, 5, 5), "the p95 wait time (s) is 5 with b and 60 with a. In these runs, a and b have the"),
         (
-            (2, 3),
-            (60, 5),
-            "a has the lowest cost, 2.00; the 95th percentile pending time is 60 s with it, and 5 s "
-            "with b, which costs 3.00.",
+            (2, 3, 4),
+            (30, 60, 5),
+            "the p95 wait time (s) is 5 with c and 60 with b. In these runs, a has the lowest cost, 2.00, against 4.00 "
+            "with c. With a, the p95 wait time (s) is 30.",
         ),
-        (
-            (2, 2, 2),
-            (5, 5, 5),
-            "a, b and c have the lowest cost, 2.00; no other has a shorter 95th percentile pending time.",
-        ),
-        (
-            (2, 2, 3),
-            (60, 5, 5),
-            "a and b have the lowest cost, 2.00; the 95th percentile pending time is shortest with b.",
-        ),
-        (
-            (2, 2, 3, 3),
-            (60, 9, 5, 5),
-            "a and b have the lowest cost, 2.00; the 95th percentile pending time is 9 s "
-            "with b, and 5 s with c and d, which cost 3.00.",
-        ),
-        ((2, 3), (np.nan, np.nan), "a has the lowest cost, 2.00."),
-        ((2, 2), (np.nan, np.nan), "a and b have the lowest cost, 2.00."),
+        ((2, 3), (np.nan, np.nan), "a has the lowest cost, 2.00, against 3.00 with b."),
+        ((2, 2.05), (np.nan, np.nan), "no outcome differs by an amount that matters; the variants cost 2.00 to 2.05."),
     ],
 )
 def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
@@ -89,7 +76,7 @@ def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
         for name, cost, wait in zip("abcd", costs, waits, strict=False)
     ]
     found = Backtest.of(rows, tuple("abcd"[: len(rows)]), 60 * S, 3600 * S)
-    assert found.answer().startswith(f"Over 1h and 1 seed, {told} Too few seeds")
+    assert found.answer().startswith(f"Over 1h and 1 seed, {told}")
     assert told in found._repr_html_()
     found.plot.pareto()
 
@@ -212,7 +199,7 @@ def test_backtest_reports_the_overload_of_a_variant_with_too_few_replicas(tmp_pa
     three, eight = found.frame["overload_percent"]
     assert three == pytest.approx(25, abs=0.5)
     assert eight < 1
-    assert f"With three, {three:.2f} % of the CPU demand exceeded the requests" in found.answer()
+    assert f"with eight and {three:.2f} with three" in found.answer()
     assert found.pareto(x="overload_percent") == ["three", "eight"]
     found.save(tmp_path / "saved")
     assert k8slab.load(tmp_path / "saved").answer() == found.answer()
@@ -257,9 +244,8 @@ def test_fixed_cluster_is_compared_by_requests_and_has_no_cost():
     assert found.frame["node_hours"].tolist() == [1.0] * 4
     assert found.frame["cpu_requested_percent"][:2].tolist() == pytest.approx([100 * 3 / 16, 50], abs=0.5)
     assert found.answer().startswith(
-        "Over 30m and 2 seeds on a fixed cluster, three requests the least CPU, 18.8 % of "
-        "the cluster on average. With three, 25.00 % of the CPU demand exceeded the requests of the serving pods; with "
-        "eight, 0."
+        "Over 30m and 2 seeds on a fixed cluster, the overload (% of CPU demand) is 0.00 with eight and 25.00 with "
+        "three. In these runs, three requests the least CPU, 18.8 % of the cluster on average"
     )
     assert found.pareto() == ["three"]
     assert found.pareto("overload_percent") == ["three", "eight"]

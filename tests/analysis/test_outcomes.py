@@ -1,0 +1,218 @@
+"""A result leads with the effect under study."""
+
+import re
+
+import numpy as np
+import pandas as pd
+import pytest
+from matplotlib.figure import Figure
+
+import k8slab
+from k8slab import simulation as sim
+from k8slab.analysis.frames.run_metrics import DEFINITIONS, OUTCOMES
+from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS, UNITS
+from k8slab.analysis.outcomes import MAX_WORDS, choose_outcomes
+from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.runtime.counterfactual import Counterfactual
+from k8slab.raft import RaftLab
+from tests.support.simulation.incidents import DOWN, incident, nodes, web
+
+QUIET = {"workers": 1, "progress": False}
+NAN = float("nan")
+
+
+def lead(result):
+    """Return the first two sentences."""
+    return " ".join(re.split(r"(?<=\.) ", result.text.replace("\u00a0", " "))[:2])
+
+
+@pytest.mark.parametrize(
+    ("means", "expected"),
+    [
+        ({"pending_p95": 9.9, "overload_percent": 1.0, "cost": 500}, ["overload_percent"]),
+        ({"pending_p95": [0, 9.9], "recovery_mean": [1000, 1040]}, []),
+        ({"pending_p95": [0, 10], "recovery_mean": [1000, 1060]}, ["recovery_mean", "pending_p95"]),
+        ({"pending_mean": [0, 900], "pending_p95": [0, 20], "attempts": [1, 99]}, ["pending_p95"]),
+        ({"recovery_mean": [NAN, 400], "lost_replica_seconds": [0, 800]}, ["lost_replica_seconds"]),
+        ({"spot_interruptions": [NAN, 4], "cost": [NAN, 4]}, ["spot_interruptions"]),
+        (
+            {"cost": [1, 9], "pods_evicted": [0, 9], "overload_percent": [0, 9], "oom_kills": [0, 1]},
+            ["oom_kills", "overload_percent", "pods_evicted"],
+        ),
+    ],
+)
+def test_rule_takes_what_is_bad_or_moved_by_rank_and_one_per_topic(means, expected):
+    assert choose_outcomes(means) == expected
+
+
+def test_metrics_of_the_user_come_first_and_doubtful_differences_last():
+    means = {"oom_kills": [0, 5], "cost": [1, 2], "mine": [100, 101], "flat": [3, 3]}
+    assert choose_outcomes(means, ["flat", "mine"]) == ["mine", "oom_kills", "cost"]
+    assert choose_outcomes(means, is_doubtful=lambda metric: metric == "oom_kills") == ["cost", "oom_kills"]
+
+
+def test_every_outcome_is_a_metric():
+    assert set(OUTCOMES) <= {*DEFINITIONS, *UNITS, *RaftLab(1).run(until="1ms").metrics}
+
+
+def backtest_of(**waits):
+    """Return a backtest whose variants have these waits, by seed."""
+    rows = [
+        {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 0.0), "cost": 2.0, "pending_p95": wait}
+        for name, by_seed in waits.items()
+        for seed, wait in enumerate(by_seed)
+    ]
+    return Backtest.of(rows, tuple(waits), 60 * 10**9, 3600 * 10**9)
+
+
+def test_difference_whose_direction_depends_on_the_seed_is_no_finding():
+    result = backtest_of(a=[10, 90, 20, 80, 30, 70, 40], b=[90, 10, 80, 20, 70, 30, 190])
+    assert "no outcome differs clearly" in result.text
+    assert result.text.endswith("it may be chance.")
+
+
+def test_significance_allows_for_the_choice_among_all_pairs_of_variants():
+    short, long = np.arange(6.0), 100 + 2 * np.arange(6.0)
+    assert backtest_of(a=short, b=long).text.endswith("The difference is significant.")
+    assert "is significant" not in backtest_of(a=short, b=long, c=short + 9).text
+
+
+def test_tables_keep_their_columns_and_gain_the_leading_metrics():
+    frame = backtest_of(a=[0], b=[0]).frame.assign(oom_kills=[0.0, 7.0])
+    result = Backtest(frame, ("a", "b"), 60 * 10**9, 3600 * 10**9)
+    assert result.leading_metrics == ["oom_kills"]
+    assert list(result.table())[1:] == [*map(result.heading, result.main_metrics), "OOM kills"]
+    assert "OOM kills" in result.to_latex()
+
+
+def test_small_change_of_a_custom_metric_is_not_rounded_to_zero():
+    run = incident([])
+    result = Counterfactual(run, run, [({"errors": (0.01, "percent")}, {"errors": (0.02, "percent")})])
+    assert "errors from 0.01 % to 0.02 %" in lead(result)
+
+
+def test_run_names_the_preempted_workload():
+    urgent = sim.Job("urgent", {"cpu": 4}, completions=3, parallelism=3, at=100, durations=200, priority=1000)
+    assert lead(incident([], [web(startup=0), urgent])).startswith("3 pods of web were preempted.")
+
+
+def test_run_names_a_workload_that_a_failure_displaced():
+    high = sim.Deployment("high", {"cpu": 4}, replicas=1, priority=100, node_selector={"zone": "a"})
+    cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 4, "memory": "16Gi", "label:zone": "a"})
+    simulation = k8slab.Simulation(cluster, [high, web(replicas=4, startup=0)])
+    home = simulation.run(1).frames.pods.set_index("pod").loc["high-0", "node"]
+    run = simulation.replaced(faults=[sim.ListedFailures(events=[{"at": 100, "node": home}])]).run(900)
+    assert "4 pods of web were preempted" in run.text
+
+
+def test_recoveries_follow_their_own_cause_and_not_another_fault():
+    run = incident([{**DOWN, "duration": 240, "effect": "silent"}], faults=[sim.PodHangs(mtbf=900)])
+    assert "hung" in run.text
+    assert re.search(r"\(missed heartbeats\); recovery took", lead(run))
+
+
+def test_run_does_not_present_assumed_usage_as_a_result():
+    assert incident([], web(startup=0)).text.endswith("of the allocatable CPU of ready nodes.")
+
+
+def test_pods_that_queue_at_the_end_are_not_called_never_scheduled():
+    shapes = k8slab.Workload.from_frame({"pod": ["task"], "cpu": 4, "memory": "1Gi"})
+    run = incident([], sim.PodStream("tasks", shapes, sim.Poisson(every=30), sim.Exponential(mean=90)), seed=1)
+    assert run.metrics["pods_never_placed"][0]
+    assert run.text.startswith("The p95 wait time")
+    assert "not yet scheduled at the end" in run.text
+
+
+@pytest.mark.long
+def test_tie_in_allocation_gives_the_pods_that_each_policy_places():
+    cluster = k8slab.Cluster.from_frame({"node": list("abc"), "cpu": 10, "memory": "64Gi"})
+    shapes = {"pod": ["small", "large"], "count": [40, 8], "cpu": [1, 4], "memory": "1Gi", "priority": [0, 9]}
+    result = k8slab.compare(cluster, k8slab.Workload.from_frame(shapes), ["kube-default", "first-fit"], 8, **QUIET)
+    placed = result.frame.groupby("policy")["placed"].mean()
+    counts = re.search(r"first-fit places ([\d.]+) of 48 pods, and kube-default places ([\d.]+)\.$", result.text)
+    assert list(map(float, counts.groups())) == pytest.approx(placed[["first-fit", "kube-default"]].tolist(), abs=0.06)
+
+
+@pytest.mark.long
+def test_counterfactual_reports_a_harm_that_only_one_side_can_have():
+    result = incident([]).counterfactual(faults=[sim.ListedFailures(events=[{**DOWN, "duration": 30}])], **QUIET)
+    lost = result.other.metrics["lost_replica_seconds"][0]
+    assert f"replica-seconds lost to failures from 0 to {lost:.0f}" in lead(result)
+
+
+@pytest.mark.long
+def test_runs_that_differ_only_in_their_seed_show_no_effect():
+    result = incident([], faults=[sim.NodeFailures(mtbf=600, repair=60)]).counterfactual(seed=1, **QUIET)
+    assert result.changed_metrics
+    assert not result.leading_metrics
+    assert "every difference is chance" in result.text
+
+
+@pytest.mark.long
+def test_counterfactual_gives_the_overload_that_a_store_outage_causes():
+    service = web(replicas=4, startup=0, load=pd.Series([2.0, 5.0], index=[0, 300]))
+    run = incident([], service, autoscalers=[sim.HorizontalAutoscaler("web", 4, 12, target=50)], store=sim.Store())
+    result = run.counterfactual(store=sim.Store(losses=[{"at": 280, "duration": 360, "members": 2}]), **QUIET)
+    assert f"to {result.other.metrics['overload_percent'][0]:.1f} %" in lead(result)
+    assert "wait" not in result.text
+
+
+@pytest.mark.long
+def test_default_pareto_plot_separates_pod_autoscalers_on_both_axes():
+    service = web(replicas=4, load=pd.Series([2.0, 5.0, 2.0], index=[0, 300, 400]))
+    variants = {f"target {target}": sim.HorizontalAutoscaler("web", 1, 12, target=target) for target in (45, 90)}
+    result = k8slab.backtest(k8slab.Simulation(nodes(), service), variants, until=900, seeds=1, **QUIET)
+    ax = result.plot.pareto(ax=Figure().subplots())
+    assert "Overload" in ax.get_xlabel()
+    assert np.ptp(np.vstack([points.get_offsets() for points in ax.collections]), axis=0).all()
+
+
+def planted(effect, size):
+    """Return the settings of a simulation with an effect, or with a harmless form of it if `size` is 0."""
+    match effect:
+        case "recover":
+            toleration = f"node.kubernetes.io/unreachable:NoExecute@{30 + 100 * size}"
+            return {"tolerations": [toleration]}, [], {"faults": [sim.ListedFailures(events=[DOWN])]}
+        case "never scheduled":
+            return {}, [sim.Deployment("cache", {"memory": "20Gi" if size else "1Gi"}, replicas=2)], {}
+        case "drain":
+            budget = sim.DisruptionBudget(name="web", workload="web", max_unavailable=0 if size else 9)
+            return {}, [], {"health": sim.Health(budgets=[budget], drains=[sim.Drain(node="a", at=100)])}
+        case "rollout":
+            return {}, [], {"updates": [sim.WorkloadUpdate("web", at=60, startup="1d" if size else 1)]}
+        case "OOM":
+            usage = sim.Usage(memory=0.7 + 0.4 * size)
+            cache = sim.Deployment("cache", {"memory": "1Gi"}, limits={"memory": "1Gi"}, usage=usage)
+            return {}, [cache], {"usage": "workloads"}
+        case "above requests|overload":
+            return {"load": sim.Load(cpu=1 + 8 * size, swing=0)}, [], {}
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+@pytest.mark.parametrize("seed", range(18))
+def test_random_study_leads_with_its_planted_effect(seed):
+    rng = np.random.default_rng(seed)
+    effect = ["recover", "never scheduled", "drain", "rollout", "OOM", "above requests|overload"][seed % 6]
+    size = int(rng.integers(1, 5))
+    cluster = nodes("abcdef"[: rng.integers(4, 7)])
+    replicas = len(cluster) + int(rng.integers(0, 3))
+    shapes = k8slab.Workload.from_frame({"pod": ["task"], "cpu": "100m", "memory": "100Mi"})
+    noise = sim.PodStream("tasks", shapes, sim.Poisson(every=int(rng.integers(40, 120))), sim.Exponential(mean=60))
+
+    def settings(size):
+        options, others, arguments = planted(effect, size)
+        return {"workload": [web(replicas=replicas, startup=0, **options), *others, noise], **arguments}
+
+    def simulate(size, seed):
+        return k8slab.Simulation(cluster, **settings(size), seed=seed).run(900, progress=False)
+
+    if seed < 6:
+        result = simulate(size, seed)
+    elif seed < 12:
+        result = simulate(0, seed).counterfactual(**settings(size), **QUIET)
+    else:
+        result = k8slab.sweep(simulate, {"size": [0, size]}, seeds=2, **QUIET)
+        assert re.search(effect, result.plot.means(ax=Figure().subplots()).get_xlabel(), re.IGNORECASE)
+    assert re.search(effect, lead(result).rpartition(" changed ")[2]), result.text
+    assert len(result.text.split()) <= MAX_WORDS
