@@ -9,7 +9,7 @@ from matplotlib.figure import Figure
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.frames.run_metrics import DEFINITIONS, OUTCOMES
+from k8slab.analysis.frames.run_metrics import OUTCOMES, definition_of
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS, UNITS
 from k8slab.analysis.outcomes import MAX_WORDS, choose_outcomes
 from k8slab.experiments.node_autoscaling.backtest import Backtest
@@ -52,7 +52,8 @@ def test_metrics_of_the_user_come_first_and_doubtful_differences_last():
 
 
 def test_every_outcome_is_a_metric():
-    assert set(OUTCOMES) <= {*DEFINITIONS, *UNITS, *RaftLab(1).run(until="1ms").metrics}
+    others = {*UNITS, *RaftLab(1).run(until="1ms").metrics}
+    assert [name for name in OUTCOMES if not definition_of(name) and name not in others] == []
 
 
 def backtest_of(**waits):
@@ -97,9 +98,8 @@ def test_run_names_the_preempted_workload():
 
 
 def test_run_names_a_workload_that_a_failure_displaced():
-    high = sim.Deployment("high", {"cpu": 4}, replicas=1, priority=100, node_selector={"zone": "a"})
-    cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 4, "memory": "16Gi", "label:zone": "a"})
-    simulation = k8slab.Simulation(cluster, [high, web(replicas=4, startup=0)])
+    high = sim.Deployment("high", {"cpu": 4}, replicas=1, priority=100)
+    simulation = k8slab.Simulation(nodes("ab"), [high, web(replicas=4, startup=0)])
     home = simulation.run(1).frames.pods.set_index("pod").loc["high-0", "node"]
     run = simulation.replaced(faults=[sim.ListedFailures(events=[{"at": 100, "node": home}])]).run(900)
     assert "4 pods of web were preempted" in run.text
@@ -150,7 +150,7 @@ def test_runs_that_differ_only_in_their_seed_show_no_effect():
 
 @pytest.mark.long
 def test_counterfactual_gives_the_overload_that_a_store_outage_causes():
-    service = web(replicas=4, startup=0, load=pd.Series([2.0, 5.0], index=[0, 300]))
+    service = web(replicas=4, startup=0, load=pd.Series([2.0, 5.0, 5.0], index=[0, 300, 600]))
     run = incident([], service, autoscalers=[sim.HorizontalAutoscaler("web", 4, 12, target=50)], store=sim.Store())
     result = run.counterfactual(store=sim.Store(losses=[{"at": 280, "duration": 360, "members": 2}]), **QUIET)
     assert f"to {result.other.metrics['overload_percent'][0]:.1f} %" in lead(result)
@@ -159,7 +159,7 @@ def test_counterfactual_gives_the_overload_that_a_store_outage_causes():
 
 @pytest.mark.long
 def test_default_pareto_plot_separates_pod_autoscalers_on_both_axes():
-    service = web(replicas=4, load=pd.Series([2.0, 5.0, 2.0], index=[0, 300, 400]))
+    service = web(replicas=4, load=pd.Series([2.0, 5.0, 2.0], index=[0, 300, 600]))
     variants = {f"target {target}": sim.HorizontalAutoscaler("web", 1, 12, target=target) for target in (45, 90)}
     result = k8slab.backtest(k8slab.Simulation(nodes(), service), variants, until=900, seeds=1, **QUIET)
     ax = result.plot.pareto(ax=Figure().subplots())

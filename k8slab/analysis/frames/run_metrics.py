@@ -375,7 +375,6 @@ _REPORTED: Final = {
 }
 _CAUSES: Final = {
     "violations": Outcome("safety", 0.001),
-    "store_outage_s": Outcome("store", 10),
     "leaderless": Outcome("store", 10),
     "without_leader_max_ms": Outcome("store", 10),
     "availability_percent": Outcome("availability", 1, is_harm=False, higher_is_better=True),

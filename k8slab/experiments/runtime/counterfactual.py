@@ -189,7 +189,7 @@ class Counterfactual(TrialResult):
         for name, (_, unit) in (base_metrics | other_metrics).items():
             outcome = outcome_of(name)
             # A total is 0 without its cause, but a mean or a share is unknown.
-            is_total = unit in ("count", "replica-seconds") or name == "store_outage_s"
+            is_total = unit in ("count", "replica-seconds") or name == "leaderless"
             if outcome and outcome.is_harm and is_total and name not in metrics:
                 metrics.append(name)
         return self._trials_of(metrics)
