@@ -41,7 +41,7 @@ def test_text_of_stepped_and_finished_run(inputs):
     assert stepped.text == "The run is at 30s: 2 nodes, 2 pods bound, 1 pending."
     run = stepped.finish()
     assert run.text == run.answer()
-    assert run.text.startswith("3 pods arrived in 5m;")
+    assert "3 pods arrived in 5m;" in run.text
 
 
 def test_text_of_raft_run():

@@ -24,12 +24,13 @@ from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
 from k8slab.analysis.methods import replay_methods, replay_sentences
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.input_summary import input_rows
-from k8slab.analysis.trials.effects import Effect, find_effects
+from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.text import run_heading
 from k8slab.datasets import Workload
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import GPU, is_gpu
 from k8slab.experiments import statistics
+from k8slab.experiments.effects import find_effects
 from k8slab.experiments.jobs import samples
 from k8slab.experiments.jobs.answer import WARNED_METRICS, answer
 from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, doubt_about

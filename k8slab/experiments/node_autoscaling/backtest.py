@@ -26,7 +26,7 @@ from k8slab.analysis.node_autoscaling.backtest_metrics import (
 )
 from k8slab.analysis.node_autoscaling.backtest_text import answer
 from k8slab.analysis.runtime.input_summary import summarize_inputs
-from k8slab.analysis.trials.effects import Effect, find_effects
+from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.text import run_heading
 from k8slab.application.custom_controllers.protocol import read_settings
 from k8slab.domain.api_parsing import expect_list
@@ -34,6 +34,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
+from k8slab.experiments.effects import find_effects
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import execute_all
 from k8slab.experiments.node_autoscaling.relocation import relocate_workloads

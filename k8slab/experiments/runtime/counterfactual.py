@@ -18,9 +18,10 @@ from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import run_methods
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials import counterfactual as text
-from k8slab.analysis.trials.effects import Effect, find_effects
+from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.text import run_heading
 from k8slab.errors import InputError, Interrupted
+from k8slab.experiments.effects import find_effects
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.explain.result import RunExplanation

@@ -15,10 +15,11 @@ import pandas as pd
 from k8slab.analysis.frames.run_metrics import RELEASED_DEFAULTS, definition_of, is_reported, outcome_of
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence, with_total_wait
 from k8slab.analysis.sweeps.labels import Label, describe_combination
-from k8slab.analysis.trials.effects import Effect, find_effects
+from k8slab.analysis.trials.effects import Effect
 from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments import statistics
+from k8slab.experiments.effects import find_effects
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import INDEX, MANIFEST, ResultReader, ResultWriter
 from k8slab.experiments.sweeps.grid import ERROR
