@@ -12,7 +12,7 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.analysis.frames.run_metrics import Outcome, outcome_of
+from k8slab.analysis.frames.run_metrics import AFTER_START, Outcome, outcome_of
 
 MAX_OUTCOMES: Final = 3
 MAX_WORDS: Final = 80
@@ -21,6 +21,8 @@ NO_EFFECT: Final = "no outcome differs by an amount that matters"
 _MOVED_SHARE: Final = 0.05
 # Nothing is known about a user's metric, so any difference counts that a table can show.
 _MOVED_SHARE_OF_USER_METRIC: Final = 0.002
+# A first start that adds fewer percentage points to an outcome does not show in a text.
+VISIBLE_POINTS: Final = 0.05
 
 
 def choose_outcomes(
@@ -42,7 +44,7 @@ def choose_outcomes(
     # The rank and the topic of each metric that is bad or that moved.
     candidates: dict[str, tuple[int, str]] = {}
     incomplete = set()
-    for metric, given in means.items():
+    for metric, given in _without_first_start(means, user_metrics).items():
         values = np.atleast_1d(np.asarray(given, dtype=np.float64))
         if metric in user_metrics:
             if _moved(values, 0.0, _MOVED_SHARE_OF_USER_METRIC):
@@ -58,6 +60,16 @@ def choose_outcomes(
         _, topic = candidates[metric]
         by_topic.setdefault(topic, metric)
     return sorted(by_topic.values(), key=lambda name: (name in doubtful, candidates[name]))[:MAX_OUTCOMES]
+
+
+def _without_first_start(means: Mapping[str, npt.ArrayLike], user_metrics: Sequence[str]) -> dict[str, npt.ArrayLike]:
+    """Keep one of each pair in `AFTER_START`: the metric without the first start if the two differ, else the other."""
+    kept = dict(means)
+    for whole, after_start in AFTER_START.items():
+        if {whole, after_start} <= means.keys() - user_metrics:
+            are_alike = np.allclose(means[whole], means[after_start], rtol=0, atol=VISIBLE_POINTS, equal_nan=True)
+            del kept[after_start if are_alike else whole]
+    return kept
 
 
 def _matters(values: npt.NDArray[np.float64], outcome: Outcome) -> bool:

@@ -10,7 +10,7 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.runtime.metric_text import RECOVERY_TIMES, UNFINISHED_RECOVERIES, possible_range
+from k8slab.analysis.runtime.metric_text import LOWER_LIMITS, RECOVERY_TIMES, UNFINISHED_RECOVERIES, possible_range
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import UnknownName
@@ -33,7 +33,9 @@ class Omissions:
     missing    : the runs with NaN, unless there was nothing to measure
     infinite   : the runs with an infinite value
     failed     : the runs that failed
-    unfinished : the number of recoveries that a run's value leaves out because they never ended
+    unfinished : the number of recoveries that a run's value leaves out because the run ended first
+    limits     : a run's value if these recoveries count with their elapsed time, which is a lower limit. It is the
+                 value itself if there are none, and NaN if the limit is unknown
     """
 
     runs: Mask
@@ -42,6 +44,7 @@ class Omissions:
     infinite: Mask
     failed: Mask
     unfinished: Ints
+    limits: Floats
 
     @property
     def lost(self) -> Mask:
@@ -50,12 +53,35 @@ class Omissions:
 
     @property
     def ranked(self) -> Mask:
-        """bool[variants]: the means that can be ranked. A seed that all variants lost favors none of them."""
+        """bool[variants]: the means that can be ranked. A seed that all variants lost favors none of them.
+
+        A variant with unfinished recoveries is ranked only if its lower limit exceeds all complete means, because it
+        then comes after them however long the recoveries take.
+        """
         lost_by_all = (self.lost | ~self.runs).all(axis=0)
         lost_another_seed = (self.lost & ~lost_by_all).any(axis=1)
         has_value = self.used.any(axis=1)
         ranked: Mask = has_value & ~self.understated & ~lost_another_seed
+        if ranked.any() and self.bounded.any():
+            means = self.mean_limits
+            return ranked | (self.bounded & (means > means[ranked].max()))
         return ranked
+
+    @property
+    def cut_off(self) -> Mask:
+        """The runs with unfinished recoveries whose lower limit is known."""
+        return (self.unfinished > 0) & np.isfinite(self.limits)
+
+    @property
+    def bounded(self) -> Mask:
+        """bool[variants]: the means that leave out nothing but unfinished recoveries, and so have a lower limit."""
+        is_incomplete = self.lost | (self.unfinished > 0)
+        return np.asarray(self.cut_off.any(axis=1) & ~(is_incomplete & ~self.cut_off).any(axis=1))
+
+    @property
+    def mean_limits(self) -> Floats:
+        """float64[variants]: the mean of `limits`, or NaN."""
+        return np.asarray(np.ma.masked_invalid(self.limits).mean(axis=1).filled(np.nan))
 
     def differ(self, baselines: Ints) -> Mask:
         """Return bool[variants]: whether each mean leaves out other values than the mean of its baseline does."""
@@ -128,8 +154,10 @@ class Trials:
         return np.where(np.isfinite(values), values, np.nan)
 
     def used_values(self, metric: str) -> Floats:
-        """Return float64[variants, seeds], with NaN where the means leave out a run. It issues no warning."""
-        return np.where(self.omissions(metric).used, self._raw_values(metric), np.nan)
+        """Return float64[variants, seeds], with NaN where `lower_limits` leaves out a run. It issues no warning."""
+        omissions = self.omissions(metric)
+        values = np.where(omissions.used, self._raw_values(metric), np.nan)
+        return np.where(omissions.bounded[:, np.newaxis], omissions.limits, values)
 
     def omissions(self, metric: str) -> Omissions:
         """Return what the means of a metric leave out."""
@@ -142,9 +170,12 @@ class Trials:
             runs &= shared
         missing = runs & np.isnan(values) & ~failed
         unfinished = np.zeros(values.shape, dtype=np.int64)
+        limits = values
         if metric in RECOVERY_TIMES and UNFINISHED_RECOVERIES in self.metrics:
             unfinished = np.nan_to_num(self._raw_values(UNFINISHED_RECOVERIES)).astype(np.int64) * runs
             missing &= unfinished > 0  # otherwise nothing failed, so there was no recovery to measure
+            has_limits = LOWER_LIMITS[metric] in self.metrics  # earlier releases saved none
+            limits = np.where(unfinished > 0, self._raw_values(LOWER_LIMITS[metric]) if has_limits else np.nan, values)
         elif np.isnan(values).all():
             missing[:] = False  # the metric does not apply to these inputs
         return Omissions(
@@ -154,6 +185,7 @@ class Trials:
             infinite=runs & np.isinf(values),
             failed=runs & failed,
             unfinished=unfinished,
+            limits=np.where(runs, limits, np.nan),
         )
 
     def warn(self, metrics: str | Iterable[str] | None = None) -> None:
@@ -176,7 +208,7 @@ class Trials:
         """Say in how many runs a metric is NaN or infinite, or return ""."""
         omissions = self.omissions(metric)
         # A variant without any value has no mean that could mislead. It may simply lack the feature that is measured.
-        missing = omissions.missing[omissions.used.any(axis=1)]
+        missing = (omissions.missing & ~omissions.cut_off)[omissions.used.any(axis=1)]
         counts = {"NaN": int(missing.sum()), "infinite": int(omissions.infinite.sum())}
         parts = [f"{kind} in {counted(count, 'run')}" for kind, count in counts.items() if count]
         return f"{metric} is {joined(parts)}" if parts else ""
@@ -222,11 +254,16 @@ class Trials:
         columns = {name: self.intervals(name)["mean"] for name in names}
         return self._with_keys(pd.DataFrame(columns, index=range(len(self.keys))))
 
+    def lower_limits(self, metric: str) -> pd.Series:
+        """Return the mean of each variant, or its lower limit if it has one because of unfinished recoveries."""
+        omissions = self.omissions(metric)
+        return self.intervals(metric)["mean"].mask(omissions.bounded, omissions.mean_limits)
+
     def ranked_means(self, metrics: Iterable[str]) -> pd.DataFrame:
         """Return the means from which to choose a winner, by the first key. Means that cannot be ranked are NaN."""
         names = self.select(metrics)
         self.warn(names)
-        columns = {name: self.intervals(name)["mean"].where(self.omissions(name).ranked) for name in names}
+        columns = {name: self.lower_limits(name).where(self.omissions(name).ranked) for name in names}
         return pd.DataFrame(columns).set_axis(self.keys.iloc[:, 0].tolist())
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:
@@ -251,10 +288,12 @@ class Trials:
             has_other_baseline = baselines != np.arange(len(baselines))
             compared = np.flatnonzero(has_other_baseline & (pairs > 0))
             gaps = self._gaps(name, values, compared, baselines)
-            for variant, gap in zip(compared.tolist(), gaps, strict=True):
+            found = {variant: (gap, pairs[variant]) for variant, gap in zip(compared.tolist(), gaps, strict=True)}
+            found |= self._gaps_of_limits(name, seeds, baselines)
+            for variant, (gap, count) in sorted(found.items()):
                 baseline = describe(baselines[variant])
                 test = (gap.p_value, gap.distinguishable, gap.verdict)
-                rows.append((baseline, name, *astuple(gap.interval), *test, pairs[variant]))
+                rows.append((baseline, name, *astuple(gap.interval), *test, count))
                 row_variants.append(variant)
         return self._with_keys(pd.DataFrame(rows, columns=list(_DIFFERENCE_COLUMNS), index=row_variants))
 
@@ -281,6 +320,28 @@ class Trials:
         for position in np.flatnonzero(is_undecided).tolist():
             gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
         return gaps
+
+    def _gaps_of_limits(self, metric: str, seeds: Any, baselines: Ints) -> dict[int, tuple[statistics.Difference, int]]:
+        """Return the differences that unfinished recoveries cannot reverse, with their numbers of pairs, by variant.
+
+        One side must be complete, and the lower limits of the other side must be higher. Longer recoveries would only
+        widen such a difference.
+        """
+        omissions = self.omissions(metric)
+        if not omissions.bounded.any():
+            return {}
+        limits = omissions.limits[:, seeds]
+        pairs = np.isfinite(limits - limits[baselines]).sum(axis=1)
+        compared = np.flatnonzero((baselines != np.arange(len(baselines))) & (pairs > 0))
+        exact = self.seed_independent[compared] & self.seed_independent[baselines[compared]]
+        gaps = statistics.paired_differences(limits[compared], limits[baselines[compared]], exact=exact)
+        is_complete = ~omissions.understated & ~omissions.lost.any(axis=1)
+        found = {}
+        for variant, gap in zip(compared.tolist(), gaps, strict=True):
+            slower, faster = (variant, baselines[variant]) if gap.interval.mean > 0 else (baselines[variant], variant)
+            if omissions.bounded[slower] and is_complete[faster] and gap.distinguishable:
+                found[variant] = gap, int(pairs[variant])
+        return found
 
     def differences_from(self, baseline: str | None, metric: str | None) -> pd.DataFrame:
         """Return `differences` from the variant with this name, by default the first."""

@@ -100,6 +100,7 @@ _INCIDENTS: Final = (
     _count("blocked_drains", "blocked drains", "Drains that did not finish because of a disruption budget"),
     _count("false_alarms", "false alarms", "Times that the failure detector suspected a node that was up"),
 )
+INCIDENTS: Final = tuple(metric.name for metric in _INCIDENTS)
 
 _WORKLOADS: Final = (
     MetricDefinition(
@@ -113,6 +114,18 @@ _WORKLOADS: Final = (
         "CPU demand above requests",
         "percent",
         "The share of the loads' CPU demand that exceeded the requests of the serving pods. Only with a load.",
+    ),
+    MetricDefinition(
+        "unavailable_after_start_mean",
+        "mean unavailable replicas after the first start",
+        "percent",
+        "`unavailable_mean` if the initial replicas count as serving while they start",
+    ),
+    MetricDefinition(
+        "overload_after_start_percent",
+        "CPU demand above requests after the first start",
+        "percent",
+        "The same for `overload_percent`",
     ),
     _count("rollouts_complete", "rollouts complete", "Rollouts that finished. Only with updates."),
     _count("rollouts_stuck", "rollouts stuck", "Rollouts that stopped making progress. Only with updates."),
@@ -133,6 +146,15 @@ _RECOVERY: Final = (
         "replica-seconds lost to failures",
         "replica-seconds",
         "The lost replicas, integrated over time, of all rows",
+    ),
+    MetricDefinition(
+        "recovery_mean_low",
+        "lower limit of the mean time to recover",
+        "s",
+        "The mean over all rows. An unfinished recovery counts with its elapsed time.",
+    ),
+    MetricDefinition(
+        "recovery_max_low", "lower limit of the longest time to recover", "s", "The maximum of the same quantity"
     ),
 )
 
@@ -393,6 +415,7 @@ _CAUSES: Final = {
 _HARMS: Final = {
     "cpu_throttled_percent": Outcome("overload", 1),
     "overload_percent": Outcome("overload", 1),
+    "overload_after_start_percent": Outcome("overload", 1),
     "recovery_mean": Outcome("recovery", 10),
     "lost_replica_seconds": Outcome("recovery", 10),
     "deadline_misses": Outcome("deadlines", 1),
@@ -412,6 +435,7 @@ _HARMS: Final = {
     "pending_p99": Outcome("delay", 10),
     "bounded_slowdown_mean": Outcome("delay", 0.1, is_harm=False),
     "unavailable_mean": Outcome("unavailability", 2),
+    "unavailable_after_start_mean": Outcome("unavailability", 2),
     "launches_failed": Outcome("launches", 1),
     "commit_latency_p50": Outcome("commit latency", 5, is_harm=False),
     "write_latency_median_ms": Outcome("commit latency", 1, is_harm=False),
@@ -433,6 +457,11 @@ OUTCOMES: Final = {
     name: outcome._replace(rank=rank)
     for rank, (name, outcome) in enumerate((_REPORTED | _CAUSES | _HARMS | _COSTS).items())
 }
+# The outcomes that include the first start of the workloads, and the same without it.
+AFTER_START: Final = {
+    "overload_percent": "overload_after_start_percent",
+    "unavailable_mean": "unavailable_after_start_mean",
+}
 # The members `featured`, `main_metrics` and `changed_metrics` keep the order of earlier releases. No text follows it.
 RELEASED_DEFAULTS: Final = {
     "sweep": (
@@ -448,7 +477,7 @@ DEFINITIONS: Final = {metric.name: metric for group in METRIC_GROUPS for metric 
 # The outcomes that a backtest copies from its runs, apart from those for which it has its own columns.
 BACKTEST_OUTCOMES: Final = tuple(
     DEFINITIONS[name]
-    for name in _CAUSES | _HARMS
+    for name in (*_CAUSES, *_HARMS, "recovery_mean_low")
     if name in DEFINITIONS
     and name not in (*RELEASED_DEFAULTS["backtest"], "pods_evicted", "pending_mean", "pending_p99")
 )

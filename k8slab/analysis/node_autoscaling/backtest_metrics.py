@@ -43,5 +43,6 @@ LABELS: Final[Mapping[str, tuple[str, str]]] = {
     "nodes_removed": ("nodes removed", "count"),
     "pods_never_placed": ("pods never scheduled", "count"),
     OVERLOAD: ("overload", "% of CPU demand"),
+    "overload_after_start_percent": ("overload after the first start", "% of CPU demand"),
     REQUESTED: ("mean CPU requested", "%"),
 }

@@ -13,7 +13,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU
 from k8slab.simulation.runtime.history import Resizes
-from k8slab.simulation.workloads.availability import ready_intervals, serving_intervals
+from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals, serving_intervals
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.usage import Load
 
@@ -32,10 +32,11 @@ class OverloadReporter(Reporter):
         return {} if overload is None else {OVERLOAD: (overload, "percent")}
 
 
-def overload_percent(world: World) -> float | None:
+def overload_percent(world: World, intervals: PodIntervals | None = None) -> float | None:
     """Return the percentage of CPU demand that exceeded the requests of the serving pods.
 
     Covers the workloads that have a load, unless their pods request no CPU. Returns None if there are none.
+    `intervals` replaces the times at which the pods served.
     """
     state = world.state
     loads = world.usage.loads_by_owner
@@ -48,7 +49,7 @@ def overload_percent(world: World) -> float | None:
     loads = {owner: load for owner, load in loads.items() if owner not in best_effort}
     if not loads:
         return None
-    serving = _serving_requests(world, cpu)
+    serving = _serving_requests(world, cpu, intervals or serving_intervals(world, ready_intervals(world)))
     total = excess = 0.0
     for owner, load in loads.items():
         own = serving[owners[serving["pod_row"].to_numpy()] == owner]
@@ -73,9 +74,8 @@ def _integration_points(load: Load | RecordedLoad, serving: pd.DataFrame, until_
     return edges_ns[:-1], np.diff(edges_ns) / SECOND_NS
 
 
-def _serving_requests(world: World, cpu: int) -> pd.DataFrame:
+def _serving_requests(world: World, cpu: int, intervals: PodIntervals) -> pd.DataFrame:
     """Return intervals whose amounts add up to the CPU request of each pod while it served."""
-    intervals = serving_intervals(world, ready_intervals(world))
     spans = pd.DataFrame({"pod_row": intervals.pod_rows, "start_ns": intervals.start_ns, "end_ns": intervals.end_ns})
     final = spans.assign(cpu_milli=world.state.pod_request[intervals.pod_rows, cpu])
     # The state has only a pod's last request, so each resize is subtracted from the time before it.

@@ -13,7 +13,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames.run_metrics import is_reported, outcome_of
-from k8slab.analysis.outcomes import MAX_OUTCOMES, choose_outcomes, shortened
+from k8slab.analysis.outcomes import MAX_OUTCOMES, VISIBLE_POINTS, choose_outcomes, shortened
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.replica_losses import CRASHED, Cause
 from k8slab.domain.instants import SECOND_NS
@@ -36,11 +36,15 @@ _SENTENCES: Final = {
     "pods_never_placed": "{} pod{s} {were} never scheduled.",
     "cpu_throttled_percent": "Throttling withheld {} of the CPU that pods wanted.",
     "overload_percent": "Pods were overloaded: {} of the CPU demand exceeded their requests.",
+    "overload_after_start_percent": (
+        "Pods were overloaded after their first start: {} of the CPU demand exceeded their requests."
+    ),
     "lost_gpu_hours": "Jobs lost {} GPU-hours of work.",
     "lost_cpu_hours": "Jobs lost {} core-hours of work.",
     "job_preemptions": "Jobs were preempted {} time{s}.",
     "total_wait_mean": "Jobs waited {} on average.",
     "unavailable_mean": "On average, {} of the replicas were unavailable.",
+    "unavailable_after_start_mean": "On average, {} of the replicas were unavailable, apart from their first start.",
 }
 
 Values = dict[str, float]
@@ -92,6 +96,7 @@ def _values(run: RunRecord) -> Values:
     if "cpu_throttled_percent" in value:
         # With `usage`, pods can use idle CPU above their requests, and only throttling harms them.
         value.pop("overload_percent", None)
+        value.pop("overload_after_start_percent", None)
     if value["pods_never_placed"] and _end_cut_off_the_waits(run):
         value["pods_never_placed"] = 0
     return value
@@ -121,7 +126,7 @@ def headline(run: RunRecord) -> str:
         # The pods that `_values` left out, because only the end of the run kept them from being scheduled.
         cut_off = int(run.built_in_metrics["pods_never_placed"][0] - value["pods_never_placed"])
         pending = f"{_were(cut_off, 'pod')} not yet scheduled at the end." if cut_off else ""
-        routine = [_waits(value, has_events=bool(lead or cut_off)), pending, _requests(value)]
+        routine = [_waits(value, has_events=bool(lead or cut_off)), pending, _first_start(value), _requests(value)]
     faults = [_recovery(run, value), _node_failures(run), _spot_interruptions(value), _container_failures(run, value)]
     # The user asked for what a reporter measures, so it comes first among the details.
     details = [*run.reporter_sentences, _measures(run), *faults, _rejections(run), arrivals, *routine]
@@ -137,13 +142,13 @@ def headline(run: RunRecord) -> str:
 
 
 def recovery_sentence(run: RunRecord) -> str:
-    """Say how long the recoveries took and how many never ended; empty if no failure took a replica."""
+    """Say how long the recoveries took and how many the end of the run cut off; empty if no failure took a replica."""
     value = {name: number for name, (number, _) in run.built_in_metrics.items()}
     completed = int(value.get("recoveries_completed", 0))
     unfinished = int(value.get("recoveries_unfinished", 0))
-    never = f"{counted(unfinished, 'workload')} did not recover"
+    ongoing = _ongoing_recoveries(run) if unfinished else ""
     if not completed:
-        return f"{never}." if unfinished else ""
+        return f"{ongoing}." if unfinished else ""
     mean, longest = (_rounded_duration(value[name]) for name in ("recovery_mean", "recovery_max"))
     if completed == 1:
         took = f"One recovery took {mean}" if unfinished else f"Recovery took {mean}"
@@ -151,7 +156,14 @@ def recovery_sentence(run: RunRecord) -> str:
         took = f"{completed:,} recoveries took {mean} each"
     else:
         took = f"{completed:,} recoveries took {mean} on average and at most {longest}"
-    return f"{took}, but {never}." if unfinished else f"{took}."
+    return f"{took}, but {ongoing}." if unfinished else f"{took}."
+
+
+def _ongoing_recoveries(run: RunRecord) -> str:
+    starts_s = run.recoveries.loc[run.recoveries["recovered_s"].isna(), "start_s"]
+    longest = _rounded_duration(run.until_ns / SECOND_NS - starts_s.min())
+    elapsed = longest if starts_s.min() == starts_s.max() else f"up to {longest}"
+    return f"{_were(len(starts_s), 'workload')} still recovering at the end, after {elapsed}"
 
 
 # -- Outcomes and faults ----------------------------------------------------------------------
@@ -285,6 +297,14 @@ def _waits(value: Values, *, has_events: bool) -> str:
         return "" if has_events else "Every pod was scheduled on arrival."
     p95, p99 = (format_metric(value[f"pending_{name}"], "s") for name in ("p95", "p99"))
     return f"The p95 wait time was {p95}, and the p99 wait time was {p99}."
+
+
+def _first_start(value: Values) -> str:
+    """Explain why the text does not give `overload_percent`."""
+    overload = value.get("overload_percent", 0.0)
+    if overload - value.get("overload_after_start_percent", overload) <= VISIBLE_POINTS:
+        return ""
+    return "The pods' first start is not counted as overload here; start_ready=True also removes it from the metrics."
 
 
 def _requests(value: Values) -> str:

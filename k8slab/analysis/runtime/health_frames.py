@@ -14,7 +14,13 @@ from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.health.detection import Detection, all_detectors, evaluate_detector, taint_evictions
-from k8slab.simulation.workloads.availability import CountSeries, ready_intervals, serving_intervals, workload_steps
+from k8slab.simulation.workloads.availability import (
+    CountSeries,
+    PodIntervals,
+    ready_intervals,
+    serving_intervals,
+    workload_steps,
+)
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 
 if TYPE_CHECKING:
@@ -102,18 +108,18 @@ def availability_frame(world: World) -> pd.DataFrame:
     )
 
 
-def unavailable_percent(parts: Sequence[Part], world: World) -> float | None:
+def unavailable_percent(parts: Sequence[Part], world: World, serving: PodIntervals | None = None) -> float | None:
     """Return the percentage of desired pod-seconds in which a replica was not serving.
 
     Covers Deployments and StatefulSets, and follows the replica counts that autoscalers set. Returns None if no
-    replicas were desired.
+    replicas were desired. `serving` replaces the times at which the pods served.
     """
     initial_replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
     if not initial_replicas:
         return None
     until_ns = world.clock.now()
     scaling = world.sink.columns("scaling")
-    serving = serving_intervals(world, ready_intervals(world))
+    serving = serving or serving_intervals(world, ready_intervals(world))
     missing_pod_ns = desired_pod_ns = 0
     scaling_rows = defaultdict(list)
     for row, name in enumerate(scaling["workload"].tolist()):

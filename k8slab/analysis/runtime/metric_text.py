@@ -12,8 +12,10 @@ from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
 
-# The metrics that leave out the recoveries that never ended, and the metric that counts such recoveries.
+# The metrics that leave out the recoveries that the end of a run cut off, and the metric that counts such recoveries.
 RECOVERY_TIMES: Final = ("recovery_mean", "recovery_max")
+# For each of them, the metric that counts those recoveries with their elapsed time.
+LOWER_LIMITS: Final = {metric: f"{metric}_low" for metric in RECOVERY_TIMES}
 UNFINISHED_RECOVERIES: Final = "recoveries_unfinished"
 # The words in the names of metrics that are never negative.
 _AMOUNTS: Final = frozenset({

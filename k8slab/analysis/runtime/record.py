@@ -65,6 +65,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.pod_autoscaling.reporter import RecommendationReporter
     from k8slab.analysis.raft.store_frames import StoreReporter
     from k8slab.analysis.runtime.descheduling_frames import DeschedulingReporter
+    from k8slab.analysis.runtime.first_start import FirstStartReporter
     from k8slab.analysis.runtime.health_frames import HealthReporter
     from k8slab.analysis.runtime.incident_counts import IncidentReporter
     from k8slab.analysis.runtime.recovery_frames import RecoveryReporter
@@ -91,6 +92,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         RecoveryReporter(),
         RecommendationReporter(),
         IncidentReporter(),
+        FirstStartReporter(),
     )
 
 

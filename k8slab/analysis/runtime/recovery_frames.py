@@ -58,12 +58,15 @@ class RecoveryReporter(Reporter):
         if not expects_failures and not len(frame):
             return {}
         times_s = frame["recovery_s"].dropna()
+        elapsed_s = frame["recovery_s"].fillna(run.until_ns / SECOND_NS - frame["start_s"])
         return {
             "recovery_mean": (float(times_s.mean()), "s"),
             "recovery_max": (float(times_s.max()), "s"),
             "recoveries_completed": (len(times_s), "count"),
             "recoveries_unfinished": (len(frame) - len(times_s), "count"),
             "lost_replica_seconds": (float(frame["lost_replica_s"].sum()), "replica-seconds"),
+            "recovery_mean_low": (float(elapsed_s.mean()), "s"),
+            "recovery_max_low": (float(elapsed_s.max()), "s"),
         }
 
     def sections(self, run: RunRecord) -> list[Section]:

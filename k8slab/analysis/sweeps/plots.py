@@ -274,7 +274,7 @@ def _mark_unfinished(ax: Axes, section: _Section, positions: Floats) -> list[Any
         ax.plot(position, 1.0, color=style.color(row), transform=ax.get_xaxis_transform(), **cross)
         ax.update_datalim([(position, 0.0)], updatey=False)
     ax.autoscale_view()
-    return ax.plot(x, mean, color=style.theme().ink, label="some never recovered", **cross)
+    return ax.plot(x, mean, color=style.theme().ink, label="some still recovering", **cross)
 
 
 def _shift(row: Any, rows: int) -> Any:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
 
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software, statistics_sentences
@@ -39,7 +41,7 @@ def answer(sweep: Sweep, metric: str | None) -> str:
         lead = [ranges_sentence(sweep, effects[:1], sweep.describe, f"{over_seeds} {NO_CLEAR_EFFECT}")]
     caveats = [sweep.failure_summary(), _unfinished(sweep)]
     if metric not in (*RECOVERY_TIMES, UNFINISHED_RECOVERIES):
-        caveats.insert(0, _never_recovered(sweep))
+        caveats.insert(0, _still_recovering(sweep))
 
     def write(count: int) -> str:
         others = ranges_sentence(sweep, effects[1:count], sweep.describe)
@@ -49,12 +51,13 @@ def answer(sweep: Sweep, metric: str | None) -> str:
     return shortened(write, len(effects))
 
 
-def _never_recovered(sweep: Sweep) -> str:
+def _still_recovering(sweep: Sweep) -> str:
     """Mention lasting outages, which the main metric may not show."""
     if sweep.kind != "run" or UNFINISHED_RECOVERIES not in sweep.metrics:
         return ""
     runs = int((sweep.frame[UNFINISHED_RECOVERIES] > 0).sum())
-    return f"In {runs:,} of {counted(len(sweep.frame), 'run')}, a workload did not recover." if runs else ""
+    share = f"{runs:,} of {counted(len(sweep.frame), 'run')}"
+    return f"In {share}, a workload was still recovering at the end." if runs else ""
 
 
 def _extremes(sweep: Sweep, metric: str) -> list[str]:
@@ -62,21 +65,27 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
     intervals = sweep.intervals(metric)
     number = NumberFormat(intervals)
     subject = subject_of(sweep, metric)
-    rows = intervals.assign(ranked=sweep.trials.omissions(metric).ranked).dropna(subset="mean")
-    rows = rows.sort_values("mean", kind="stable")
+    omissions = sweep.trials.omissions(metric)
+    rows = intervals.assign(
+        mean=sweep.trials.lower_limits(metric),
+        seeds=intervals["seeds"].mask(omissions.bounded, np.isfinite(omissions.limits).sum(axis=1)),
+        ranked=omissions.ranked,
+        is_limit=omissions.bounded,
+    )
+    rows = rows.dropna(subset="mean").sort_values("mean", kind="stable")
     if rows.empty:
         return [f"No run has a finite value for {subject}."]
     ranked = rows[rows["ranked"]]
     others = rows[~rows["ranked"]]
     mean = f"the {subject}" if subject.startswith("mean ") else f"the mean of {subject}"
     if ranked.empty:
-        opening = f"Over {_count_range(others['seeds'], 'seed')}, {mean} is {_mean_range(others['mean'], number)}"
+        opening = f"Over {_count_range(others['seeds'], 'seed')}, {mean} is {_mean_range(others, number)}"
         return [f"{opening}, but the means are incomplete and cannot be ranked." if sweep.grid else f"{opening}."]
     opening = f"Over {_count_range(ranked['seeds'], 'seed')}, {mean}"
     if ranked["seeds"].max() == 1:
         opening = f"With one seed, {subject}"
     lowest, highest = ranked.iloc[[0, -1]].itertuples()
-    low, high = (f"{number.cell(row)} with {sweep.describe(row.Index)}" for row in (lowest, highest))
+    low, high = (f"{_mean_text(row, number)} with {sweep.describe(row.Index)}" for row in (lowest, highest))
     if lowest.mean != highest.mean:
         result = f"ranges from {low} to {high}"
     elif len(ranked) > 1:
@@ -89,7 +98,7 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
     if others.empty:
         return [f"{opening} {result}."]
     names = sweep.describe(others.index[0]) if len(others) == 1 else f"{len(others):,} combinations"
-    values = f"{_mean_range(others['mean'], number)} over {_count_range(others['seeds'], 'run')}"
+    values = f"{_mean_range(others, number)} over {_count_range(others['seeds'], 'run')}"
     return [f"{opening} {result}.", f"Not ranked: {names}, with {values}."]
 
 
@@ -98,8 +107,13 @@ def _count_range(counts: pd.Series, noun: str) -> str:
     return most if counts.min() == counts.max() else f"{counts.min():,} to {most}"
 
 
-def _mean_range(means: pd.Series, number: NumberFormat) -> str:
-    return " to ".join(dict.fromkeys([number(means.min()), number(means.max())]))
+def _mean_text(row: Any, number: NumberFormat) -> str:
+    return f"at least {number(row.mean)}" if row.is_limit else number.cell(row)
+
+
+def _mean_range(rows: pd.DataFrame, number: NumberFormat) -> str:
+    amounts = " to ".join(dict.fromkeys([number(rows["mean"].min()), number(rows["mean"].max())]))
+    return f"at least {amounts}" if rows["is_limit"].any() else amounts
 
 
 def _unfinished(sweep: Sweep) -> str:

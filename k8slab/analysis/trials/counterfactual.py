@@ -158,10 +158,12 @@ def answer(result: Counterfactual) -> str:
 def _change_text(result: Counterfactual, metric: str) -> str:
     """Give the mean of a metric on both sides, with what each mean leaves out."""
     trials = result.trials if metric in result.trials.metrics else result._outcome_trials
-    means = trials.intervals(metric)["mean"]
+    means = trials.lower_limits(metric)
     texts = [format_metric(mean, result._unit_of(metric)) if math.isfinite(mean) else "none" for mean in means]
     if texts[0] == texts[1]:  # the unit's usual decimals hide the change
         texts = [f"{mean:.4g}\u00a0{unit_symbol(result._unit_of(metric))}".rstrip() for mean in means]
+    is_limit = trials.omissions(metric).bounded
+    texts = [f"at least {text}" if bounded else text for text, bounded in zip(texts, is_limit, strict=True)]
     marks = omission_marks(trials, metric)
     first, second = (f"{text} ({mark})" if mark else text for text, mark in zip(texts, marks, strict=True))
     return f"the {metric_label(metric)} from {first} to {second}"

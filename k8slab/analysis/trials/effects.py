@@ -25,6 +25,7 @@ _SUBJECTS: Final = {
     "messages": "mean number of messages",
     "evictions": "mean number of evictions",
     "unavailable_mean": "mean share of unavailable replicas (%)",
+    "unavailable_after_start_mean": "mean share of unavailable replicas after the first start (%)",
     "response_time_missed_percent": "share of requests that miss the response time goal (%)",
     "jain_slowdown": "fairness between tenants (Jain's index)",
 }
@@ -93,12 +94,14 @@ def ranges_sentence(
     for metric, _ in effects:
         intervals = result.trials.intervals(metric)
         number = NumberFormat(intervals)
-        means = intervals["mean"][result.trials.omissions(metric).ranked]
+        omissions = result.trials.omissions(metric)
+        means = result.trials.lower_limits(metric)[omissions.ranked]
         if means.empty:
             clauses.append(f"the means of {result.heading(metric)} are incomplete and cannot be ranked")
             continue
         ends = dict.fromkeys([int(means.idxmin()), int(means.idxmax())])
-        texts = [number(means[end]) + (f" with {describe(end)}" if describe(end) else "") for end in ends]
+        amounts = {end: ("at least " if omissions.bounded[end] else "") + number(means[end]) for end in ends}
+        texts = [amount + (f" with {describe(end)}" if describe(end) else "") for end, amount in amounts.items()]
         outcome = outcome_of(metric)
         if outcome and outcome.higher_is_better:
             texts.reverse()

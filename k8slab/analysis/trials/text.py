@@ -41,25 +41,34 @@ def omission_marks(trials: Trials, metric: str) -> list[str]:
         total = len(trials.seeds) if trials.pairwise else int(runs.sum())
         parts = [f"{used.sum():,} of {total:,} runs"] if 0 < used.sum() < total else []
         if unfinished.any():
-            parts.append(f"{unfinished.sum():,} never recovered")
+            parts.append(f"{unfinished.sum():,} still recovering")
         marks.append(", ".join(parts))
     return marks
 
 
-def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], str], subject: str = "") -> list[str]:
+def omission_sentences(
+    trials: Trials, metric: str, describe: Callable[[int], str], subject: str = "", *, as_limits: bool = True
+) -> list[str]:
     """Say which recoveries and runs the means leave out, apart from failed runs, which an experiment reports itself.
 
-    describe : gives the name of the variant with this number
-    subject  : the name of the metric, if the sentence before does not have it
+    describe  : gives the name of the variant with this number
+    subject   : the name of the metric, if the sentence before does not have it
+    as_limits : whether the text gives `Trials.lower_limits`, as answers do. Tables give the means
     """
     omissions = trials.omissions(metric)
     sentences = []
     if omissions.unfinished.any():
         where = _where(trials, omissions.unfinished.sum(axis=1), describe)
-        sentences.append(f"{_unfinished_text(int(omissions.unfinished.sum()), where)} left out.")
+        count = int(omissions.unfinished.sum())
+        if as_limits and omissions.bounded[omissions.unfinished.any(axis=1)].all():
+            ending = "its run, and counts with its" if count == 1 else "their runs, and count with their"
+            subject_text = f"1 recovery{where} was" if count == 1 else f"{count:,} recoveries{where} were"
+            sentences.append(f"{subject_text} still under way at the end of {ending} elapsed time.")
+        else:
+            sentences.append(f"{_unfinished_text(count, where)} left out.")
     # The masks of `omissions` have a row per variant and a column per seed.
-    lacking = (omissions.missing | omissions.infinite).sum(axis=1)
-    # A variant without a mean because it never recovered needs no second sentence.
+    lacking = ((omissions.missing & ~omissions.cut_off) | omissions.infinite).sum(axis=1)
+    # A variant without a mean because no recovery ended needs no second sentence.
     lacking[omissions.unfinished.any(axis=1) & ~omissions.used.any(axis=1)] = 0
     if lacking.any():
         runs = counted(int(omissions.runs[lacking > 0].sum()), "run")
@@ -83,7 +92,9 @@ def omission_cautions(result: TrialResult, metrics: Iterable[str]) -> list[str]:
     return [
         sentence
         for metric in metrics
-        for sentence in omission_sentences(result.trials, metric, names.__getitem__, result.heading(metric))
+        for sentence in omission_sentences(
+            result.trials, metric, names.__getitem__, result.heading(metric), as_limits=False
+        )
     ]
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from copy import deepcopy
 from functools import cached_property
 from pathlib import Path
@@ -12,10 +12,11 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.frames.run_metrics import RELEASED_DEFAULTS, definition_of, outcome_of
+from k8slab.analysis.frames.run_metrics import AFTER_START, INCIDENTS, RELEASED_DEFAULTS, definition_of, outcome_of
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, omitted_wait_sentence, waits_again
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import run_methods
+from k8slab.analysis.runtime.metric_text import LOWER_LIMITS
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials import counterfactual as text
 from k8slab.analysis.trials.effects import Effect
@@ -44,6 +45,8 @@ if TYPE_CHECKING:
 Pair = tuple["Metrics", "Metrics"]
 # The columns of the pods whose differences `pods` reports.
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
+# These metrics restate others, and mostly change with them. The lists of metrics leave them out; `frame` has them.
+_RESTATEMENTS: Final = (*AFTER_START.values(), *LOWER_LIMITS.values())
 
 
 def span_of(run: Run) -> str:
@@ -252,12 +255,17 @@ class Counterfactual(TrialResult):
             is_minor = row.metric.endswith("_told") or row.metric in partial_waits
             return row.verdict not in ("higher", "lower"), is_minor, leading_position, -size
 
-        return [str(row.metric) for row in sorted(rows.itertuples(), key=rank)]
+        changed = [str(row.metric) for row in sorted(rows.itertuples(), key=rank)]
+        return [name for name in changed if not self._is_built_in_among(name, _RESTATEMENTS)]
+
+    def _is_built_in_among(self, metric: str, names: Container[str]) -> bool:
+        return metric.removeprefix(DISPLACED) in names and metric not in self.base.custom_metrics
 
     @property
     def main_metrics(self) -> list[str]:
-        """`changed_metrics`, followed by the other metrics except the counts of events."""
-        others = (name for name in self.trials.metrics if not name.endswith("_told"))
+        """`changed_metrics`, followed by the other metrics except the counts of events and incidents."""
+        others = [name for name in self.trials.metrics if not name.endswith("_told")]
+        others = [name for name in others if not self._is_built_in_among(name, (*_RESTATEMENTS, *INCIDENTS))]
         return list(dict.fromkeys([*self.changed_metrics, *others]))
 
     def heading(self, metric: str) -> str:

@@ -17,7 +17,8 @@ def test_text_leads_with_an_outage_of_all_nodes():
     outage = sim.ListedFailures(events=[{"at": "10m", "duration": "50m", "node": name} for name in "abcdef"])
     run = k8slab.Simulation(nodes("abcdef"), web(replicas=12, startup=0), faults=[outage]).run("1h", progress=False)
     assert plain(run).startswith(
-        "6 nodes failed at 10m; 1 workload did not recover. On average, 83.3 % of the replicas were unavailable."
+        "6 nodes failed at 10m; 1 workload was still recovering at the end, after 50m. "
+        "On average, 83.3 % of the replicas were unavailable."
     )
     assert "Every pod was scheduled" not in run.text
 
@@ -29,7 +30,7 @@ def test_quiet_run_mentions_no_event():
 
 def test_unfinished_recovery_is_named_beside_the_time_of_the_others():
     run = incident([DOWN], [web(), sim.StatefulSet("db", {"cpu": 1}, replicas=3)])
-    assert re.search(r"one recovery took 6m[ \ds]*, but 1 workload did not recover\.", run.text)
+    assert re.search(r"one recovery took 6m[ \ds]*, but 1 workload was still recovering", run.text)
 
 
 def test_heavy_overload_comes_before_a_brief_failure():
@@ -77,9 +78,9 @@ def test_random_runs_name_exactly_the_events_that_happened():
             r"nodes? failed": (is_node_fault & (faults["fault"] != "spot")).any(),
             "Spot interruptions": (faults["fault"] == "spot").any(),
             "crashed": (faults["fault"] == "Error").any(),
-            "did not recover": recoveries["recovered_s"].isna().any(),
+            "still recovering": recoveries["recovered_s"].isna().any(),
             r"ecover(y|ies) took": recoveries["recovered_s"].notna().any(),
-            "overloaded": run.metrics["overload_percent"][0] >= 1,
+            "overloaded": run.metrics["overload_after_start_percent"][0] >= 1,
             "job failed": outcomes.isin(["failed", "removed"]).any(),
         }
         for phrase, expected in happened.items():

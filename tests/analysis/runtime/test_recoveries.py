@@ -177,7 +177,7 @@ def test_loaded_run_has_the_same_recoveries_text_and_report(tmp_path):
     assert loaded.text == run.text
     report = loaded.to_html(tmp_path / "report.html").read_text(encoding="utf-8")
     assert "Time to recover, by phase" in report
-    assert report.count("but 1 workload did not recover") == 2
+    assert report.count("but 1 workload was still recovering at the end") == 2
 
 
 def test_custom_frame_of_the_same_name_does_not_hide_the_recoveries():
@@ -197,19 +197,19 @@ def outage(cpu, seed):
 @pytest.mark.long
 def test_sweep_marks_the_recoveries_that_its_means_leave_out():
     result = k8slab.sweep(outage, {"cpu": [1, 4]}, seeds=2, workers=1, progress=False)
-    assert result.answer("recovery_mean").endswith("2 unfinished recoveries with cpu=4 are left out.")
+    assert result.answer("recovery_mean").endswith("end of their runs, and count with their elapsed time.")
     assert result.leading_metrics[0] == "recoveries_unfinished"
-    assert result.answer("pending_p95").endswith("In 2 of 4 runs, a workload did not recover.")
-    assert result.table("recovery_mean").iloc[1, 1] == "n/a; 2 never recovered"
+    assert result.answer("pending_p95").endswith("In 2 of 4 runs, a workload was still recovering at the end.")
+    assert result.table("recovery_mean").iloc[1, 1] == "n/a; 2 still recovering"
     for plot in (result.plot.line, result.plot.means):
         ax = plot("recovery_mean", ax=Figure().subplots())
         assert "2 unfinished recoveries are left out." in " ".join(ax.texts[-1].get_text().split())
 
 
-def test_counterfactual_marks_the_side_that_never_recovered():
+def test_counterfactual_marks_the_side_that_was_still_recovering():
     repaired = sim.ListedFailures(events=[{**DOWN, "duration": 10}])
     result = incident([DOWN], web(cpu=4)).counterfactual(faults=[repaired], progress=False)
-    assert result.table("recovery_mean").iloc[0, 1:3].tolist() == ["- (1 never recovered)", "30s"]
+    assert result.table("recovery_mean").iloc[0, 1:3].tolist() == ["- (1 still recovering)", "30s"]
 
 
 def shortfalls(run, workload, desired):

@@ -141,7 +141,7 @@ def recoveries(run: RunRecord, ax: Axes | None = None) -> Axes:
     if is_open.any():
         ends = edges[is_open, -1]
         markers = ax.plot(
-            ends, positions[is_open], ">", color=style.theme().ink, label="never recovered", clip_on=False
+            ends, positions[is_open], ">", color=style.theme().ink, label="still recovering", clip_on=False
         )
     columns = shown["workload"], shown["cause"], shown["start_s"]
     ax.set_yticks(positions, [_recovery_label(*row) for row in zip(*columns, strict=True)])
@@ -151,7 +151,7 @@ def recoveries(run: RunRecord, ax: Axes | None = None) -> Axes:
     if len(shown) < len(frame):
         note += f" The {len(shown)} worst of {len(frame):,} recoveries."
     if unfinished := int(frame["recovered_s"].isna().sum()):
-        note += f" {unfinished:,} never recovered."
+        note += f" {unfinished:,} still recovering at the end."
     return style.finish(ax, "Time to recover", f"Time since the failure began ({unit})", "", note=note, grid="x")
 
 

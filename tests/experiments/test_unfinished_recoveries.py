@@ -1,0 +1,89 @@
+"""A recovery that the end of its run cuts off counts with its elapsed time, as a lower limit."""
+
+import math
+
+import pytest
+
+import k8slab
+from k8slab import simulation as sim
+
+QUIET = {"workers": 1, "progress": False}
+
+
+def compare(first, second):
+    """Sweep two settings, each of which maps a seed to the completed recoveries and the elapsed times of the others."""
+
+    def measure(setting, seed):
+        completed, elapsed = {"first": first, "second": second}[setting](seed)
+        return {
+            "recovery_mean": sum(completed) / len(completed) if completed else math.nan,
+            "recoveries_unfinished": len(elapsed),
+            "recovery_mean_low": sum(completed + elapsed) / len(completed + elapsed),
+        }
+
+    result = k8slab.sweep(measure, {"setting": ["first", "second"]}, seeds=8, **QUIET)
+    return result.answer("recovery_mean"), result.differences(metric="recovery_mean")
+
+
+def fast(seed):
+    return [100 + seed], []
+
+
+def slow_and_cut_off_once(seed):
+    return [400 + seed], [200] if seed == 0 else []
+
+
+def test_slower_setting_keeps_its_rank():
+    text, differences = compare(fast, slow_and_cut_off_once)
+    assert differences[["difference", "verdict"]].to_numpy().tolist() == [[300 - 100 / 8, "higher"]]
+    assert "to at least 391.0 with setting=second" in text
+    assert "1 recovery with setting=second was still under way" in text
+
+
+def test_slower_baseline_keeps_its_rank():
+    _, differences = compare(slow_and_cut_off_once, fast)
+    assert differences["verdict"].tolist() == ["lower"]
+
+
+def test_setting_that_never_recovers_loses_once_it_has_taken_longer():
+    text, differences = compare(fast, lambda seed: ([], [900 + seed]))
+    assert differences[["difference", "verdict", "pairs"]].to_numpy().tolist() == [[800, "higher", 8]]
+    assert "to at least 903.5 with setting=second" in text
+
+
+def test_setting_cannot_win_by_failing():
+    text, differences = compare(fast, lambda seed: ([10 + seed], [20] if seed == 0 else []))
+    assert differences["verdict"].tolist() == ["not distinguishable"]
+    assert "Not ranked: setting=second, with at least" in text
+
+
+def test_settings_that_were_both_cut_off_are_not_ranked():
+    text, differences = compare(lambda seed: ([100 + seed], [5] if seed == 1 else []), slow_and_cut_off_once)
+    assert differences["verdict"].tolist() == ["not distinguishable"]
+    assert "cannot be ranked" in text
+
+
+def outage(timeout_s, seed=0):
+    cluster = k8slab.Cluster.from_frame({"node": list("abc"), "cpu": 8, "memory": "32Gi"})
+    toleration = f"node.kubernetes.io/unreachable:NoExecute@{timeout_s}"
+    web = sim.Deployment("web", {"cpu": 1}, replicas=3, tolerations=[toleration])
+    events = [{"at": 60 + seed, "node": "a"}, *([{"at": 480, "node": "b"}] if seed == 0 else [])]
+    simulation = k8slab.Simulation(cluster, web, faults=[sim.ListedFailures(events=events)], seed=seed)
+    return simulation.run("10m", progress=False)
+
+
+def test_run_gives_the_elapsed_time_of_an_unfinished_recovery():
+    run = outage(300)
+    completed_s = run.recoveries["recovery_s"][0]
+    limits = [run.metrics[name][0] for name in ("recovery_mean", "recovery_mean_low", "recovery_max_low")]
+    assert limits == [completed_s, (completed_s + 120) / 2, completed_s]
+    assert "1 workload was still recovering at the end, after 2m" in run.text
+
+
+@pytest.mark.long
+def test_late_failure_does_not_void_a_sweep():
+    result = k8slab.sweep(outage, {"timeout_s": [30, 300]}, seeds=7, **QUIET)
+    assert result.frame["recoveries_unfinished"].sum() == 1
+    assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
+    assert "at least" in result.text
+    assert "difference is significant." in result.text
