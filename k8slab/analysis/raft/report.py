@@ -53,11 +53,11 @@ def elections_report(result: Elections) -> str:
     """Return the report of independent elections."""
     has_times = np.isfinite(result.time).any()
     lead = embed_plot(result.plot.cdf, _HEIGHT, "Election time") if has_times else None
-    facts = {
-        **_quantiles(result),
-        "time with a usable leader": f"{100 * result.served_share.mean():.2f} %",
-        "elections started per trial": f"{result.candidacies.mean():,.2f}",
-    }
+    # A trial that ends with its election says nothing about availability.
+    facts = (
+        _quantiles(result) if has_times else {"time with a usable leader": f"{100 * result.served_share.mean():.2f} %"}
+    )
+    facts["elections started per trial"] = f"{result.candidacies.mean():,.2f}"
     methods = f"We simulated {counted(len(result.time), 'independent trial')} of a leader election. {_TIMES}"
     settings = {**_fields(result.setup), "seed": str(result.seed)}
     return _page("Raft elections", result.text, lead, facts, [], methods=methods, settings=settings)
