@@ -37,7 +37,7 @@ _SENTENCES: Final = {
     "cpu_throttled_percent": "Throttling withheld {} of the CPU that pods wanted.",
     "overload_percent": "Pods were overloaded: {} of the CPU demand exceeded their requests.",
     "overload_after_start_percent": (
-        "Pods were overloaded after their first start: {} of the CPU demand exceeded their requests."
+        "Pods were overloaded: {} of the CPU demand exceeded their requests, apart from their first start."
     ),
     "lost_gpu_hours": "Jobs lost {} GPU-hours of work.",
     "lost_cpu_hours": "Jobs lost {} core-hours of work.",

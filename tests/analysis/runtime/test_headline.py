@@ -35,7 +35,8 @@ def test_unfinished_recovery_is_named_beside_the_time_of_the_others():
 
 def test_heavy_overload_comes_before_a_brief_failure():
     run = incident([{**DOWN, "duration": 10}], web(load=sim.Load(cpu=12, swing=0)))
-    assert re.match(r"Pods were overloaded: 7\d\.\d % of the CPU demand exceeded their requests\. 1 node", plain(run))
+    assert re.match(r"Pods were overloaded: 7\d\.\d % of the CPU demand exceeded their requests", plain(run))
+    assert "first start. 1 node" in plain(run)
 
 
 def test_lost_replicas_are_named_if_no_node_failed():
