@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from matplotlib.axes import Axes
 
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.plot_namespace import PlotNamespace, bind
 from k8slab.analysis.scheduling.comparison_plots import (
     allocation_curve,
@@ -37,6 +38,7 @@ class PlacementPlots(PlotNamespace):
     packing = bind(packing)
     heatmap = bind(heatmap)
 
+    @shares_axes
     def utilization(self, ax: Axes | None = None) -> Axes:
         """Plot the cumulative distribution of node utilization, with one line per resource.
 
@@ -52,6 +54,7 @@ class PlacementPlots(PlotNamespace):
         """
         return utilization_distribution(self._result, ax=ax)
 
+    @shares_axes
     def stranding(self, ax: Axes | None = None) -> Axes:
         """Plot the cumulative distribution of stranded capacity per node, with one line per resource.
 
@@ -74,7 +77,7 @@ class PlacementPlots(PlotNamespace):
 class ComparisonPlots(TrialPlots):
     """The plots of a comparison, available as `comparison.plot`."""
 
-    allocation = bind(allocation_curve)
+    allocation = shares_axes(bind(allocation_curve))
     policies = bind(policy_comparison)
     stranding = bind(stranding_comparison)
 

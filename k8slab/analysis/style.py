@@ -45,6 +45,8 @@ EMBEDDED_FONTS: Final[dict[Any, Any]] = {"pdf.fonttype": 42, "ps.fonttype": 42}
 # The ids of the artists that `save_figure` removes or moves.
 SUBTITLE = "k8slab-subtitle"
 SIDE_LEGEND = "k8slab-legend"
+# The id of a text within the axes that describes one result.
+REMARK = "k8slab-remark"
 
 # resource -> (divisor from the stored unit, display unit)
 _DISPLAY_UNITS: Final = {"cpu": (1000.0, "cores"), "gpu": (1000.0, "GPUs"), "pods": (1.0, "pods")}
@@ -356,6 +358,11 @@ def show_literally(*texts: Text) -> None:
         text.set_parse_math(False)
 
 
+def has_label(artist: Any) -> bool:
+    """Return whether an artist was given a label for the legend."""
+    return not _AUTOMATIC_LABEL.fullmatch(artist.get_label() or "")
+
+
 def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> None:
     """Add a legend where it cannot cover data: to the right of the axes, or below them in a narrow panel.
 
@@ -370,9 +377,7 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
     """
     if handles is None:
         artists: list[Any] = [child for child in ax.get_children() if not isinstance(child, Axis)]
-        handles = [
-            artist for artist in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(artist.get_label() or "")
-        ]
+        handles = [artist for artist in artists + ax.containers if has_label(artist)]
     panel = panel_inches(ax)
     size = 9 * _font_scale(ax)
     place: dict[str, Any] = {"loc": "upper left", "bbox_to_anchor": (1.01, 1.0)}

@@ -238,6 +238,7 @@ def rescheduling_frames() -> dict[str, Any]:
     found = k8slab.removable_nodes(placed, bare_pods_move=True, progress=False)
     return {
         **{f"run_{name}": run.frames[name] for name in ("descheduling", "descheduled")},
+        "run_loads": run.simulation.replaced(loads={"web": k8slab.simulation.Load(cpu=2)}).run("1m").frames.loads,
         "run_recommendations": sized.frames.recommendations,
         "recommendations": VerticalRecommender(1, 1).recommend().to_frame(["web"]),
         "removable_nodes": found.frame,

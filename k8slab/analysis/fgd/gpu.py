@@ -17,6 +17,7 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
+from k8slab.analysis.overlays import shares_axes
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.plugins import GpuDevices
 
@@ -147,6 +148,7 @@ _CURVES: Final = {
 _MAX_SHAPES: Final = 12
 
 
+@shares_axes
 def gpu_curve(placements: Mapping[str, Placement], column: str = "fragmented_percent", ax: Axes | None = None) -> Axes:
     """Plot a column of `gpu_curves` against arrived demand, with one line per placement.
 

@@ -102,6 +102,13 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
         Column("upper_memory_bytes", "int64", "bytes", "upper bound: a larger memory request should be lowered"),
         Column("uncapped_memory_bytes", "int64", "bytes", "memory target without min_allowed and max_allowed"),
     ),
+    # Run.frames.loads, in a run with a load: one row per workload and change, of about 2,000 sample times.
+    "run_loads": (
+        Column("time_ns", "int64", "ns", "simulated time"),
+        Column("workload", "string", "", "workload name"),
+        Column("load_cpu_milli", "int64", "milli", "CPU demand of the whole workload"),
+        Column("load_replicas", "float64", "count", "demand divided by the mean CPU request of a serving replica"),
+    ),
     # Run.frames.node_scaling: one row per node autoscaler action and per node that joined.
     "run_node_scaling": (
         Column("time_ns", "int64", "ns", "simulated time"),

@@ -180,8 +180,8 @@ def shares(run: RunRecord, ax: Axes | None = None) -> Axes:
     """Plot the dominant share of the largest tenants over time."""
     _require_jobs(run.frames.jobs)
     curves = run.frames.share_curves
-    edges, unit = scale_time_axis(np.array(curves.edges_ns[:-1]), np.array(curves.edges_ns[1:]))
     ax = style.new_axes(ax, 9.0, 4.0)
+    edges, unit = scale_time_axis(np.array(curves.edges_ns[:-1]), np.array(curves.edges_ns[1:]), ax)
     for position, (name, percent) in enumerate(curves.largest):
         ax.stairs(percent, edges, baseline=None, label=name, linewidth=1.4, **style.line(position))
     if curves.others:

@@ -8,6 +8,7 @@ import numpy as np
 
 from k8slab.analysis import style
 from k8slab.analysis.node_autoscaling.backtest_text import drawbacks, elasticity_reporters
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.plot_namespace import bind
 from k8slab.analysis.trials.plots import TrialPlots
@@ -67,6 +68,7 @@ def _name(result: Backtest, metric: str) -> str:
     return result.heading(metric).partition(" (")[0]
 
 
+@shares_axes
 def pareto(result: Backtest, x: str | None = None, y: str = "cost", ax: Axes | None = None) -> Axes:
     """Plot two metrics, with a point per run, a larger point per mean, and the Pareto front.
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 import pandas as pd
 
 from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD
-from k8slab.analysis.runtime.reporter import Metrics, Reporter
+from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU
+from k8slab.simulation.pod_autoscaling.scaling_record import SAMPLES
 from k8slab.simulation.runtime.history import Resizes
 from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals, serving_intervals
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
@@ -22,10 +24,14 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 _STEP_NS: Final = 5 * SECOND_NS
+_LOADS: Final = "loads"
 
 
 class OverloadReporter(Reporter):
-    """Reports the overload of runs in which a workload has a load."""
+    """Reports the loads and the overload of runs in which a workload has a load."""
+
+    def frames(self, run: RunRecord) -> Frames:
+        return {_LOADS: partial(loads_frame, run.world)} if run.world.usage.loads_by_owner else {}
 
     def metrics(self, run: RunRecord) -> Metrics:
         overload = overload_percent(run.world)
@@ -72,6 +78,36 @@ def _integration_points(load: Load | RecordedLoad, serving: pd.DataFrame, until_
     changes_ns = np.concatenate([steps_ns, serving["start_ns"], serving["end_ns"]])
     edges_ns = np.unique(np.append(changes_ns.clip(0, until_ns), [0, until_ns]))
     return edges_ns[:-1], np.diff(edges_ns) / SECOND_NS
+
+
+def loads_frame(world: World) -> pd.DataFrame:
+    """Return the load of each workload that has one, at the sample times at which it differs from the one before."""
+    intervals = serving_intervals(world, ready_intervals(world))
+    serving = _serving_requests(world, world.state.schema.index(CPU), intervals)
+    pods = pd.DataFrame({"pod_row": intervals.pod_rows, "start_ns": intervals.start_ns, "end_ns": intervals.end_ns})
+    owners = world.state.pod_owner
+    until_ns = max(world.clock.now(), 1)
+    at_ns = np.arange(0, until_ns, max(until_ns // SAMPLES, SECOND_NS))
+    parts = []
+    for owner, load in world.usage.loads_by_owner.items():
+        requested = _sum_at(serving[owners[serving["pod_row"].to_numpy()] == owner], at_ns)
+        replicas = _sum_at(pods[owners[pods["pod_row"].to_numpy()] == owner].assign(cpu_milli=1), at_ns)
+        # While no replica serves, the last known request applies, or else the first.
+        request = (pd.Series(requested).where(requested > 0) / replicas).ffill().bfill()
+        demand = load.at(at_ns).astype(np.int64)
+        rows = pd.DataFrame({"time_ns": at_ns, "workload": world.workloads.names[owner], "load_cpu_milli": demand})
+        rows["load_replicas"] = demand / request
+        parts.append(rows[(rows["load_cpu_milli"].diff() != 0) | (request.diff().abs() > 0)])
+    return pd.concat(parts, ignore_index=True)
+
+
+def loads_of(run: RunRecord, workload: str) -> pd.DataFrame:
+    """Return a workload's rows of the frame `loads` that have a value in replicas, for a new or a loaded run."""
+    frame = run.frames._built_in(_LOADS) if _LOADS in run.frames else pd.DataFrame()
+    # In a run without the built-in frame, the name may belong to a custom frame.
+    if not {"time_ns", "workload", "load_replicas"} <= set(frame):
+        return pd.DataFrame()
+    return frame[frame["workload"] == workload].dropna()
 
 
 def _serving_requests(world: World, cpu: int, intervals: PodIntervals) -> pd.DataFrame:

@@ -19,6 +19,7 @@ from matplotlib.ticker import LogLocator, MaxNLocator, NullLocator
 
 from k8slab._suggestions import SuggestsNames
 from k8slab.analysis import style
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.raft.animation import Animation, animate
 from k8slab.errors import InputError
 from k8slab.simulation.raft.durations import accepts_durations
@@ -123,6 +124,7 @@ class LabPlots(SuggestsNames):
         """
         return log_picture(self._run, ax=ax)
 
+    @shares_axes
     def latency(self, ax: Axes | None = None) -> Axes:
         """Plot the cumulative distribution of client write latency.
 
@@ -194,15 +196,14 @@ class DistributionPlots(SuggestsNames):
         self._quantity = quantity
         self._label = label
 
-    def cdf(self, ax: Axes | None = None, *, label: str | None = None) -> Axes:
+    @shares_axes
+    def cdf(self, ax: Axes | None = None) -> Axes:
         """Plot the cumulative distribution of the times. Trials that reached the horizon keep it below 100 %.
 
         Parameters
         ----------
         ax : matplotlib.axes.Axes, optional
             The axes to draw on, such as those of another result. Defaults to a new figure.
-        label : str, optional
-            The name of the curve. Defaults to the size of the cluster.
 
         Returns
         -------
@@ -214,7 +215,7 @@ class DistributionPlots(SuggestsNames):
         InputError
             If all trials reached the horizon.
         """
-        curves = {label or self._label: self._result}
+        curves = {self._label: self._result}
         return distribution_plot(curves, title=self._quantity, x=f"{self._quantity} (ms)", ax=ax)
 
     __call__ = cdf
@@ -575,6 +576,7 @@ _METRIC_LABELS: Final = {
 }
 
 
+@shares_axes
 def ablation_plot(ablation: Ablation, metric: str = "unserved_percent", ax: Axes | None = None) -> Axes:
     """Plot a metric against the fault level, with one line and 95% confidence band per configuration."""
     # This call only checks the name of the metric.

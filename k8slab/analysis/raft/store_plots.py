@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.lines import Line2D
-from matplotlib.patches import Patch
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
@@ -45,10 +44,10 @@ def store(run: RunRecord, ax: Axes | None = None) -> Axes:
         raise InputError("nothing to plot: the run has no store; pass store=Store() to Simulation")
     commits = run.frames["commits"]
     spans = run.frames["leaderless"]
-    edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    ax = style.new_axes(ax, 9.0, 4.2)
+    edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]), ax)
     # The factor from nanoseconds to the unit of the time axis.
     unit = edges[-1] / run.until_ns
-    ax = style.new_axes(ax, 9.0, 4.2)
     handles: list[Any] = []
     sparse = len(commits) <= _MAX_OPAQUE_POINTS
     for position, (name, rows) in enumerate(commits.groupby("controller")):
@@ -67,7 +66,8 @@ def store(run: RunRecord, ax: Axes | None = None) -> Axes:
         # An election takes 1 to 2 s, so in a run of days only the edge line makes it visible.
         ax.axvspan(row.start_ns * unit, row.end_ns * unit, color=style.color(3), alpha=0.4, linewidth=1.0)
     if len(spans):
-        handles.append(Patch(color=style.color(3), alpha=0.4, label="no leader"))
+        handles.append(ax.patches[-1])
+        handles[-1].set_label("no leader")
     if handles:
         style.legend(ax, "Controller", handles)
         for handle in _legend_handles(ax):

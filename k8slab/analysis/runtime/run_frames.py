@@ -112,7 +112,7 @@ class PodAutoscalingReporter(Reporter):
         steps = run.frames.scaling
         counts = steps[steps["desired"] != steps["replicas"]]["autoscaler"].value_counts()
         names = sorted(set(run.frames.autoscaling["autoscaler"]), key=lambda name: (-counts.get(name, 0), name))
-        text = "Desired and ready replicas, and the metrics that drive scaling."
+        text = "Desired and serving replicas, and the metrics that drive scaling."
         if len(names) > _MAX_AUTOSCALERS:
             text += f" The {_MAX_AUTOSCALERS} most active of {len(names)} autoscalers are shown."
         shown = {f"Autoscaler {name} over time": partial(autoscaling, run, name) for name in names[:_MAX_AUTOSCALERS]}

@@ -11,6 +11,7 @@ from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.utilization import stranded, utilization
 from k8slab.domain.arrays import Floats
 from k8slab.domain.resources import PODS
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 Placements = Union["Placement", Mapping[str, "Placement"], Iterable["Placement"]]
 
 
+@shares_axes
 def utilization_distribution(placements: Placements, resource: str | None = None, ax: Axes | None = None) -> Axes:
     """Plot the cumulative distribution of node utilization.
 
@@ -56,6 +58,7 @@ def utilization_distribution(placements: Placements, resource: str | None = None
     )
 
 
+@shares_axes
 def stranding_distribution(placements: Placements, resource: str | None = None, ax: Axes | None = None) -> Axes:
     """Plot the cumulative distribution of stranded capacity per node.
 

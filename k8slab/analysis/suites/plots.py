@@ -9,6 +9,7 @@ from matplotlib.axes import Axes
 from matplotlib.ticker import FuncFormatter, NullFormatter
 
 from k8slab.analysis import style
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.units import counted
 
@@ -29,6 +30,7 @@ class SuitePlots(TrialPlots):
 
     _result: SuiteComparison
 
+    @shares_axes
     def profile(self, ax: Axes | None = None) -> Axes:
         """Plot the performance profile: the share of inputs on which each policy is within a factor of the best.
 

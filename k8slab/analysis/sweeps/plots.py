@@ -12,6 +12,7 @@ from matplotlib.axis import Axis
 from matplotlib.ticker import NullLocator
 
 from k8slab.analysis import style
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
@@ -43,6 +44,7 @@ class SweepPlots(TrialPlots):
     def __init__(self, sweep: Sweep) -> None:
         self._result = self._sweep = sweep
 
+    @shares_axes
     def line(
         self,
         metric: str | None = None,

@@ -388,7 +388,7 @@ class QueueComparison(TrialResult):
         """
         return answer(self)
 
-    def cdf(self, metric: str = "jct", *, ax: Axes | None = None) -> Axes:
+    def cdf(self, metric: str = "jct", *, ax: Axes | None = None, label: str | None = None, color: Any = None) -> Axes:
         """Plot the cumulative distribution of a job metric under each queue policy, for the first seed.
 
         Parameters
@@ -397,6 +397,8 @@ class QueueComparison(TrialResult):
             The metric. "wait" ends at a job's first start, and "total_wait" includes its suspensions.
         ax : matplotlib.axes.Axes, optional
             The axes to draw on. By default, a new figure is created.
+        label, color : str, optional
+            The name and the color of this result, for axes that several results share.
 
         Returns
         -------
@@ -404,8 +406,16 @@ class QueueComparison(TrialResult):
             The axes of the plot.
         """
         from k8slab.analysis.jobs import job_plots
+        from k8slab.analysis.overlays import shares_axes
 
-        return job_plots.cdf({name: run.frames.jobs for name, run in self.runs.items()}, metric, self.warmup_ns, ax)
+        return shares_axes(job_plots.cdf)(
+            {name: run.frames.jobs for name, run in self.runs.items()},
+            metric,
+            self.warmup_ns,
+            ax,
+            label=label,
+            color=color,
+        )
 
     def wait_causes(self) -> pd.DataFrame:
         """Return `Run.wait_causes` of the first seed's runs, with the first column `queue`. It includes the warm-up.

@@ -137,7 +137,14 @@ class Ablation(Reported, FrameResult):
         mean, low, high = row[["mean", "low", "high"]].iloc[0]
         return float(mean), float(low), float(high)
 
-    def plot(self, metric: str = "unserved_percent", ax: Axes | None = None) -> Axes:
+    def plot(
+        self,
+        metric: str = "unserved_percent",
+        ax: Axes | None = None,
+        *,
+        label: str | None = None,
+        color: str | None = None,
+    ) -> Axes:
         """Plot a metric against the level, with one line and 95% confidence band per configuration.
 
         Parameters
@@ -146,6 +153,8 @@ class Ablation(Reported, FrameResult):
             A metric that `value` accepts.
         ax : matplotlib.axes.Axes, optional
             The axes to draw on. Defaults to a new figure.
+        label, color : str, optional
+            The name and the color of this result, for axes that several results share.
 
         Returns
         -------
@@ -159,7 +168,7 @@ class Ablation(Reported, FrameResult):
         """
         from k8slab.analysis.raft.plots import ablation_plot
 
-        return ablation_plot(self, metric, ax=ax)
+        return ablation_plot(self, metric, ax=ax, label=label, color=color)
 
     @property
     def text(self) -> str:

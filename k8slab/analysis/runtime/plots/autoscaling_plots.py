@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import matplotlib.pyplot as plt
 import numpy as np
@@ -11,6 +11,8 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from k8slab.analysis import style
+from k8slab.analysis.runtime.plots.outage_marks import shade_incidents, store_outages
+from k8slab.analysis.runtime.plots.replica_curves import draw_replicas
 from k8slab.analysis.runtime.plots.time_axis import run_caption, scale_time_axis
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
@@ -19,9 +21,14 @@ from k8slab.units import counted
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
+# A longer time between two samples, in usual intervals, is a gap. Downsampling can make an interval twice as long.
+_GAP_INTERVALS: Final = 2.5
+
 
 def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
-    """Plot a pod autoscaler's replica counts, and each of its metrics with the target.
+    """Plot a pod autoscaler's load and its desired and serving replicas, and each of its metrics with the target.
+
+    Node outages, drains and store outages are shaded. A metric has a gap where the autoscaler observed nothing.
 
     Parameters
     ----------
@@ -68,11 +75,14 @@ def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
     edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     # The nanoseconds per unit of the time axis.
     divisor = run.until_ns / edges[-1]
-    _draw_replicas(axes[0, 0], samples[samples["metric"] == metrics[0]], events, divisor, run.until_ns)
-    note = f"{run_caption(run)} {counted(len(events), 'scaling event')}."
+    load_note = draw_replicas(axes[0, 0], run, samples["workload"].iloc[0], scale)
+    shade_incidents(axes[0, 0], run, scale)
+    style.legend(axes[0, 0])
+    note = f"{run_caption(run)} {counted(len(events), 'scaling event')}.{load_note}"
     style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "Replicas", note=note)
     for ax, metric in zip(axes[1:, 0], metrics, strict=True):
-        _draw_metric(ax, samples[samples["metric"] == metric], divisor)
+        _draw_metric(ax, samples[samples["metric"] == metric], divisor, store_outages(run))
+        shade_incidents(ax, run, scale, labeled=False)
         unit = samples.loc[samples["metric"] == metric, "unit"].iloc[0]
         label = f"{style.resource_name(metric)} ({unit})" if unit else style.resource_name(metric)
         style.finish(ax, "", "", style.sentence(label))
@@ -119,7 +129,7 @@ def elasticity(run: RunRecord, workload: str | None = None, ax: Axes | None = No
 
 def plot_supply_and_demand(frame: pd.DataFrame, ax: Axes) -> None:
     """Draw both curves of an `Elasticity` reporter, and shade the area between them."""
-    edges, unit = scale_time_axis(frame["start_s"].to_numpy() * SECOND_NS, frame["end_s"].to_numpy() * SECOND_NS)
+    edges, unit = scale_time_axis(frame["start_s"].to_numpy() * SECOND_NS, frame["end_s"].to_numpy() * SECOND_NS, ax)
     demand, supply = frame["demand"], frame["supply"]
     ax.stairs(demand, edges, baseline=None, color=style.theme().ink, linewidth=1.2, label="demand", zorder=3)
     ax.stairs(supply, edges, baseline=None, color=style.ACCENT, linewidth=1.5, label="supply", zorder=2)
@@ -136,31 +146,23 @@ def plot_supply_and_demand(frame: pd.DataFrame, ax: Axes) -> None:
     style.legend(ax)
 
 
-def _draw_replicas(ax: Any, samples: pd.DataFrame, events: pd.DataFrame, divisor: float, until_ns: int) -> None:
-    """Draw the desired replicas from the scaling events, and the ready replicas from the samples."""
-    first = int(samples["replicas"].iloc[0])
-    times = np.concatenate([[0], events["time_ns"].to_numpy(), [until_ns]]) / divisor
-    desired = np.concatenate([[first], events["desired"].to_numpy()])
-    # Use an area and a line, because two lines would mostly overlap.
-    ax.fill_between(
-        samples["time_ns"] / divisor,
-        samples["ready"],
-        step="post",
-        color=style.SECOND,
-        alpha=0.3,
-        linewidth=0,
-        label="ready",
-    )
-    ax.stairs(desired, times, baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
-    style.legend(ax)
-    ax.set_ylim(bottom=0)
-    ax.margins(x=0.0)
-    style.whole_ticks(ax.yaxis)
+def _with_gaps(samples: pd.DataFrame, outages: list[tuple[int, int]]) -> tuple[np.ndarray, np.ndarray]:
+    """Return the times and values of samples, with NaN in each interval in which the autoscaler observed nothing."""
+    at_ns = samples["time_ns"].to_numpy()
+    intervals_ns = np.diff(at_ns)
+    usual_ns = np.median(intervals_ns) if len(intervals_ns) else 0
+    is_gap = intervals_ns > _GAP_INTERVALS * usual_ns
+    for start_ns, end_ns in outages:
+        if end_ns - start_ns >= usual_ns:
+            is_gap |= (at_ns[:-1] < end_ns) & (at_ns[1:] > start_ns)
+    before = np.flatnonzero(is_gap)
+    return np.insert(at_ns, before + 1, at_ns[before]), np.insert(samples["value"].to_numpy(), before + 1, np.nan)
 
 
-def _draw_metric(ax: Any, samples: pd.DataFrame, divisor: float) -> None:
+def _draw_metric(ax: Any, samples: pd.DataFrame, divisor: float, outages: list[tuple[int, int]]) -> None:
     """Draw the sampled metric and its target."""
-    ax.plot(samples["time_ns"] / divisor, samples["value"], color=style.color(2), linewidth=1.0, label="observed")
+    at_ns, values = _with_gaps(samples, outages)
+    ax.plot(at_ns / divisor, values, color=style.color(2), linewidth=1.0, label="observed")
     # Use dashes, because dots merge in the plot and then do not match the legend.
     ax.axhline(
         samples["target"].iloc[0], color=style.theme().ink, linewidth=1.3, linestyle=style.DASHES[1], label="target"

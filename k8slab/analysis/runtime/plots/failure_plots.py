@@ -34,10 +34,10 @@ def failures(run: RunRecord, ax: Axes | None = None) -> Axes:
     health = frames.health[frames.health["pod"].isna()]
     if not len(outages) and not len(health):
         raise InputError("nothing to plot: no node was down or marked unreachable. Pass faults to the Simulation")
-    edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    ax = style.new_axes(ax, 9.0, 4.0)
+    edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]), ax)
     # The factor from nanoseconds to the unit of the time axis.
     unit = edges[-1] / run.until_ns
-    ax = style.new_axes(ax, 9.0, 4.0)
     down = _down_nodes(outages, run.until_ns)
     marked = _marked_nodes(health, frames.node_intervals, run.until_ns)
     label = "marked unreachable or not ready" if (health["condition"] == "NotReady").any() else "marked unreachable"

@@ -12,11 +12,13 @@ from k8slab.analysis import style
 from k8slab.analysis.jobs import job_plots
 from k8slab.analysis.kueue.reporter import quota_usage
 from k8slab.analysis.node_autoscaling import node_plots
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.plot_namespace import PlotNamespace, bind
 from k8slab.analysis.pod_autoscaling.plots import recommendations
 from k8slab.analysis.raft import store_plots
 from k8slab.analysis.runtime.plots import autoscaling_plots, failure_plots
-from k8slab.analysis.runtime.plots.outage_marks import shade_outages
+from k8slab.analysis.runtime.plots.outage_marks import shade_incidents
+from k8slab.analysis.runtime.plots.replica_curves import draw_replicas
 from k8slab.analysis.runtime.plots.time_axis import run_caption, scale_time_axis
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
@@ -25,26 +27,52 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
 
-def timeline(run: RunRecord, ax: Axes | None = None) -> Axes:
-    """Plot the number of running and pending pods over time, as means per time bin, and shade outages."""
+def timeline(run: RunRecord, ax: Axes | None = None, *, workload: str | None = None) -> Axes:
+    """Plot the running and pending pods over time, and shade node outages, drains and store outages.
+
+    Parameters
+    ----------
+    run : RunRecord
+        The run.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+    workload : str, optional
+        Show this workload's load and its desired and serving replicas, instead of the mean number of pods per time bin.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    UnknownName
+        If no workload has this name.
+    """
     frame = run.frames.utilization
-    edges, scale = scale_time_axis(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
     ax = style.new_axes(ax, 9.0, 4.0)
+    edges, scale = scale_time_axis(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy(), ax)
+    x_label = f"Simulated time ({scale})"
+    if workload is not None:
+        note = run_caption(run) + draw_replicas(ax, run, workload, scale)
+        shade_incidents(ax, run, scale)
+        style.legend(ax)
+        return style.finish(ax, f"Replicas of {workload}", x_label, "Replicas", note=note)
     for position, (column, label) in enumerate((("pods_running", "running"), ("pods_pending", "pending"))):
         ax.stairs(frame[column], edges, baseline=None, label=label, linewidth=1.5, **style.line(position))
-    shade_outages(ax, run.frames.faults, scale)
+    shade_incidents(ax, run, scale)
     style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
     style.thousands(ax.yaxis)
-    return style.finish(ax, "Running and pending pods", f"Simulated time ({scale})", "Pods", note=run_caption(run))
+    return style.finish(ax, "Running and pending pods", x_label, "Pods", note=run_caption(run))
 
 
 def utilization(run: RunRecord, ax: Axes | None = None) -> Axes:
     """Plot requests and usage over time, as a share of the allocatable capacity of ready nodes."""
     frame = run.frames.utilization
-    edges, scale = scale_time_axis(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy())
     ax = style.new_axes(ax, 9.0, 4.2)
+    edges, scale = scale_time_axis(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy(), ax)
     for position, stem in enumerate(_resources(run)):
         name = style.resource_name(stem)
         ax.stairs(
@@ -109,22 +137,23 @@ def pending(run: RunRecord, ax: Axes | None = None) -> Axes:
 class RunPlots(PlotNamespace):
     """The plots of a simulation run, available as `run.plot`."""
 
-    timeline = bind(timeline)
-    utilization = bind(utilization)
-    pending = bind(pending)
+    timeline = shares_axes(bind(timeline))
+    utilization = shares_axes(bind(utilization))
+    pending = shares_axes(bind(pending))
     autoscaling = bind(autoscaling_plots.autoscaling)
-    elasticity = bind(autoscaling_plots.elasticity)
+    elasticity = shares_axes(bind(autoscaling_plots.elasticity))
     recommendations = bind(recommendations)
-    failures = bind(failure_plots.failures)
+    failures = shares_axes(bind(failure_plots.failures))
     recoveries = bind(failure_plots.recoveries)
-    detectors = bind(failure_plots.detectors)
+    detectors = shares_axes(bind(failure_plots.detectors))
     node_groups = bind(node_plots.node_groups)
-    cost = bind(node_plots.cost)
-    store = bind(store_plots.store)
+    cost = shares_axes(bind(node_plots.cost))
+    store = shares_axes(bind(store_plots.store))
     gantt = bind(job_plots.gantt)
-    tenant_shares = bind(job_plots.shares)
+    tenant_shares = shares_axes(bind(job_plots.shares))
     quota_usage = bind(quota_usage)
 
+    @shares_axes
     def cdf(self, metric: str = "jct", *, warmup: str | float = 0, ax: Axes | None = None) -> Axes:
         """Plot the cumulative distribution of a job metric.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
@@ -10,9 +11,12 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
     from k8slab.analysis.runtime.record import RunRecord
 
 UNIT_SECONDS: Final = {"days": 86_400, "hours": 3600, "minutes": 60, "s": 1}
+_UNIT_OF_AXES: Final[WeakKeyDictionary[Axes, str]] = WeakKeyDictionary()
 
 
 def time_unit(span_s: float) -> str:
@@ -20,10 +24,15 @@ def time_unit(span_s: float) -> str:
     return next((unit for unit, size in UNIT_SECONDS.items() if span_s >= 3 * size), "s")
 
 
-def scale_time_axis(start_ns: np.ndarray, end_ns: np.ndarray) -> tuple[np.ndarray, str]:
-    """Return the bin edges in a display unit that suits the run's length, and the name of that unit."""
+def scale_time_axis(start_ns: np.ndarray, end_ns: np.ndarray, ax: Axes | None = None) -> tuple[np.ndarray, str]:
+    """Return the bin edges in a display unit that suits the run's length, and the name of that unit.
+
+    If `ax` already shows another run, the unit is that of this other run.
+    """
     edges = np.append(start_ns, end_ns[-1]) / SECOND_NS
     unit = time_unit(edges[-1])
+    if ax is not None:
+        unit = _UNIT_OF_AXES[ax] = _UNIT_OF_AXES.get(ax, unit) if ax.has_data() else unit
     return edges / UNIT_SECONDS[unit], unit
 
 

@@ -1,0 +1,65 @@
+"""The load and the desired and serving replicas of one workload over simulated time."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import numpy as np
+import pandas as pd
+from matplotlib.axes import Axes
+
+from k8slab.analysis import style
+from k8slab.analysis.node_autoscaling.overload import loads_of
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import UnknownName
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+
+def draw_replicas(ax: Axes, run: RunRecord, workload: str, unit: str) -> str:
+    """Draw the curves that the workload has, and return a note on their meaning. `unit` is that of the x axis."""
+
+    def steps(at_ns: pd.Series | np.ndarray) -> np.ndarray:
+        return np.append(at_ns, run.until_ns) / (UNIT_SECONDS[unit] * SECOND_NS)
+
+    availability = run.frames.availability
+    counts = availability[availability["workload"] == workload]
+    desired = _desired(run, workload)
+    if counts.empty and desired.empty:
+        raise UnknownName("workload", workload, availability["workload"].unique())
+    edges = steps(np.append(0, counts["time_s"] * SECOND_NS))
+    serving, ready = (np.append(0, counts[column]) for column in ("serving", "ready"))
+    # Use an area and a line, because two lines would mostly overlap.
+    ax.stairs(serving, edges, fill=True, color=style.SECOND, alpha=0.3, linewidth=0, label="serving")
+    if (ready > serving).any():
+        label = "ready, but its\nnode is down"
+        ax.stairs(ready, edges, baseline=serving, fill=True, color=style.SECOND, alpha=0.8, linewidth=0, label=label)
+    if len(desired):
+        ax.stairs(desired, steps(desired.index), baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
+    loads = loads_of(run, workload)
+    if len(loads):
+        needed = loads["load_replicas"]
+        ax.stairs(needed, steps(loads["time_ns"]), baseline=None, color=style.theme().ink, linewidth=1.0, label="load")
+    ax.set_ylim(bottom=0)
+    ax.margins(x=0.0)
+    style.whole_ticks(ax.yaxis)
+    return " Load: CPU demand / a replica's request." if len(loads) else ""
+
+
+def _desired(run: RunRecord, workload: str) -> pd.Series:
+    """Return the desired replicas by the time in ns from which they apply. Empty if the run does not record them."""
+    scaling = run.frames.scaling
+    events = scaling[scaling["workload"] == workload]
+    # A loaded run has no parts, so the first value comes from the frames if possible.
+    samples = run.frames.autoscaling
+    parts = getattr(run.simulation, "parts", ())
+    initial = [
+        *events["replicas"].head(1),
+        *samples.loc[samples["workload"] == workload, "replicas"].head(1),
+        *(part.replicas for part in parts if hasattr(part, "replicas") and part.name == workload),
+    ]
+    if not initial:
+        return pd.Series([], dtype=np.int64)
+    return pd.Series([initial[0], *events["desired"]], index=[0, *events["time_ns"]])
