@@ -79,6 +79,12 @@ def test_notebook_has_question_seed_and_assertion(path: Path) -> None:
 
 
 @each_notebook
+def test_notebook_imports_only_ports_from_the_domain(path: Path) -> None:
+    code = "\n".join(cell.source for cell in _read(path).cells if cell.cell_type == "code")
+    assert not re.findall(r"k8slab\.domain\b(?!\.ports\b).*|from k8slab import .*\bdomain\b", code)
+
+
+@each_notebook
 def test_gallery_shows_the_title_of_the_notebook(path: Path) -> None:
     title = _read(path).cells[0].source.splitlines()[0].removeprefix("# ")
     assert f"| [{title}](../notebooks/{path.name}) |" in (ROOT / "docs/examples.md").read_text(encoding="utf-8")

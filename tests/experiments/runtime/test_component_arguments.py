@@ -53,6 +53,7 @@ OWNERS = {
     sim.ClusterAutoscaler: ({"groups": [{"name": "group", "instance_type": "general-4"}]}, scale),
     sim.Karpenter: ({"node_pools": [{"name": "pool"}]}, scale),
     sim.Descheduler: ({}, scale),
+    k8slab.RaftLab: ({}, lambda made: made.run(until="400ms")),
 }
 
 
