@@ -103,6 +103,16 @@ def test_readme_has_at_most_600_words_of_prose():
     assert len([word for word in without_targets.split() if re.search(r"\w", word)]) <= 600
 
 
+def test_benchmark_of_a_custom_detector_takes_20_lines_with_public_names():
+    page = (ROOT / "docs/guides/healing.md").read_text(encoding="utf-8")
+    (code,) = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "def deadlines" in block]
+    assert len(code.splitlines()) <= 20
+    assert ".to_html(" in code
+    assert re.findall(r"from k8slab.*", code) == ["from k8slab import simulation as sim"]
+    assert set(re.findall(r"k8slab\.(\w+)", code)) <= set(k8slab.__all__)
+    assert set(re.findall(r"sim\.(\w+)", code)) <= set(k8slab.simulation.__all__)
+
+
 def test_metrics_page_matches_the_definitions():
     page = read("docs/reference/metrics.md")
     assert runpy.run_path(str(ROOT / "docs/metrics.py"))["updated"](page) == page, "run: python docs/metrics.py"
