@@ -70,6 +70,12 @@ def peak_bytes(run: Callable[[], Any]) -> int:
         tracemalloc.stop()
 
 
+def peak_process_bytes() -> int:
+    """Return this process's peak resident memory, on Linux. `ru_maxrss` would start at the peak of its parent."""
+    lines = Path("/proc/self/status").read_text().splitlines()
+    return 1024 * next(int(line.split()[1]) for line in lines if line.startswith("VmHWM"))
+
+
 def digest(node_rows: Any) -> str:
     """Return a 12-digit hash of a placement."""
     return hashlib.sha256(node_rows.astype("<i8").tobytes()).hexdigest()[:12]

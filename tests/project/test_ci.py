@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import runpy
 import shutil
 import subprocess
 
@@ -73,3 +74,47 @@ def test_ci_rejects_an_unknown_stage(run_ci):
     done = run_ci("lnit")
     assert done.returncode == 2
     assert "Unknown stage lnit" in done.stderr
+
+
+def test_quick_check_refuses_a_base_that_it_cannot_compare_with(run_ci):
+    done = run_ci("quick", "no-such-branch")
+    assert done.returncode == 2
+    assert "Cannot compare with no-such-branch" in done.stderr
+
+
+@pytest.fixture(scope="module")
+def selection():
+    return runpy.run_path(str(ROOT / ".ci" / "select_tests.py"))
+
+
+def touch(root, *names):
+    for name in names:
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).touch()
+
+
+def test_changed_feature_selects_its_tests_in_every_layer(selection, tmp_path):
+    of_raft = {"tests/domain/raft/test_log.py", "tests/simulation/raft/lab/test_run.py"}
+    touch(tmp_path, *of_raft, "tests/domain/jobs/test_order.py", "tests/domain/test_models.py", "notebooks/01-a.ipynb")
+
+    def select(*changed):
+        return selection["affected_tests"](changed, tmp_path)
+
+    assert select("k8slab/kernels/raft/elections.py") == of_raft
+    assert select("k8slab/domain/models.py") == {"tests/domain/test_models.py"}
+    assert select("tests/domain/jobs/test_order.py") == {"tests/domain/jobs/test_order.py"}
+    assert select("notebooks/01-a.ipynb") == {f"{selection['NOTEBOOK_TEST']}[01-a]"}
+    assert select("README.md", "tests/test_deleted.py", "notebooks/02-deleted.ipynb") == set()
+
+
+def test_selection_that_is_too_long_keeps_its_cheapest_files(selection):
+    seconds = {"a": 90, "b": 10, "c": 30}
+    assert selection["cheapest"](["a", "b", "c", "new"], seconds, 60) == (["b", "c", "new"], ["a"])
+
+
+def test_recorded_times_add_up_by_file(selection, tmp_path):
+    touch(tmp_path, "tests/test_a.py", "tests/test_without_long_tests.py")
+    cases = "".join(f'<testcase classname="tests.test_a" name="test_{time}" time="{time}"/>' for time in (1.5, 2.5))
+    (tmp_path / "report.xml").write_text(f"<testsuites>{cases}</testsuites>")
+    seconds = selection["recorded_seconds"](tmp_path / "report.xml", tmp_path)
+    assert seconds == {"tests/test_a.py": 4, "tests/test_without_long_tests.py": 0}

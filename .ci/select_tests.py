@@ -1,0 +1,91 @@
+"""Choose the long tests for `.ci/run quick`, or record how long each test file takes.
+
+python .ci/select_tests.py < CHANGED_PATHS    print pytest's arguments for the changed paths, one per line
+python .ci/select_tests.py --record JUNIT_XML  store the times of `pytest -m long --junitxml=JUNIT_XML`
+"""
+
+import argparse
+import json
+import sys
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from pathlib import Path, PurePosixPath
+from xml.etree import ElementTree
+
+ROOT = Path(__file__).parents[1]
+SECONDS_FILE = Path(__file__).with_name("long_seconds.json")
+NOTEBOOK_TEST = "tests/integration/test_notebooks.py::test_notebook_reproduces_committed_output"
+# The released results and the manual's examples.
+ALWAYS = ("tests/compat/", "tests/integration/test_documentation.py")
+# The stage `lint` runs the first folder, and the second needs servers.
+NEVER = ("tests/project/", "tests/servers/")
+# The time that 25 minutes on two cores leave for the tests of the changed features.
+BUDGET_S = 700
+# The assumed time of a test file without a record.
+NEW_FILE_S = 5
+
+
+def affected_tests(changed: Iterable[str], root: Path) -> set[str]:
+    """Return the tests of each changed feature in all layers, and the changed tests and notebooks."""
+    found = set()
+    for path in map(PurePosixPath, changed):
+        if path.suffix == ".ipynb" and (root / path).exists():
+            found.add(f"{NOTEBOOK_TEST}[{path.stem}]")
+        found.update(file.relative_to(root).as_posix() for pattern in _patterns(path) for file in root.glob(pattern))
+    return {test for test in found if not test.startswith((*ALWAYS, *NEVER))}
+
+
+def _patterns(path: PurePosixPath) -> list[str]:
+    """Return the patterns of the test files for one changed file."""
+    match path.parts:
+        case ["tests", *_] if path.match("test_*.py"):
+            return [str(path)]
+        case ["k8slab", _, feature, _, *_]:
+            return [f"tests/*/{feature}/**/test_*.py"]
+        case ["k8slab", layer, _]:
+            return [f"tests/{layer}/test_*.py"]
+        case ["k8slab", _]:
+            return ["tests/test_*.py", "tests/integration/test_*.py"]
+    return []
+
+
+def cheapest(tests: Iterable[str], seconds: Mapping[str, float], budget_s: float) -> tuple[list[str], list[str]]:
+    """Return the cheapest tests that fit into the budget, and the others."""
+    chosen, omitted = [], []
+    total_s = 0.0
+    for test in sorted(tests, key=lambda test: (seconds.get(test, NEW_FILE_S), test)):
+        total_s += seconds.get(test, NEW_FILE_S)
+        (chosen if total_s <= budget_s else omitted).append(test)
+    return sorted(chosen), sorted(omitted)
+
+
+def recorded_seconds(report: Path, root: Path) -> dict[str, int]:
+    """Return the time of the long tests of each test file, and of each notebook, from a JUnit report."""
+    files = {".".join(file.relative_to(root).with_suffix("").parts): file for file in root.glob("tests/**/test_*.py")}
+    seconds: Counter[str] = Counter(dict.fromkeys((file.relative_to(root).as_posix() for file in files.values()), 0))
+    for case in ElementTree.parse(report).iter("testcase"):
+        if file := files.get(case.attrib["classname"]):
+            name = file.relative_to(root).as_posix()
+            seconds[name] += float(case.attrib["time"])
+            if (test := f"{name}::{case.attrib['name']}").startswith(NOTEBOOK_TEST):
+                seconds[test] += float(case.attrib["time"])
+    return {test: round(value) for test, value in sorted(seconds.items())}
+
+
+def main() -> None:
+    """Run the command."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--record", type=Path, metavar="JUNIT_XML")
+    if report := parser.parse_args().record:
+        SECONDS_FILE.write_text(json.dumps(recorded_seconds(report, ROOT), indent=0) + "\n", encoding="utf-8")
+        return
+    seconds = json.loads(SECONDS_FILE.read_text(encoding="utf-8"))
+    chosen, omitted = cheapest(affected_tests(sys.stdin.read().splitlines(), ROOT), seconds, BUDGET_S)
+    print(*ALWAYS, *chosen, sep="\n")
+    if omitted:
+        heading = "The long tests of these changed features DID NOT RUN. `.ci/run long` runs them:"
+        print(heading, *omitted, sep="\n  ", file=sys.stderr)
+
+
+if __name__ == "__main__":
+    main()
