@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import wraps
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from k8slab._suggestions import SuggestsNames
+from k8slab._results import DropsCachedValues
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -32,7 +32,7 @@ class alias_of:
         setattr(instance, self.released, value)
 
 
-class FrameResult(SuggestsNames):
+class FrameResult(DropsCachedValues):
     """A result whose rows are in its released member `frame`."""
 
     def to_frame(self) -> pd.DataFrame:
@@ -47,7 +47,7 @@ class FrameResult(SuggestsNames):
         return frame.copy()
 
 
-class TextFromAnswer(SuggestsNames, ABC):
+class TextFromAnswer(DropsCachedValues, ABC):
     """A result whose `text` is what its released method `answer` returns."""
 
     @abstractmethod

@@ -12,6 +12,7 @@ FILES = {
     "3e35c30f": surface.FILE.with_name("3e35c30f") / "surface.json",
     "67d890e7": surface.FILE.with_name("67d890e7") / "surface.json",
     "8833b5fc": surface.FILE.with_name("8833b5fc") / "surface.json",
+    "172458c9": surface.FILE.with_name("172458c9") / "surface.json",
 }
 
 

@@ -386,6 +386,9 @@ class Counterfactual(TrialResult):
             attributes["first_difference"] = self._first_difference.to_json()
         return list(ResultWriter(output, "counterfactual").write(frames, self._manifest, **attributes).values())
 
+    # A result that `from_saved` made has no runs from which to compute these.
+    _kept_on_loading = ("notices", "_run_cautions", "_methods", "_manifest", "_first_difference", "_pods")
+
     @classmethod
     def from_saved(cls, reader: ResultReader) -> Counterfactual:
         """Reverse `write_tables`. Use `k8slab.load` instead."""

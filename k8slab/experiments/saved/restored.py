@@ -284,6 +284,7 @@ class SavedReplay(QueueComparison, SavedTables):
     # Both base classes have these two attributes. The manifest is the saved one, and the text compares the queues.
     manifest = SavedTables.manifest
     text = QueueComparison.text
+    _kept_on_loading = ("jobs", "kueue_frames", "_about")
 
     def __init__(self, reader: ResultReader) -> None:
         frames = {name: reader.frame(name) for name in reader.frame_names}

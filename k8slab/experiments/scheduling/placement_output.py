@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from k8slab._suggestions import SuggestsNames
+from k8slab._results import DropsCachedValues
 from k8slab.analysis.cautions import cautions_in, with_cautions
 from k8slab.analysis.methods import placement_methods
 from k8slab.experiments.scheduling.placement_inputs import input_notices
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
 
-class PlacementOutput(SuggestsNames):
+class PlacementOutput(DropsCachedValues):
     """A base class of `Placement`."""
 
     def save(self, folder: str | Path) -> list[Path]:

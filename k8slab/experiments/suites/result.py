@@ -91,7 +91,8 @@ class SuiteComparison(TrialResult):
     [['best-fit', 1, 0, 0], ['worst-fit', 0, 0, 1]]
     """
 
-    # Pickles of earlier releases lack this attribute.
+    # Pickles of earlier releases lack these attributes.
+    _input_sentences: tuple[str, ...] = ()
     _longest_waits_s: tuple[float, ...] = ()
 
     def __init__(
@@ -116,11 +117,6 @@ class SuiteComparison(TrialResult):
         self._input_notices = tuple(input_notices)
         self._input_sentences = tuple(input_sentences)
         self._longest_waits_s = tuple(longest_waits_s)
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        # The cached values of an earlier release lack the ratios and their cautions.
-        outdated = ("_summary", "cautions", "notices")
-        self.__dict__.update({name: value for name, value in state.items() if name not in outdated})
 
     # --- statistics
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import pandas as pd
 
-from k8slab._suggestions import SuggestsNames
+from k8slab._results import DropsCachedValues
 from k8slab.application.workloads.rollouts import STUCK
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
@@ -73,7 +73,7 @@ def _listed(workloads: list[str]) -> str:
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Answer(SuggestsNames, ABC):
+class Answer(DropsCachedValues, ABC):
     """What all answers have in common.
 
     Parameters
@@ -258,7 +258,7 @@ class Answer(SuggestsNames, ABC):
         return f"<{self.question} {self.text}>"
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        self.__dict__.update({"other_findings": {}, "unrelated": {}, **state})  # Earlier releases lack these fields.
+        super().__setstate__({"other_findings": {}, "unrelated": {}, **state})  # Earlier releases lack these fields.
 
     def _repr_html_(self) -> str:
         from k8slab.analysis.what_if.report import notebook_view
@@ -483,6 +483,8 @@ class ChangeAnswer(Answer):
         if self.autoscaling is not None:
             sentences += self.autoscaling.describe()
         return sentences
+
+    _kept_on_loading = ("findings",)
 
     def __getstate__(self) -> dict[str, Any]:
         """Store the remedies instead of the simulation that finds them."""

@@ -1,0 +1,105 @@
+"""Every kind of result opens whole from the pickles of releases 0.4.0 and 0.5.0, whether or not it had been read."""
+
+import io
+import lzma
+import pickle
+from collections import defaultdict
+from functools import cache, cached_property
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab._results import DropsCachedValues
+from tests.compat import pickled_results
+from tests.support.results import result_classes
+
+pytestmark = [
+    pytest.mark.skipif(pd.__version__.startswith("2."), reason="pandas 2 cannot read frames pickled by pandas 3"),
+    pytest.mark.filterwarnings("ignore::UserWarning"),
+]
+
+
+@cache
+def stored(release):
+    return pickle.loads(lzma.decompress(pickled_results.file_of(release).read_bytes()))
+
+
+RELEASES = ("8833b5fc", "172458c9")
+CASES = [(release, kind) for release in RELEASES for kind in stored(release)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("release", "kind"), CASES)
+def test_pickled_result_keeps_its_members_and_rows(release, kind, undrawn):
+    recorded = stored(release)[kind]
+    unread, read = (pickle.loads(recorded["pickles"][state]) for state in ("unread", "read"))
+    # Reports take seconds, so only the pickle with cached values makes them. The other members read the same state.
+    reports = {"to_html", "report", "plot", "save"}
+    for result, members in ((read, recorded["members"]), (unread, set(recorded["members"]) - reports)):
+        for name in members:
+            pickled_results.read(result, name)
+        assert repr(result) == repr(read)
+        if recorded["rows"] is not None:
+            columns = recorded["rows"].partition("\n")[0].rstrip().split(",")[1:]
+            assert result.to_frame()[columns].to_csv(lineterminator="\n") == recorded["rows"]
+
+
+class AttributeLister(pickle.Pickler):
+    """Collects the attributes of the k8slab objects in a result, by class."""
+
+    def __init__(self, result):
+        super().__init__(io.BytesIO())
+        self.names = defaultdict(set)
+        self.dump(result)
+
+    def reducer_override(self, value):
+        if type(value).__module__.startswith("k8slab.") and not isinstance(value, type):
+            self.names[type(value)].update(getattr(value, "__dict__", ()))
+        return NotImplemented
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", stored("8833b5fc"))
+def test_new_attributes_of_a_result_and_its_parts_have_defaults(kind):
+    new = AttributeLister(pickled_results.RESULTS[kind]())
+    for release in RELEASES:
+        old = AttributeLister(pickle.loads(stored(release)[kind]["pickles"]["unread"]))
+        missing = {
+            f"{part.__name__}.{name}"
+            for part in old.names
+            for name in new.names[part] - old.names[part]
+            if not hasattr(part, name)
+        }
+        assert missing == set(), release
+
+
+def test_sweep_of_release_0_4_that_was_read_gives_its_summary():
+    result = pickle.loads(stored("8833b5fc")["sweep"]["pickles"]["read"])
+    assert result.summary()["mean"].tolist() == [2.5, 4.5]
+
+
+@pytest.mark.long
+def test_every_result_with_cached_values_drops_them():
+    def has_cache(kind):
+        return any(isinstance(member, cached_property) for base in kind.__mro__ for member in vars(base).values())
+
+    # A stepped run cannot be pickled. A past cluster is a cluster, which caches only its hash.
+    others = {kind.__name__ for kind in result_classes() if has_cache(kind) and not issubclass(kind, DropsCachedValues)}
+    assert others == {"SteppedRun", "PastCluster"}
+
+
+class Annotated(k8slab.Sweep):
+    __slots__ = ("author",)
+
+    @cached_property
+    def remark(self):
+        raise AssertionError("computed again")
+
+
+def test_subclass_keeps_its_own_cached_values_and_slots():
+    result = Annotated.__new__(Annotated)
+    vars(result).update(remark="kept", trials="outdated")
+    result.author = "me"
+    back = pickle.loads(pickle.dumps(result))
+    assert (vars(back), back.author) == ({"remark": "kept"}, "me")
