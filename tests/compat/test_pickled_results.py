@@ -31,7 +31,8 @@ CASES = [(release, kind) for release in RELEASES for kind in stored(release)]
 
 @pytest.mark.long
 @pytest.mark.parametrize(("release", "kind"), CASES)
-def test_pickled_result_keeps_its_members_and_rows(release, kind, undrawn):
+def test_pickled_result_keeps_its_members_and_rows(release, kind, undrawn, monkeypatch):
+    monkeypatch.setenv("K8SLAB_INTERPRET", "always")
     recorded = stored(release)[kind]
     unread, read = (pickle.loads(recorded["pickles"][state]) for state in ("unread", "read"))
     # Reports take seconds, so only the pickle with cached values makes them. The other members read the same state.
@@ -61,7 +62,8 @@ class AttributeLister(pickle.Pickler):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", stored("8833b5fc"))
-def test_new_attributes_of_a_result_and_its_parts_have_defaults(kind):
+def test_new_attributes_of_a_result_and_its_parts_have_defaults(kind, monkeypatch):
+    monkeypatch.setenv("K8SLAB_INTERPRET", "always")
     new = AttributeLister(pickled_results.RESULTS[kind]())
     for release in RELEASES:
         old = AttributeLister(pickle.loads(stored(release)[kind]["pickles"]["unread"]))

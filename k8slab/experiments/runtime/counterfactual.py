@@ -164,6 +164,8 @@ class Counterfactual(TrialResult):
 
     @cached_property
     def _run_cautions(self) -> list[str]:
+        if not hasattr(self, "base"):  # Release 0.4.0 pickled a loaded result without its runs and their cautions.
+            return list(self.notices)
         return cautions_in([*self.base.notices, *self.other.notices])
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
