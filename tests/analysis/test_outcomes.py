@@ -86,6 +86,14 @@ def test_tables_keep_their_columns_and_gain_the_leading_metrics():
     assert "OOM kills" in result.to_latex()
 
 
+def test_sweep_of_a_dict_of_built_in_metrics_leads_with_an_outcome():
+    def measure(size, seed):
+        return {"attempts": (10 * size, "count"), "pending_p95": (60.0 * size, "s"), "pending_mean": (size, "s")}
+
+    assert k8slab.sweep(measure, {"size": [1, 2]}, seeds=1, **QUIET).leading_metrics == ["pending_p95"]
+    assert "no outcome differs" in k8slab.sweep(measure, {"size": [1, 1.01]}, seeds=1, **QUIET).text
+
+
 def test_small_change_of_a_custom_metric_is_not_rounded_to_zero():
     run = incident([])
     result = Counterfactual(run, run, [({"errors": (0.01, "percent")}, {"errors": (0.02, "percent")})])

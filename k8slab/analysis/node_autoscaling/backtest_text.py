@@ -40,7 +40,9 @@ def answer(result: Backtest) -> str:
     cost_text = _cost_text(result, cost, names_cheapest=has_finding)
     if are_doubtful(result._effects):
         opening += f" {NO_CLEAR_EFFECT}"
-    describe = result.names.__getitem__
+
+    def describe(variant: int) -> str:
+        return result.names[variant] if len(result.names) > 1 else ""
 
     def write(count: int) -> str:
         shown = effects[:count]

@@ -197,14 +197,16 @@ def _recovery(run: RunRecord, value: Values) -> str:
     recovery = recovery_sentence(run)
     if not recovery:
         return ""
-    causes = run.recoveries["cause"].value_counts().index.tolist()
+    # The row of failures that overlap lists all their causes.
+    causes = run.recoveries["cause"].str.split(", ").explode().value_counts().index.tolist()
     cause = ""
     if set(causes) <= _NODE_CAUSES:
         cause = _node_failures(run)
     elif causes == [Cause.SPOT]:
         cause = _spot_interruptions(value)
     first = _rounded_duration(run.recoveries["start_s"].min())
-    cause = cause or f"Replicas were first lost at {first} ({', '.join(causes)})."
+    named = ", ".join(causes[:_MAX_NAMES]) + (" and other causes" if len(causes) > _MAX_NAMES else "")
+    cause = cause or f"Replicas were first lost at {first} ({named})."
     return f"{cause.rstrip('.')}; {recovery[0].lower()}{recovery[1:]}"
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.analysis.frames.run_metrics import outcome_of
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software, statistics_sentences
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
@@ -27,7 +28,8 @@ _MAX_VALUES_LISTED: Final = 8
 def answer(sweep: Sweep, metric: str | None) -> str:
     """Name the combinations with the lowest and the highest mean of a metric, or of each leading metric."""
     effects = () if metric else sweep._effects
-    has_outcomes = sweep.kind == "run" and sweep.trials.finished.any(axis=1).sum() > 1
+    built_in = set(sweep.metrics) - set(sweep._user_metrics)
+    has_outcomes = any(map(outcome_of, built_in)) and sweep.trials.finished.any(axis=1).sum() > 1
     over_seeds = f"Over {counted(len(sweep.seeds), 'seed')},"
     if not metric and (effects or not has_outcomes):
         metric = next(iter(sweep._plot_metrics()), None)

@@ -12,7 +12,7 @@ from k8slab.analysis.jobs.sample_tables import format_ratio
 from k8slab.analysis.jobs.shown_waits import mean_wait
 from k8slab.analysis.jobs.small_pool import is_pool_too_small
 from k8slab.analysis.methods import paragraph
-from k8slab.analysis.outcomes import shortened
+from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.effects import chance_sentence, ranges_sentence
@@ -71,6 +71,7 @@ def answer(result: QueueComparison) -> str:
     caveats = paragraph(
         _trace_itself(result),
         _uncertain_size(result),
+        f"Between the queues, {NO_EFFECT}." if len(queues) > 1 and not ranks and not result._effects else "",
         _SMALL_POOL if is_pool_too_small(result.notices, result.summary) else "",
         _EQUAL_SEEDS if len(trials.seeds) > 1 and trials.seed_independent.all() else "",
     )

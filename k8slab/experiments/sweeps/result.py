@@ -127,16 +127,21 @@ class Sweep(TrialResult):
 
     @cached_property
     def _effects(self) -> Sequence[Effect]:
+        return find_effects(self.trials, self._user_metrics)
+
+    @cached_property
+    def _user_metrics(self) -> list[str]:
+        """The metrics that are taken as the subject of the sweep, because k8slab does not know what they mean."""
         if self.kind == "run":
             defaults = (*RELEASED_DEFAULTS["sweep"], *RELEASED_DEFAULTS["sweep of jobs"])
-            user_metrics = [name for name in self.featured if name not in defaults and not is_reported(name)]
-        elif self.kind == "placement":
-            user_metrics = self.main_metrics[:1]
-        elif any(map(outcome_of, self.featured)):  # the function returned a result of k8slab, such as a LabRun
-            user_metrics = [name for name in self.featured if not outcome_of(name) and not definition_of(name)]
-        else:
-            user_metrics = list(dict.fromkeys([*self.featured, *self.metrics]))
-        return find_effects(self.trials, user_metrics)
+            return [name for name in self.featured if name not in defaults and not is_reported(name)]
+        if self.kind == "placement":
+            return self.main_metrics[:1]
+        if "without_leader_max_ms" in self.featured:  # the function returned a LabRun
+            return [name for name in self.featured if not outcome_of(name)]
+        # A built-in metric has a unit, as in `Run.metrics` or the result of a replay.
+        names = dict.fromkeys([*self.featured, *self.metrics])
+        return [name for name in names if not (name in self.units and definition_of(name))]
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:
         """Return the mean of each combination over the seeds, with a 95 % bootstrap confidence interval.

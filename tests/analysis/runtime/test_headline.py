@@ -6,6 +6,8 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.analysis.outcomes import MAX_OUTCOMES
+from k8slab.analysis.runtime.headline import bad_outcomes
 from tests.support.simulation.incidents import DOWN, incident, nodes, random_run, web
 
 
@@ -42,6 +44,12 @@ def test_heavy_overload_comes_before_a_brief_failure():
 def test_lost_replicas_are_named_if_no_node_failed():
     run = incident([{**DOWN, "effect": "taint", "taint": "broken:NoExecute"}])
     assert run.text.startswith("Replicas were first lost at 1m 40s (taint); recovery took 20s.")
+
+
+def test_causes_of_overlapping_failures_are_named_once():
+    events = [{**DOWN, "effect": "taint", "taint": "broken:NoExecute"}, {"at": 105, "node": "b", "duration": 30}]
+    run = incident([*events, {"at": 600, "node": "c", "duration": 30}])
+    assert "(node down, taint); 2 recoveries" in run.text
 
 
 def failing_job():
@@ -85,7 +93,10 @@ def test_random_runs_name_exactly_the_events_that_happened():
             "job failed": outcomes.isin(["failed", "removed"]).any(),
         }
         for phrase, expected in happened.items():
-            assert bool(re.search(phrase, run.text)) == expected, (seed, phrase, run.text)
+            is_named = bool(re.search(phrase, run.text))
+            # Overload is named only as one of the leading outcomes, and three others may outrank it.
+            is_outranked = phrase == "overloaded" and not is_named and len(bad_outcomes(run)) == MAX_OUTCOMES
+            assert is_named == expected or is_outranked, (seed, phrase, run.text)
             seen.add((phrase, bool(expected)))
         assert not (any(happened.values()) and re.match(r"\d+ pods arrived", run.text)), run.text
         assert len(run.text.split()) <= 80, run.text

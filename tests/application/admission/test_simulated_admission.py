@@ -163,7 +163,7 @@ def test_rejections_appear_in_metrics_and_answer():
     run = simulated(parts, Namespace(quotas=[Quota(hard={"pods": 1})], limits=[LimitRange(max={"cpu": 8})]))
     count = run.metrics["pods_refused"][0]
     assert count == len(rejections(run)) > 0
-    assert f" Admission rejected {count} pod creations: " in run.answer()
+    assert run.answer().startswith(f"Admission rejected {count} pod creations: ")
     assert "the most frequent of 2 reasons" in run.answer()
     free = simulated(parts[0], Namespace())
     assert free.metrics["pods_refused"] == (0, "count")

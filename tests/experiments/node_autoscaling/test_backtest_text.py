@@ -12,4 +12,4 @@ def test_answer_says_that_no_node_was_ready():
         {"autoscaler": ["hpa"], "seed": 0, REQUESTED: np.nan, "pending_p95": 0, "pods_never_placed": 1}
     )
     result = Backtest(frame, ("hpa",), slo_ns=60 * 10**9, until_ns=3600 * 10**9)
-    assert answer(result).endswith("never scheduled is 1 with hpa. In these runs, no node with CPU was ready.")
+    assert answer(result).endswith("never scheduled is 1. In these runs, no node with CPU was ready.")

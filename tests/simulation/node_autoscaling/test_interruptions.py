@@ -352,7 +352,7 @@ def test_wait_for_the_only_offering_is_put_down_to_the_interruption():
     causes = run.wait_causes().set_index("cause")["wait_s"]
     assert causes[["nodes unavailable", "node booting"]].tolist() == [180, 60]
     assert "was not used from 10m to 13m, because Karpenter avoids the type and zone" in run.explain().text
-    assert run.text.startswith("Spot interruptions took 1 node with 1 pod.")
+    assert run.text.startswith("Spot interruptions took 1 node with 1 pod; recovery took")
 
 
 @pytest.mark.usefixtures("first_node_is_warned")
