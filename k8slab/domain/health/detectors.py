@@ -156,8 +156,8 @@ class LeaseMonitor:
 
     def __init__(
         self,
-        grace_ns: _Time | None = None,
-        period_ns: _Time | None = None,
+        grace_ns: _Time = GRACE_NS,
+        period_ns: _Time = 5 * SECOND_NS,
         *,
         grace: _Time | None = None,
         period: _Time | None = None,
@@ -240,9 +240,9 @@ class PhiAccrual:
         self,
         threshold: float = 8.0,
         window: int = 100,
-        expected_ns: _Time | None = None,
-        min_deviation_ns: _Time | None = None,
-        longest_ns: _Time | None = None,
+        expected_ns: _Time = 10 * SECOND_NS,
+        min_deviation_ns: _Time = 500 * MILLISECOND_NS,
+        longest_ns: _Time = 120 * SECOND_NS,
         *,
         expected: _Time | None = None,
         min_deviation: _Time | None = None,
@@ -311,14 +311,12 @@ class PhiAccrual:
 
 
 def _set_time(detector: object, name: str, released: Any, standard: _Time | None) -> None:
-    """Set the field `{name}_ns` from the argument of that name, or from the argument `name`, or to its default."""
+    """Set the field `{name}_ns` from the argument of that name, or from the argument `name`."""
     where = f"{type(detector).__name__}, {name}"
     if standard is not None:
-        if released is not None:
+        if released != getattr(type(detector), f"{name}_ns", None):  # the default
             raise InputError(f"{where}: got both {name} and {name}_ns; expected one of them")
         value = duration_ns(standard, where, least_ns=1)
-    elif released is None:
-        value = getattr(detector, f"{name}_ns")
     elif is_number(released) and not isinstance(released, np.timedelta64):
         if 0 < released < MILLISECOND_NS:
             warn_of_input(f'{where}: {released:g} means {released:g} ns. For seconds, pass "{released:g}s".')
