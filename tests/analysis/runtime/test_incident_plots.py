@@ -73,6 +73,12 @@ def test_gap_follows_a_long_interval_or_an_outage_of_a_whole_interval(outages, e
     np.testing.assert_array_equal(_with_gaps(samples, outages)[1], expected)
 
 
+def test_timeline_shows_the_desired_replicas_without_an_autoscaler():
+    run = k8slab.Simulation(CLUSTER, sim.Deployment("web", {"cpu": 16}, replicas=5)).run("10m")
+    curves = by_label(run.plot.timeline(workload="web"))
+    assert {name: value_at(steps, 5) for name, steps in curves.items()} == {"serving": 4, "desired": 5}
+
+
 def test_load_in_replicas_follows_a_change_of_the_request():
     web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(cpu=8, swing=0))
     update = sim.WorkloadUpdate("web", at="30s", requests={"cpu": 2})

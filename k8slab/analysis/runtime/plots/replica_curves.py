@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -13,6 +14,7 @@ from k8slab.analysis.node_autoscaling.overload import loads_of
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import UnknownName
+from k8slab.simulation.workloads.specs import Deployment, StatefulSet
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -52,14 +54,11 @@ def _desired(run: RunRecord, workload: str) -> pd.Series:
     """Return the desired replicas by the time in ns from which they apply. Empty if the run does not record them."""
     scaling = run.frames.scaling
     events = scaling[scaling["workload"] == workload]
-    # A loaded run has no parts, so the first value comes from the frames if possible.
     samples = run.frames.autoscaling
-    parts = getattr(run.simulation, "parts", ())
-    initial = [
-        *events["replicas"].head(1),
-        *samples.loc[samples["workload"] == workload, "replicas"].head(1),
-        *(part.replicas for part in parts if hasattr(part, "replicas") and part.name == workload),
-    ]
+    initial = [*events["replicas"].head(1), *samples.loc[samples["workload"] == workload, "replicas"].head(1)]
+    with suppress(AttributeError):  # A loaded run has only its frames.
+        scalable = [part for part in run.simulation.parts if isinstance(part, Deployment | StatefulSet)]
+        initial += [part.replicas for part in scalable if part.name == workload]
     if not initial:
         return pd.Series([], dtype=np.int64)
     return pd.Series([initial[0], *events["desired"]], index=[0, *events["time_ns"]])
