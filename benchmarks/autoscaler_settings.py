@@ -2,9 +2,10 @@
 
 They were fixed before the suite was built and before any of them ran on a trace. Do not adjust them to a result.
 
-The traces are WorldCup98, NASA-HTTP and the Twitter stream of August 2021, as requests per minute. Days without requests
-in over 5 % of their minutes are gaps in the recording. Of the other whole days, DAYS evenly spaced ones are each scaled
-to a mean of MEAN_CORES, and run with both STARTUPS. A run begins with ready replicas for a utilization of 80 %.
+The traces are WorldCup98, NASA-HTTP and the Twitter stream of August 2021, as requests per minute. Days without
+requests in over 5 % of their minutes are gaps in the recording. Of the other whole days, DAYS evenly spaced ones are
+each scaled to a mean of MEAN_CORES, and run with both STARTUPS. A run begins with ready replicas for a utilization of
+80 %.
 
 The suite and each trace rank by the interquartile mean of the score. The traces together rank by the geometric mean of
 their three values. The published figure is Kendall's tau-b between that ranking and the suite's reporting part.

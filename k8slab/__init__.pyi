@@ -42,7 +42,9 @@ from k8slab.experiments.scheduling.placement import Placement as Placement
 from k8slab.experiments.scheduling.schedule import schedule as schedule
 from k8slab.experiments.scheduling.variants import WhatIf as WhatIf
 from k8slab.experiments.scheduling.variants import what_if as what_if
+from k8slab.experiments.suites.recorded_loads import suite_from_loads as suite_from_loads
 from k8slab.experiments.suites.result import SuiteComparison as SuiteComparison
+from k8slab.experiments.suites.scaling_result import SuiteBacktest as SuiteBacktest
 from k8slab.experiments.sweeps.result import Sweep as Sweep
 from k8slab.experiments.sweeps.sweep import sweep as sweep
 from k8slab.facade import KubernetesOrchestrator as KubernetesOrchestrator

@@ -102,12 +102,17 @@ def build_controllers(world: World, controllers: Sequence[Controller], autoscale
     shared = ensure_components(world, autoscalers, settings)
     for copy, own in zip(copies, settings, strict=True):
         components = replace(shared, metrics=metrics_of(world, own.metric_sources))
-        rng = world.streams.generator(f"controllers/{own.name}")
+        rng = controller_stream(world, own.name)
         try:
             world.calendar.add(ControllerRunner(copy, own, components, rng, 0, format_duration))
         except StateConflict:
             raise InputError(f"controller {own.name!r} has the name of a built-in controller; rename it") from None
         world.controllers[own.name] = copy
+
+
+def controller_stream(world: World, name: str) -> np.random.Generator:
+    """Return the random stream of a custom controller, at its start."""
+    return world.streams.generator(f"controllers/{name}")
 
 
 def ensure_components(

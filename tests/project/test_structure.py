@@ -41,7 +41,7 @@ IMPORTS = {
     "measures": "node_autoscaling overcommit readers runtime workloads",
     "node_autoscaling": (
         "admission claims custom_controllers disruption health jobs pod_autoscaling readers runtime saved scheduling "
-        "sweeps trials workloads"
+        "suites sweeps trials workloads"
     ),
     "overcommit": "disruption health pod_autoscaling runtime scheduling workloads",
     "plans": (
@@ -62,7 +62,7 @@ IMPORTS = {
         "bin_packing claims disruption explorer jobs node_autoscaling readers runtime saved suites sweeps trials"
     ),
     "storage": "disruption health pod_autoscaling raft runtime workloads",
-    "suites": "jobs saved scheduling sweeps",
+    "suites": "custom_controllers jobs node_autoscaling pod_autoscaling runtime saved scheduling sweeps workloads",
     "sweeps": "jobs kueue raft runtime saved scheduling",
     "topology": "",
     "trials": "claims node_autoscaling scheduling",

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from k8slab.analysis.methods import seeds_text
-from k8slab.analysis.page import embed_plot, section
+from k8slab.analysis.page import Draw, embed_plot, section
 from k8slab.analysis.suites import text
 from k8slab.analysis.trials.report import page
 
@@ -14,13 +14,14 @@ if TYPE_CHECKING:
     from k8slab.experiments.suites.result import SuiteComparison
 
 
-def render(result: SuiteComparison) -> str:
-    """Return the report as self-contained HTML."""
+def render(result: SuiteComparison, contestants: str, lead: tuple[Draw, str]) -> str:
+    """Return the report as self-contained HTML. `lead` is its first plot, with a description."""
     subject, plots, suite = result.subject, result.plot, result.manifest()["suite"]
     means = embed_plot(plots.iqm, 1.4 + 0.3 * len(result.policies), "The interquartile mean of each policy")
     leads = embed_plot(partial(plots.leads, subject), 1.8 + 0.22 * len(result.inputs), "The lead on each input")
+    table, note = result._summary_table()
     sections = [
-        section("Results", text.table_note(result), figures=[means], table=result.table()),
+        section("Results", note, figures=[means], table=table),
         section(
             f"{subject} on each input",
             "A tie is a difference that is zero or not significant. The worst input is first in the table.",
@@ -34,6 +35,6 @@ def render(result: SuiteComparison) -> str:
         ("Metric", result.heading(result.metric)),
         ("Seeds", seeds_text(result.seeds)),
     ]
-    profile = embed_plot(plots.profile, 4.2, "The performance profile of each policy")
-    title = f"Policies on the suite {suite['name']}"
-    return page(result, title, profile, facts, sections, result.notices)
+    draw, description = lead
+    title = f"{contestants} on the suite {suite['name']}"
+    return page(result, title, embed_plot(draw, 4.2, description), facts, sections, result.notices)

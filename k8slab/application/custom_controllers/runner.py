@@ -51,6 +51,10 @@ class ControllerRunner:
         self._has_watches = bool(settings.watches)
         self._resync = False
 
+    def has_drawn(self, unused: np.random.Generator) -> bool:
+        """Return whether the controller has used its random stream, given an unused copy of that stream."""
+        return self._rng.bit_generator.state != unused.bit_generator.state
+
     def take_over(self) -> None:
         """Resume as the new Raft leader. Earlier events are unknown, so a watching controller is called once."""
         self.events.discard()

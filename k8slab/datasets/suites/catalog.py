@@ -12,18 +12,18 @@ from k8slab.errors import InputError, UnknownName
 SuiteLike = Suite | str | os.PathLike[str]
 
 # A name without a version keeps its meaning, so that programs keep their results.
-_VERSIONS: Final = {"gpu": "gpu-v1", "packing": "packing-v1", "services": "services-v1", "queues": "queues-v1"}
+_VERSIONS: Final = {name: f"{name}-v1" for name in ("gpu", "packing", "services", "queues", "autoscaling")}
 _FILE: Final = re.compile(r"(?P<file>.*?\.toml)(:(?P<selection>.*))?", re.IGNORECASE | re.DOTALL)
 
 
 def load_suite(suite: SuiteLike) -> Suite:
-    """Return a suite of inputs for `compare` or `replay`. docs/guides/suites.md describes the suites and the file.
+    """Return a suite for `compare`, `replay` or `backtest`. docs/guides/suites.md describes the suites and the file.
 
     Parameters
     ----------
     suite : str, path or Suite
-        "gpu", "packing", "services", "queues" or "queues-v2", or a .toml file. A name without a version means the
-        first, as in "gpu-v1". This gives the part for reporting.
+        "gpu", "packing", "services", "queues", "queues-v2" or "autoscaling", or a .toml file. A name without a version
+        means the first, as in "gpu-v1". This gives the part for reporting.
         Append ":tune" for the part for tuning, ":all" for both, or ":NAME" for one input.
 
     Returns
@@ -41,7 +41,7 @@ def load_suite(suite: SuiteLike) -> Suite:
     >>> load_suite("gpu:tune")
     <Suite gpu-v1:tune: 25 inputs for compare(), by gpu_allocated_percent>
     """
-    from k8slab.datasets.suites import gpu_v1, packing_v1, queues_v1, queues_v2, services_v1
+    from k8slab.datasets.suites import autoscaling_v1, gpu_v1, packing_v1, queues_v1, queues_v2, services_v1
     from k8slab.datasets.suites.files import read_suite
 
     if isinstance(suite, Suite):
@@ -52,7 +52,7 @@ def load_suite(suite: SuiteLike) -> Suite:
     if found := _FILE.fullmatch(text):
         return read_suite(found["file"], found["selection"] or REPORT)
     name, _, selection = text.partition(":")
-    modules = (gpu_v1, packing_v1, queues_v1, queues_v2, services_v1)
+    modules = (gpu_v1, packing_v1, queues_v1, queues_v2, services_v1, autoscaling_v1)
     built_in = {module.SUITE.name: module.SUITE for module in modules}
     if _VERSIONS.get(name, name) not in built_in:
         raise UnknownName("suite", name, [*_VERSIONS, *built_in], "The file of a suite ends in .toml.")

@@ -70,13 +70,15 @@ class SuiteInput:
 
 @dataclass(frozen=True, eq=False, repr=False)
 class Suite:
-    """Named inputs on which `compare` or `replay` ranks policies. Get one from `load_suite` or `window_suite`.
+    """Named inputs on which `compare`, `replay` or `backtest` ranks policies.
+
+    Get one from `load_suite`, `window_suite` or `k8slab.suite_from_loads`.
 
     Attributes
     ----------
     name : str
         The name with its version, such as "gpu-v1", or the path of the suite's file.
-    command : {"compare", "replay"}
+    command : {"compare", "replay", "backtest"}
         The function that runs the suite.
     metric : str
         The metric that decides wins and losses.
@@ -95,7 +97,7 @@ class Suite:
     """
 
     name: str
-    command: Literal["compare", "replay"]
+    command: Literal["compare", "replay", "backtest"]
     metric: str
     higher_is_better: bool
     seeds: int

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
 import pandas as pd
 
@@ -42,7 +42,7 @@ from k8slab.experiments.result import TrialResult
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.experiments.saved.folder import ResultReader, ResultWriter
-from k8slab.experiments.seeds import seed_list
+from k8slab.experiments.seeds import seed_list, with_seeds_of_suite
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
 from k8slab.simulation.distributions import Duration
@@ -55,6 +55,8 @@ if TYPE_CHECKING:
 
     from k8slab.analysis.node_autoscaling.backtest_plots import BacktestPlots
     from k8slab.datasets import Cluster
+    from k8slab.datasets.suites.catalog import SuiteLike
+    from k8slab.experiments.suites.scaling_result import SuiteBacktest
 
 __getattr__ = lazy_getattr(__name__)
 Autoscalers = Any | Sequence[Any]
@@ -84,9 +86,16 @@ class _Outcome(NamedTuple):
     cautions: list[str]
 
 
+@overload
 def backtest(
-    run: Run | Simulation,
-    autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscalers],
+    run: Run | Simulation, autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscalers], **options: Any
+) -> Backtest: ...
+@overload
+def backtest(*, suite: SuiteLike, **options: Any) -> SuiteBacktest: ...
+@with_seeds_of_suite  # type: ignore[misc]
+def backtest(
+    run: Run | Simulation | None = None,
+    autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscalers] | None = None,
     *,
     seeds: Iterable[int] | int = range(3),
     until: Duration | None = None,
@@ -94,13 +103,14 @@ def backtest(
     workers: int | None = None,
     progress: bool = True,
     client: Client | None = None,
-) -> Backtest:
+    suite: SuiteLike | None = None,
+) -> Backtest | SuiteBacktest:
     """Replay a simulation under each of several autoscalers, once per seed, and compare the results.
 
     Parameters
     ----------
     run : Run or Simulation
-        The simulation to replay, with its workloads, faults and policy.
+        The simulation to replay, with its workloads, faults and policy. Required unless there is a `suite`.
     autoscalers : mapping or sequence
         The variants to compare, by name. A variant is an autoscaler, or a list of autoscalers that run together. In a
         sequence, variants take the names of their autoscalers. A node autoscaler replaces the run's node autoscaler, a
@@ -123,10 +133,14 @@ def backtest(
         Whether to show a progress bar.
     client : distributed.Client, optional
         Make the runs on this Dask cluster instead of on local workers. It does not affect the result.
+    suite : str or Suite, optional
+        Score pod autoscalers on many loads instead: "autoscaling", "autoscaling:tune" for its part for tuning, or a
+        result of `suite_from_loads`. They scale the Deployment "web". The suite adds a default and a tuned HPA, and
+        the answer is about the first variant. The default is one seed, because seeds affect only `ClusterView.rng`.
 
     Returns
     -------
-    Backtest
+    Backtest or SuiteBacktest
         The metrics of each variant and seed. If a workload has a load, they include `overload_percent`, the share of
         the CPU demand that exceeded the requests of its serving pods. The metrics of the simulation's reporters follow,
         and then the other outcomes of the runs, such as `oom_kills` and `recovery_mean`.
@@ -152,6 +166,16 @@ def backtest(
     This counts as pending time, so give the groups enough `initial` nodes. DaemonSets that ran on most of the cluster's
     nodes run on all new nodes. Other DaemonSet pods and static pods are omitted.
     """
+    if suite is not None:
+        from k8slab.experiments.suites.runs import checked_suite
+        from k8slab.experiments.suites.scaling import backtest_on_suite
+
+        loaded = checked_suite(suite, backtest, {"run": run, "until": until, "slo": slo}, metric=None, better=None)
+        named = {} if autoscalers is None else _named_variants(autoscalers)
+        suite_seeds = seed_list(loaded.seeds if seeds is None else seeds)
+        return backtest_on_suite(loaded, named, suite_seeds, workers=workers, progress=progress, client=client)
+    if not isinstance(run, Run | Simulation) or autoscalers is None:
+        raise InputError('backtest needs a Run or a Simulation and autoscalers, or a suite such as suite="autoscaling"')
     simulation = run.simulation if isinstance(run, Run) else run
     until_ns = _duration_ns(run, until)
     slo_ns = duration_ns(slo, "slo")

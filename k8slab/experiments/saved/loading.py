@@ -31,6 +31,7 @@ from k8slab.experiments.scheduling.comparison import Comparison
 from k8slab.experiments.scheduling.orders import order_nodes
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.suites.result import SuiteComparison
+from k8slab.experiments.suites.scaling_result import SuiteBacktest
 from k8slab.experiments.sweeps.journal import JOURNAL
 from k8slab.experiments.sweeps.result import Sweep
 from k8slab.files.loaders import loader_advice
@@ -180,6 +181,11 @@ def _load_frames(reader: ResultReader) -> SavedTables:
     return SavedTables(reader.folder, reader.kind, frames, reader.manifest)
 
 
+def _load_suite_result(reader: ResultReader) -> SuiteComparison:
+    is_backtest = reader.manifest["suite"]["command"] == "backtest"
+    return (SuiteBacktest if is_backtest else SuiteComparison).from_saved(reader)
+
+
 # The loaders of the results that hold policies, by kind. Each also takes the caller's custom policies.
 _LOADERS: Final[dict[str, Callable[[ResultReader, tuple[Policy, ...]], Any]]] = {
     "placement": _load_placement,
@@ -192,7 +198,7 @@ _READERS: Final[dict[str, Callable[[ResultReader], Any]]] = {
     "backtest": Backtest.from_saved,
     "counterfactual": Counterfactual.from_saved,
     "replay": SavedReplay,
-    "suite": SuiteComparison.from_saved,
+    "suite": _load_suite_result,
     "reproduction": _load_frames,
 }
 

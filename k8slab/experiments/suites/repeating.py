@@ -16,6 +16,10 @@ from k8slab.experiments.manifest import versions
 def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suite:
     """Return the manifest's suite, or `moved` in its place. Raises InputError if an input differs."""
     recorded = manifest["suite"]
+    if recorded["command"] == "backtest":
+        raise InputError(
+            "a manifest stores no autoscalers; to repeat this result, call backtest with them and the suite"
+        )
     if moved is None and recorded.get("in_memory"):
         raise InputError(
             f"the suite {recorded['name']} has no file: pass it, as in rerun(..., suite=window_suite(...))"

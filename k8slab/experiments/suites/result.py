@@ -244,6 +244,9 @@ class SuiteComparison(TrialResult):
     @cached_property
     def cautions(self) -> tuple[Notice, ...]:
         """The notices that the answer and `to_latex` give, such as too few seeds or a leader that starves jobs."""
+        return self._common_cautions()
+
+    def _common_cautions(self) -> tuple[Notice, ...]:
         found = []
         seeds = counted(len(self.seeds), "seed")
         needed = statistics.seeds_needed(len(self.policies) - 1)
@@ -431,13 +434,18 @@ class SuiteComparison(TrialResult):
         -------
         DataFrame
         """
-        return text.summary_table(self) if metrics is None else super().table(metrics)
+        return self._summary_table()[0] if metrics is None else super().table(metrics)
+
+    def _summary_table(self) -> tuple[TextTable, str]:
+        """Return `summary` as text, and the note that explains its columns."""
+        return text.summary_table(self), text.table_note(self)
 
     def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
         names = self.main_metrics if metrics is None else self.trials.select(metrics)
         if names != self.main_metrics:
             return self.table(names), "Means over all inputs, with 95 % confidence intervals."
-        return text.summary_table(self).drop(columns="worst input"), text.table_note(self)
+        table, note = self._summary_table()
+        return table.drop(columns="worst input"), note
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
         # An input's notice already mentions omitted waits for the suite's own metric.
@@ -459,7 +467,7 @@ class SuiteComparison(TrialResult):
         """Return the report as self-contained HTML."""
         from k8slab.analysis.suites.report import render
 
-        return render(self)
+        return render(self, "Policies", (self.plot.profile, "The performance profile of each policy"))
 
     def manifest(self) -> dict[str, Any]:
         """Return the settings and hashes that `rerun` needs.
@@ -478,7 +486,7 @@ class SuiteComparison(TrialResult):
 
     def write_tables(self, output: OutputFolder) -> dict[str, Path]:
         """Add the files of `save` to an open output folder, and return their paths by name."""
-        frames = {"runs": self.frame, "summary": self._summary, "by_input": self._by_input, "profile": self.profile()}
+        frames = {"runs": self.frame, "summary": self.summary(), "by_input": self._by_input, "profile": self.profile()}
         return ResultWriter(output, "suite").write(
             frames,
             self.manifest(),

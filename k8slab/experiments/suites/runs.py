@@ -1,4 +1,4 @@
-"""The loop that `compare` and `replay` share for a suite: every policy on every input, seed by seed.
+"""The loop that `compare`, `replay` and `backtest` share for a suite: every policy on every input, seed by seed.
 
 A suite is a named set of inputs with one metric. An input can be a window, which is a time range of a longer job log.
 The second half of this module merges the finished runs, their notices and their sentences into a `SuiteComparison`.
@@ -40,7 +40,7 @@ Row = Mapping[str, Any]
 # Matches "12 of 3,400 jobs" in the methods sentence on the jobs that had no run time estimate.
 _JOB_SHARE: Final = re.compile(r"(?<=true run times for )([\d,]+) of ([\d,]+) jobs")
 # What the suites of each command contain, for an error message.
-_FUNCTIONS: Final = {"compare": "nodes and pods", "replay": "job traces"}
+_FUNCTIONS: Final = {"compare": "nodes and pods", "replay": "job traces", "backtest": "loads"}
 
 
 class Contestant(NamedTuple):
@@ -87,7 +87,7 @@ def checked_suite(
     metric: str | None,
     better: str | None,
 ) -> Suite:
-    """Load the suite for a call of `compare` or `replay`. The arguments in `set_by_suite` must have their defaults."""
+    """Load the suite for a call of `function`. The arguments in `set_by_suite` must have their defaults."""
     parameters = inspect.signature(function).parameters
     given = [
         name
@@ -95,9 +95,10 @@ def checked_suite(
         if name not in parameters or not _is_default(value, parameters[name].default)
     ]
     if given:
+        remedy = "use suite_from_loads" if function.__name__ == "backtest" else "write a suite file"
         raise InputError(
             f"a suite sets its own inputs and settings, so it cannot be combined with {joined(given)}. "
-            "For other inputs or settings, write a suite file"
+            f"For other inputs or settings, {remedy}"
         )
     suite = load_suite(requested)
     if suite.command != function.__name__:
@@ -125,8 +126,14 @@ def run_suite(
     client: Client | None = None,
     on_run: Callable[[Row], None] | None = None,
     custom_metrics: Iterable[str] = (),
+    result_type: type[SuiteComparison] = SuiteComparison,
+    details: Mapping[str, Any] | None = None,
 ) -> SuiteComparison:
-    """Call `run` for each input and seed. `subject` is the policy that the answer is about, or None for the best."""
+    """Call `run` for each input and seed.
+
+    subject : the policy that the answer is about, or None for the best
+    details : further entries of the manifest, which `result_type` reads
+    """
     check_workers(workers, client)
     if len(contestants) < 2:
         raise InputError(
@@ -136,6 +143,7 @@ def run_suite(
     size = f"{len(suite.inputs):,} inputs, {len(contestants):,} policies and {len(seeds):,} seeds"
     limits.RUNS.check(len(suite.inputs) * len(contestants) * len(seeds), f"the suite {suite.name} with {size}")
     plan = {**_plan(suite, contestants, seeds, subject, baseline), "custom_metrics": list(custom_metrics)}
+    plan |= details or {}
     # Seed by seed, so that an interrupted run has whole seeds.
     tasks = Product(seeds, list(suite.inputs))
     finished: dict[tuple[str, int], Runs] = {}
@@ -160,11 +168,11 @@ def run_suite(
                         on_run({"input": name, **row})
     except KeyboardInterrupt:
         message = f"interrupted after {len(finished) * len(contestants):,} of {len(tasks) * len(contestants):,} runs"
-        raise Interrupted(message, partial=_result(suite, plan, finished)) from None
+        raise Interrupted(message, partial=_result(suite, plan, finished, result_type)) from None
     except K8slabError as error:
-        error.partial = _result(suite, plan, finished)
+        error.partial = _result(suite, plan, finished, result_type)
         raise
-    result = _result(suite, plan, finished)
+    result = _result(suite, plan, finished, result_type)
     assert result is not None, "every seed has finished"
     issued = {notice.message for notice in _reading_notices(suite)}
     # Starvation is a finding about a policy, and no fault of the call.
@@ -229,7 +237,9 @@ def _checked(suite: Suite, runs: Runs) -> Runs:
     return runs
 
 
-def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, int], Runs]) -> SuiteComparison | None:
+def _result(
+    suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, int], Runs], result_type: type[SuiteComparison]
+) -> SuiteComparison | None:
     """Return the result of the seeds that all inputs finished, or None if there are none."""
     seeds = [seed for seed in plan["seeds"] if all((name, seed) in finished for name in suite.inputs)]
     if not seeds:
@@ -244,7 +254,7 @@ def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, 
     sentences = _merged_by_log(suite, by_input)
     waits_s = [wait_s for runs in kept.values() for wait_s in runs.longest_waits_s]
     frame = pd.DataFrame(rows)
-    return SuiteComparison(frame, plan, heading, list(sources), list(notices.values()), sentences, waits_s)
+    return result_type(frame, plan, heading, list(sources), list(notices.values()), sentences, waits_s)
 
 
 def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[str]:

@@ -22,22 +22,22 @@ def charged_hours(replica_hours: float, unserved_core_hours: float) -> float:
     return replica_hours + PENALTY * unserved_core_hours
 
 
-def foresight_hours(cores: Floats, hours: Floats, startup_hours: float, initial_replicas: int) -> float:
+def foresight_hours(cores: Floats, hours: Floats, startup_hours: float) -> float:
     """Return the fewest charged replica-hours of any autoscaler that knows the whole load in advance.
 
     The k-th serving replica serves the load between k - 1 and k cores, whatever the others do. So each replica is a
-    separate choice between serving and not serving in each step, which dynamic programming solves. A replica may start
-    before time 0 if it pays for its startup, which can only lower the bound.
+    separate choice between serving and not serving in each step, which dynamic programming solves. Replicas that serve
+    from time 0 have no startup, as in a run. Later ones pay for theirs.
 
     cores : float64[steps]  the load in each step
     hours : float64[steps]  the length of each step
 
-    >>> foresight_hours(np.array([1.0, 3.0]), np.array([1.0, 1.0]), startup_hours=0.25, initial_replicas=1)
+    >>> foresight_hours(np.array([1.0, 3.0]), np.array([1.0, 1.0]), startup_hours=0.25)
     4.5
     """
     below = np.arange(math.ceil(cores.max()))
     # For each replica, the least charge so far if it serves in the current step, and if it does not.
-    serving = np.where(below < initial_replicas, 0.0, np.inf)
+    serving = np.zeros(len(below))
     absent = np.zeros(len(below))
     for load, length in zip(cores.tolist(), hours.tolist(), strict=True):
         started = np.minimum(serving, absent + startup_hours)

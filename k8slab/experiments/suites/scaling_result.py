@@ -1,0 +1,99 @@
+"""The result of `backtest` on a suite."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+import pandas as pd
+
+from k8slab.analysis.suites import scaling_text
+from k8slab.domain.notices import Notice
+from k8slab.experiments.suites.result import SuiteComparison
+
+if TYPE_CHECKING:
+    from k8slab.analysis.latex import TextTable
+    from k8slab.analysis.suites.scaling_plots import SuiteBacktestPlots
+
+
+class SuiteBacktest(SuiteComparison):
+    """The scores of pod autoscalers on the loads of a suite, as returned by `backtest` with `suite`.
+
+    It has the members of `SuiteComparison`, whose `policy` is the name of an autoscaler.
+
+    Attributes
+    ----------
+    frame : DataFrame
+        One row per input, seed and autoscaler. `replica_hours` includes starting replicas, and `unserved_percent` is
+        the share of the load that exceeded the ready replicas. `score` is the replica-hours, plus 20 for each unserved
+        core-hour, divided by `bound_replica_hours`. That bound is the least such sum with perfect foresight, so no
+        score is below 1. `replica_hours_ratio` is the replica-hours alone, divided by the bound.
+    """
+
+    @property
+    def tuned_target(self) -> int | None:
+        """The CPU target of the baseline "tuned HPA" in percent, or None if the suite has no part for tuning."""
+        target: int | None = self._plan["scaling"]["tuned_target"]
+        return target
+
+    def summary(self) -> pd.DataFrame:
+        """Return each autoscaler's result on the whole suite.
+
+        Returns
+        -------
+        DataFrame
+            As in `SuiteComparison.summary`, and the means of `replica_hours_ratio` and `unserved_percent`.
+        """
+        means = self.frame.groupby("policy")[["replica_hours_ratio", "unserved_percent"]].mean()
+        return super().summary().join(means, on="policy")
+
+    @cached_property
+    def cautions(self) -> tuple[Notice, ...]:
+        """The notices that the answer and `to_latex` give, such as a `max_replicas` below the peak of the loads."""
+        found = [Notice("replica-limit", message) for message in self._plan["scaling"]["cautions"]]
+        if self.tuned_target is None:
+            found.append(Notice("no-tuning", "There is no tuned HPA, because the suite has no part for tuning."))
+        return (*found, *self._common_cautions())
+
+    def answer(self) -> str:
+        """Summarize the result in a few sentences.
+
+        Returns
+        -------
+        str
+            The score of `subject` against the baselines and the bound, its replica-hours and unserved load, its wins,
+            any `cautions`, and the measured agreement of a built-in suite with real loads.
+        """
+        return scaling_text.answer(self)
+
+    def worst_call(self, policy: str | None = None) -> str:
+        """Return the call that repeats the worst input of an autoscaler, by default of `subject`."""
+        return scaling_text.worst_call(self, self.subject if policy is None else policy)
+
+    def heading(self, metric: str) -> str:
+        """Return the display name of a metric."""
+        return scaling_text.HEADINGS.get(metric, metric)
+
+    def _summary_table(self) -> tuple[TextTable, str]:
+        return scaling_text.summary_table(self), scaling_text.table_note(self)
+
+    @property
+    def plot(self) -> SuiteBacktestPlots:
+        """The plotting methods `pareto`, `profile`, `leads`, `iqm` and `means`."""
+        from k8slab.analysis.suites.scaling_plots import SuiteBacktestPlots
+
+        return SuiteBacktestPlots(self)
+
+    def methods(self) -> str:
+        """Return a paragraph that describes the experiment for a paper."""
+        return scaling_text.methods(self)
+
+    def report(self) -> str:
+        """Return the report as self-contained HTML."""
+        from k8slab.analysis.suites.report import render
+
+        lead = (self.plot.pareto, "The replica-hours and the unserved load of each autoscaler")
+        return render(self, "Autoscalers", lead)
+
+    def __repr__(self) -> str:
+        return f"<SuiteBacktest of {len(self.policies)} autoscalers: {self.answer()}>"
