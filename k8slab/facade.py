@@ -10,22 +10,21 @@ import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import replace
-from math import fsum
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, cast, overload
 
 from k8slab._aliases import alias_of
 from k8slab.application.disruption.budgets import Budget
-from k8slab.application.health.self_healer import EVENTS_KEPT
 from k8slab.application.raft.consensus_manager import SNAPSHOT_EVERY
 from k8slab.application.runtime.ledger import lock_of, unchanged_on_error, update
 from k8slab.application.scheduling.pod_scheduler import LEAST_USED
 from k8slab.application.storage.arguments import open_cache
-from k8slab.coordination.local import Coordinator, LocalCoordinator
+from k8slab.coordination.local import Coordinator, LocalCoordinator, run_together
 from k8slab.coordination.services import OWN_NODES as OWN_NODES
 from k8slab.coordination.services import Options
+from k8slab.coordination.statistics import cluster_counts, cluster_stats
 from k8slab.domain.disruption.budgets import parse_budget_spec
-from k8slab.domain.models import AutoScalingConfig, Node, NodeState, Pod, PodPhase, RaftState, SelfHealingEvent
+from k8slab.domain.models import AutoScalingConfig, Node, Pod, RaftState, SelfHealingEvent
 from k8slab.domain.object_store import StoreError, VersionConflict
 from k8slab.domain.ports import ClockPort, ControllerPort, HealthSourcePort, NodeRepositoryPort, PodRepositoryPort
 from k8slab.domain.raft import LogStorePort, NetworkPort
@@ -33,20 +32,26 @@ from k8slab.domain.resources import GPU, ResourceSchema, is_known
 from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure.clocks import WallClock
 from k8slab.policies import PolicyLike
+from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
+    from k8slab.analysis.orchestrator_plot import OrchestratorPlots
     from k8slab.application.admission.namespaces import Namespace
     from k8slab.application.custom_controllers.protocol import Controller
     from k8slab.application.runtime.live_cluster import Outcome
     from k8slab.application.workloads.rollouts import RolloutStatus
+    from k8slab.coordination.views import OrchestratorFrames
+    from k8slab.datasets import Cluster, Workload
     from k8slab.datasets.kubernetes.sources import Source
     from k8slab.domain.admission.quota import ResourceQuota
+    from k8slab.domain.arrays import Mask
     from k8slab.domain.health.detectors import FailureDetector
     from k8slab.domain.health.probe_times import Probes
     from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
     from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
     from k8slab.domain.ports.observers import OrchestratorObserver
     from k8slab.domain.ports.storage import ElectionPort, StoragePort
+    from k8slab.experiments.scheduling.placement import Placement
 
 INTERVAL_S: Final = 5.0
 
@@ -54,9 +59,9 @@ INTERVAL_S: Final = 5.0
 class KubernetesOrchestrator:
     """A small in-process cluster with scheduling, autoscaling, self-healing and a Raft log.
 
-    Unless `nodes` already contains nodes, the cluster starts with three ready nodes, node-1 to node-3, which send
-    heartbeats automatically. Failed pods are healed, failed nodes are evacuated, and pending pods are placed at the
-    next step.
+    Unless it already has stored nodes, it starts with `cluster`, or with three ready nodes, node-1 to node-3. These
+    nodes send heartbeats automatically. Failed pods are healed, failed nodes are evacuated, and pending pods are placed
+    at the next step.
 
     All methods are thread-safe. Calling `close`, or leaving a ``with`` block, stops the background threads. The
     orchestrator remains usable afterwards.
@@ -111,6 +116,9 @@ class KubernetesOrchestrator:
     resources : iterable of str, optional
         The resources besides CPU and memory that manifests may use, such as ``["nvidia.com/gpu"]``. A `storage`
         remembers them. The resources of a Raft cluster are fixed when the cluster first starts.
+    cluster : Cluster, optional
+        The nodes and running pods to start with. Its resources are added to `resources`. It is used only if the store
+        has neither nodes nor pods, so a restart keeps the stored data. With peers, pass it to every member.
 
     Attributes
     ----------
@@ -139,7 +147,8 @@ class KubernetesOrchestrator:
     ------
     InputError
         If `peers` is combined with repositories or lacks a `network`, if `storage` is combined with either,
-        if `consensus` lacks a `storage`, or if a feature needs a shared state.
+        if `consensus` lacks a `storage`, or if a feature needs a shared state. Also if `cluster` has custom arrays, or
+        pods with claims or gangs.
 
     Notes
     -----
@@ -156,6 +165,7 @@ class KubernetesOrchestrator:
 
     Examples
     --------
+    >>> from k8slab import Pod, PodPhase
     >>> with KubernetesOrchestrator() as orchestrator:
     ...     pod = Pod("web-1", "web-1", "default", "", PodPhase.PENDING, "nginx:1.27")
     ...     orchestrator.schedule_pod(pod), pod.node_id
@@ -187,7 +197,12 @@ class KubernetesOrchestrator:
         storage: StoragePort | None = None,
         consensus: ElectionPort | None = None,
         resources: Iterable[str] = (),
+        cluster: Cluster | None = None,
     ) -> None:
+        if cluster is not None:
+            from k8slab.coordination.datasets import check_cluster
+
+            check_cluster(cluster)
         self.clock: ClockPort = clock if clock is not None else WallClock()
         options = Options(
             node_id,
@@ -202,7 +217,8 @@ class KubernetesOrchestrator:
             snapshot_every,
             compact,
             INTERVAL_S,
-            _schema(resources),
+            _schema(resources, cluster),
+            cluster,
         )
         peers = sorted(peer for peer in peers if peer != node_id)
         self._coordinator = _coordinator(options, pods, nodes, peers, network, storage, consensus)
@@ -222,13 +238,16 @@ class KubernetesOrchestrator:
     def __repr__(self) -> str:
         try:
             with self._coordinator.unconfirmed():
-                nodes = self.nodes.list_nodes()
-                pods = self.pods.list_pods()
+                counts = cluster_counts(self._services)
         except StoreError as error:
             return f"<KubernetesOrchestrator: {error}>"
-        ready = sum(node.state is NodeState.READY for node in nodes)
-        running = sum(pod.phase is PodPhase.RUNNING for pod in pods)
-        return f"<KubernetesOrchestrator: {ready} of {len(nodes)} nodes ready, {running} of {len(pods)} pods running>"
+        nodes = f"{counts['ready_nodes']} of {counts['total_nodes']} nodes ready"
+        return f"<KubernetesOrchestrator: {nodes}, {counts['running_pods']} of {counts['total_pods']} pods running>"
+
+    def _repr_html_(self) -> str:
+        from k8slab.coordination.views import summary_card
+
+        return summary_card(self._coordinator)
 
     # -- pods and nodes --------------------------------------------------------
 
@@ -268,6 +287,39 @@ class KubernetesOrchestrator:
             if defaulted is not pod and (placed or self.pods.get_pod(pod.pod_id) is not None):
                 update(pod, defaulted)
             return placed
+
+    def schedule_workload(self, workload: Workload) -> Mask:
+        """Schedule the pods of a workload, with the outcome of `schedule_pod` for each pod in turn.
+
+        The pods keep their constraints and extended resources. With `storage`, the call is one transaction. With peers,
+        it is several commands, so repeat it after NotLeader: pods that already run stay where they are.
+
+        Parameters
+        ----------
+        workload : Workload
+            The pods, whose names become their IDs.
+
+        Returns
+        -------
+        ndarray of bool, shape (pods,)
+            Whether each pod is bound. As in `schedule_pod`, an unschedulable pod is stored only if it preempts others.
+
+        Raises
+        ------
+        InputError
+            If a pod has claims, scheduling gates, a gang, custom arrays, or a resource outside `resources`. Nothing is
+            scheduled then.
+
+        Warns
+        -----
+        InputWarning
+            If times or preferences are ignored, or if admission rejects pods. The other pods are scheduled.
+        """
+        from k8slab.coordination.datasets import schedule_in_turn, workload_columns
+
+        pods = workload_columns(workload, self._services)
+        with self._changing():
+            return schedule_in_turn(pods, self._services, lambda pod: self._schedule_pod(pod, nullcontext()))
 
     def get_pod_status(self, pod_id: str) -> Pod | None:
         """Look up a pod.
@@ -940,22 +992,35 @@ class KubernetesOrchestrator:
             and `raft_term`.
         """
         with self._reading():
-            nodes = self.nodes.list_nodes()
-            pods = self.pods.list_pods()
-            role, term = self.consensus.standing
-            events = self.healer.get_healing_events(EVENTS_KEPT)
-        return {
-            "total_nodes": len(nodes),
-            "ready_nodes": sum(node.state is NodeState.READY for node in nodes),
-            "total_pods": len(pods),
-            "running_pods": sum(pod.phase is PodPhase.RUNNING for pod in pods),
-            "failed_pods": sum(pod.phase is PodPhase.FAILED for pod in pods),
-            "cpu_utilization": _percent([n.cpu_used for n in nodes], [n.cpu_capacity for n in nodes]),
-            "memory_utilization": _percent([n.memory_used for n in nodes], [n.memory_capacity for n in nodes]),
-            "raft_role": role.value,
-            "raft_term": term,
-            "healing_events": len(events),
-        }
+            return cluster_stats(self._services)
+
+    def placement(self) -> Placement:
+        """Return a copy of the current state, with the frames, utilization, plots and report of a `Placement`.
+
+        Returns
+        -------
+        Placement
+            Its workload has the pods that are bound to a node, followed by the pending pods.
+        """
+        from k8slab.coordination.views import current_state
+        from k8slab.experiments.scheduling.current_placement import state_placement
+
+        with self._reading():
+            return state_placement(current_state(self._services))
+
+    @property
+    def frames(self) -> OrchestratorFrames:
+        """The frames `pods`, `nodes`, `scaling`, `healing`, `roles`, `replicas` and `utilization`, as of each read."""
+        from k8slab.coordination.views import OrchestratorFrames
+
+        return OrchestratorFrames(self._coordinator)
+
+    @property
+    def plot(self) -> OrchestratorPlots:
+        """The plotting method `timeline`, which shows replicas, utilization, failed nodes and the leader over time."""
+        from k8slab.analysis.orchestrator_plot import OrchestratorPlots
+
+        return OrchestratorPlots(self.frames)
 
     def set_observer(self, observer: OrchestratorObserver | None) -> None:
         """Report scheduling, scaling and healing to an observer. `PrometheusExporter` calls this.
@@ -984,6 +1049,24 @@ class KubernetesOrchestrator:
         """
         self._coordinator.step()
 
+    def run(self, duration: str | float, members: Iterable[KubernetesOrchestrator] = ()) -> None:
+        """Let time pass on the clock, and call `step` at the start, every 5 s, and at the end.
+
+        Parameters
+        ----------
+        duration : str or float
+            Such as "10m", or a number of seconds. With a `VirtualClock`, the call does not wait.
+        members : iterable of KubernetesOrchestrator, optional
+            Other orchestrators on the same clock to step too. Raft members are stepped every 0.5 s.
+
+        Raises
+        ------
+        StateConflict
+            If a background thread runs the steps.
+        """
+        coordinators = [member._coordinator for member in dict.fromkeys([self, *members])]
+        run_together(coordinators, duration_ns(duration, "duration"))
+
     def close(self) -> None:
         """Stop the background threads and wait for them to exit. Release the lease and connections of adapters."""
         self._coordinator.close()
@@ -997,12 +1080,12 @@ class KubernetesOrchestrator:
         self.close()
 
 
-def _schema(resources: Iterable[str]) -> ResourceSchema:
+def _schema(resources: Iterable[str], cluster: Cluster | None) -> ResourceSchema:
     names = [resources] if isinstance(resources, str) else list(resources)
     for name in names:
         if not isinstance(name, str) or not (name == GPU or is_known(name)):
             raise InputError(f"resources: {name!r} is not a resource name; expected one such as 'nvidia.com/gpu'")
-    return ResourceSchema.of(sorted(names))
+    return ResourceSchema.of(sorted([*names, *(() if cluster is None else cluster.schema.names)]))
 
 
 def _coordinator(
@@ -1046,8 +1129,3 @@ def get_kubernetes_orchestrator() -> KubernetesOrchestrator:
         if _instance is None:
             _instance = KubernetesOrchestrator()
         return _instance
-
-
-def _percent(used: list[float], capacity: list[float]) -> float:
-    total = fsum(capacity)
-    return 100 * fsum(used) / total if total > 0 else 0.0

@@ -107,11 +107,15 @@ class DurableCoordinator(Coordinator):
     def step(self) -> None:
         self.services.compact_if_due()
         failure: Exception | None = None
-        with suppress(NotLeader), self.acting():
-            try:
-                self.services.control.step()
-            except Exception as error:
-                failure = error  # one controller's failure must not undo the work of the others
+        try:
+            with self.acting():
+                try:
+                    self.services.control.step()
+                except Exception as error:
+                    failure = error  # one controller's failure must not undo the work of the others
+                self.history.sample()
+        except NotLeader:
+            self.history.sample()
         if failure is not None:
             raise failure
 
@@ -133,7 +137,7 @@ class DurableCoordinator(Coordinator):
     def _follow(self) -> float:
         with self._state.lock:  # loads the leader's changes
             self.services.compact_if_due()
-        return super()._follow()
+            return super()._follow()
 
     def close(self) -> None:
         super().close()
@@ -148,7 +152,7 @@ class DurableCoordinator(Coordinator):
     def _resume(self, *, new_term: bool) -> None:
         """Continue from the stored cluster, after a start, an election or a failed transaction."""
         if not self._state.node_alive.any():
-            self.services.add_default_nodes()
+            self.services.add_initial_nodes()
         elif new_term:
             self.services.monitor.restart_timeouts()
         if self.services.custom is not None:

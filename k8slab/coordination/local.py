@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.application.disruption.budgets import Budget
-from k8slab.application.raft.consensus_manager import ELECTION_TICKS, ELECTION_TIMEOUT_S
+from k8slab.application.raft.consensus_manager import ELECTION_TICKS, ELECTION_TIMEOUT_S, ConsensusManager
 from k8slab.application.runtime.background import BackgroundLoop
+from k8slab.coordination.history import History
 from k8slab.coordination.services import Options, Services
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
 from k8slab.domain.raft.errors import NotLeader
+from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.state import ClusterState
@@ -27,8 +31,13 @@ FOLLOWER_POLL_S: Final = ELECTION_TIMEOUT_S / ELECTION_TICKS
 class Coordinator:
     """Decides when an orchestrator may read, write and run its controllers."""
 
+    has_peers = False
+
     def __init__(self, services: Services) -> None:
         self.services = services
+        self.history = History(services)
+        if isinstance(services.consensus, ConsensusManager):
+            services.consensus._observe_role = self.history.roles.observe
         self.loop = BackgroundLoop(self.run_due, services.options.interval_s, "k8slab-control")
 
     def acting(self) -> AbstractContextManager[None]:
@@ -67,17 +76,21 @@ class Coordinator:
         """Run one control step, if this orchestrator leads."""
         self.services.compact_if_due()
         self.services.control.step()
+        self.history.sample()
 
     def run_due(self) -> float | None:
         """Run one step of the background thread, and return the seconds until the next."""
         try:
             with self._controlling():
                 self.services.compact_if_due()
-                return self.services.control.run_due()
+                wait_s = self.services.control.run_due()
+                self.history.sample()
+                return wait_s
         except NotLeader:
             return self._follow()
 
     def _follow(self) -> float:
+        self.history.sample()
         return FOLLOWER_POLL_S
 
     def close(self) -> None:
@@ -87,18 +100,39 @@ class Coordinator:
         self.services.consensus.stop()
 
 
+def run_together(members: Sequence[Coordinator], duration_ns: int) -> None:
+    """Step members that share a clock: now, at each interval, and at the end."""
+    options = members[0].services.options
+    if any(member.loop.running for member in members):
+        raise StateConflict(
+            "a background thread already runs the steps. Pass clock=VirtualClock(), or background=False"
+        )
+    if any(member.services.options.clock is not options.clock for member in members):
+        raise InputError("the peers have different clocks; pass one clock to all members")
+    # Raft's timers advance by at most one tick per step.
+    interval_ns = round((FOLLOWER_POLL_S if members[0].has_peers else options.interval_s) * SECOND_NS)
+    start_ns = options.clock.now()
+    end_ns = start_ns + duration_ns
+    for at_ns in chain(range(start_ns, end_ns, interval_ns), [end_ns]):
+        options.clock.sleep_until(at_ns)
+        for member in members:
+            member.step()
+
+
 class LocalCoordinator(Coordinator):
     """Runs on the given repositories, or on new ones that share one state in memory."""
 
     def __init__(self, options: Options, pods: PodRepositoryPort | None, nodes: NodeRepositoryPort | None) -> None:
         state = ClusterState(options.schema, clock=options.clock)
-        services = Services(
-            options,
-            pods if pods is not None else InMemoryPodRepository(state),
-            nodes if nodes is not None else InMemoryNodeRepository(state),
-            options.single_member(),
-        )
+        pod_repo = pods if pods is not None else InMemoryPodRepository(state)
+        node_repo = nodes if nodes is not None else InMemoryNodeRepository(state)
+        # A subclass may have changed what a read returns, or what a write does.
+        built_in = type(pod_repo) is InMemoryPodRepository and type(node_repo) is InMemoryNodeRepository
+        services = Services(options, pod_repo, node_repo, options.single_member(), built_in=built_in)
         super().__init__(services)
         services.state_is_private = pods is None and nodes is None
-        services.add_default_nodes()
+        services.add_initial_nodes()
+        if options.cluster is not None:
+            # Users' repositories do not store which nodes send heartbeats automatically.
+            services.start_heartbeats(options.cluster.names, options.cluster.states.tolist())
         services.consensus.start_consensus_protocol()

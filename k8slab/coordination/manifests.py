@@ -139,16 +139,28 @@ class Manifests:
 
     def _check(self, manifest: ApiObject, spec: PodSpec, labels: Mapping[str, str]) -> None:
         """Reject the requirements that nothing would enforce, and note the preferences that nothing would score."""
-        unsupported = {"claims or disks": spec.claims, "scheduling gates": spec.gates, "a gang": GANG in labels}
-        for what in (what for what, used in unsupported.items() if used):
-            raise InputError(f"{manifest}: its pods have {what}, which only a Simulation supports")
-        profile = self._policy.profiles[0]
-        filters, scores = {item.name for item in profile.filters}, {score.name for score, _ in profile.scores}
-        for plugin, required, preferred in _plugins(spec):
-            if required and plugin not in filters:
-                raise InputError(f"{manifest}: policy {profile.name!r} lacks the filter {plugin}. Use kube-default")
-            if preferred and plugin not in scores:
-                self._ignored[f"the {plugin} preferences of {manifest.title} (policy {profile.name})"] = None
+        policy = self._policy.profiles[0].name
+        for plugin in check_requirements(f"{manifest}: its pods have", spec, GANG in labels, self._policy):
+            self._ignored[f"the {plugin} preferences of {manifest.title} (policy {policy})"] = None
+
+
+def check_requirements(subject: str, spec: PodSpec, in_gang: bool, policy: Policy) -> list[str]:
+    """Raise InputError for a requirement that nothing would enforce. Return the plugins of unscored preferences.
+
+    subject : the beginning of the message, such as "pod 'a' has"
+    """
+    unsupported = {"claims or disks": spec.claims, "scheduling gates": spec.gates, "a gang": in_gang}
+    for what, is_used in unsupported.items():
+        if is_used:
+            raise InputError(f"{subject} {what}, which only a Simulation supports")
+    profile = policy.profiles[0]
+    filters, scores = {item.name for item in profile.filters}, {score.name for score, _ in profile.scores}
+    for plugin, required, _ in _plugins(spec):
+        if required and plugin not in filters:
+            raise InputError(
+                f"{subject} a constraint, but policy {profile.name!r} lacks the filter {plugin}. Use kube-default"
+            )
+    return [plugin for plugin, _, preferred in _plugins(spec) if preferred and plugin not in scores]
 
 
 def _plugins(spec: PodSpec) -> Iterator[tuple[str, object, object]]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -60,8 +60,14 @@ class AddedNodes:
 
     def set_heartbeats(self, node_id: str, automatic: bool) -> None:
         """Start or stop the automatic heartbeats of a node."""
-        others = {name: marker for name, marker in self._beating.items() if name != node_id}
-        self.restore({**self._beating, node_id: Marker()} if automatic else others)
+        if automatic:
+            self.start_heartbeats([node_id])
+        else:
+            self.restore({name: marker for name, marker in self._beating.items() if name != node_id})
+
+    def start_heartbeats(self, node_ids: Iterable[str]) -> None:
+        """Start the automatic heartbeats of nodes."""
+        self.restore({**self._beating, **dict.fromkeys(node_ids, Marker())})
 
     def export(self) -> Mapping[str, Marker]:
         return self._beating

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from k8slab.application.raft.commands import CommandLog, LeaderPart
@@ -24,6 +24,8 @@ from k8slab.infrastructure.replicated import ReplicatedNodes, ReplicatedPods, Re
 
 class ReplicatedCoordinator(Coordinator):
     """The leader commits each change as a command, and all members apply it."""
+
+    has_peers = True
 
     def __init__(self, options: Options, peers: Sequence[str], network: NetworkPort | None) -> None:
         if network is None:
@@ -54,6 +56,7 @@ class ReplicatedCoordinator(Coordinator):
         services.healer.join(commands)
         services.autoscaler.join(commands)
         commands.register("heal_as_kubernetes", self._apply_healing)
+        commands.register("cluster.fill", services.fill)
         commands.register("nodes.add", services.added_nodes.add)
         commands.register("nodes.remove", services.remove_node)
         commands.has_remote_peers = bool(getattr(network, "delivers_in_background", False))
@@ -111,22 +114,29 @@ class ReplicatedCoordinator(Coordinator):
         if not self.loop.running:
             self._raft.pass_time()
         # If this member is not the leader, or loses leadership during the step, the next leader does the work.
-        with suppress(NotLeader), self._controlling():
-            super().step()
+        try:
+            with self._controlling():
+                super().step()
+        except NotLeader:
+            self._follow()
+
+    def _follow(self) -> float:
+        with self.unconfirmed():
+            return super()._follow()
 
     def _take_over(self) -> None:
         """Resume after becoming the leader. Only the previous leader's committed decisions are known."""
         services = self.services
         for part in self._leader_parts:
             part.revert()
-        services.add_default_nodes()
+        failed = [node for node in services.nodes.list_nodes() if node.state is NodeState.NOT_READY]
+        services.add_initial_nodes()
         services.live.take_over()
         if services.custom is not None:
             services.custom.take_over()
         services.autoscaler.hold()
         if services.heartbeats is not None:
             services.heartbeats.reset()
-        for node in services.nodes.list_nodes():
-            if node.state is NodeState.NOT_READY:
-                # The previous leader may have detected the failure without evacuating the node.
-                self.commands.decide("evacuate_node", node)
+        for node in failed:
+            # The previous leader may have detected the failure without evacuating the node.
+            self.commands.decide("evacuate_node", node)

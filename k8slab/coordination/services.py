@@ -9,11 +9,11 @@ registers with the `Compactor`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.health.monitor import HealthMonitor
@@ -21,17 +21,22 @@ from k8slab.application.health.self_healer import SelfHealer
 from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
 from k8slab.application.raft.consensus_manager import ConsensusManager
 from k8slab.application.runtime.control_loop import ControlLoop
+from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.application.runtime.ledger import lock_of, state_of
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
+from k8slab.domain.arrays import Ints
 from k8slab.domain.devices import MILLI_PER_GPU, MILLI_PER_UNIT
 from k8slab.domain.instants import SECOND_NS, from_ns
 from k8slab.domain.models import ConsensusRole, Node, NodeState
 from k8slab.domain.ports import ClockPort, HealthSourcePort, IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.raft import LogStorePort
 from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.state_codes import CORDONED, READY
 from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.infrastructure.column_reads import ColumnReads
 from k8slab.infrastructure.compaction import Compactor
-from k8slab.infrastructure.health import ReportedHealth
+from k8slab.infrastructure.health import FaultModel, ReportedHealth
+from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.infrastructure.reported_metrics import ReportedMetrics
 from k8slab.kernels._numba.tiers import without_interpreting
 from k8slab.policies import Policy, PolicyLike
@@ -49,6 +54,7 @@ if TYPE_CHECKING:
     from k8slab.application.storage.healing import HealingArguments
     from k8slab.coordination.manifests import Manifests
     from k8slab.coordination.nodes import AddedNodes
+    from k8slab.datasets import Cluster
     from k8slab.datasets.kubernetes.sources import Source
     from k8slab.domain.health.detectors import FailureDetector
     from k8slab.domain.health.probe_times import Probes
@@ -80,6 +86,7 @@ class Options:
     compact: bool | None
     interval_s: float
     schema: ResourceSchema
+    cluster: Cluster | None = None
 
     def single_member(self) -> ConsensusManager:
         """Return a Raft member without peers."""
@@ -89,7 +96,8 @@ class Options:
 class Services:
     """Builds the services, and the optional controllers when they are first needed.
 
-    intents : the channel for replicated commands, or None without Raft peers
+    intents  : the channel for replicated commands, or None without Raft peers
+    built_in : whether the repositories are k8slab's own, so that the services may read their state instead
     """
 
     def __init__(
@@ -99,6 +107,8 @@ class Services:
         nodes: NodeRepositoryPort,
         consensus: ConsensusManager | ElectionPort,
         intents: IntentPort | None = None,
+        *,
+        built_in: bool = True,
     ) -> None:
         self.options = options
         self.nodes = nodes
@@ -127,6 +137,18 @@ class Services:
         shared = state_of(nodes)
         # None unless the pod and node repositories share one state.
         self.state = shared if shared is not None and shared is state_of(self.pods) else None
+        draining = self.healer.draining
+        self.rows = ControllerRows(ClusterState(), lambda event: None) if draining is None else draining.rows
+        # Joining a Raft cluster replaces the method, so the lookup must be late.
+        rows = self.rows
+        self.autoscaler._store_row = lambda table, **columns: rows.store(table, **columns)
+        self.columns: ColumnReads | None = None
+        if built_in and self.state is not None and isinstance(pods, InMemoryPodRepository):
+            self.columns = ColumnReads(pods._window, intents)
+        self.scheduler._columns = self.autoscaler._columns = self.healer._columns = self.columns
+        # A user's health source gets lists of entities, which it may keep or modify.
+        self._health_columns = self.columns if type(self.health) in (ReportedHealth, FaultModel) else None
+        self.monitor._columns = self._health_columns
         self.control = ControlLoop(
             self.monitor,
             self.autoscaler,
@@ -155,6 +177,12 @@ class Services:
         if missing := [name for name in options.schema.names if name not in tracked.names]:
             raise InputError(f"resources={missing} requires the default repositories, or a shared state that has them")
         self._enable_configured_features(rules)
+        # The nodes and pods for an empty store, or None for the default nodes.
+        self._start: Cluster | None = None
+        if options.cluster is not None:
+            from k8slab.coordination.datasets import checked_start
+
+            self._start = checked_start(options.cluster, self)
 
     def _enable_configured_features(self, rules: list[NamespaceRules]) -> None:
         policy = self.scheduler.policy
@@ -254,9 +282,18 @@ class Services:
         live = self.live
         assert self.state is not None, "controllers without a state"
         heartbeats = ReportedHeartbeats(self.state, self.nodes, self.health, detector, self._event_clock.now())
+        if self._health_columns is not None:
+            heartbeats.list_nodes = self._health_columns.nodes
         period_ns = round(self.options.interval_s * SECOND_NS)
         live.enable_health_controllers(
-            self.pods, self.health, heartbeats, type(detector).__name__, probes, move_after, period_ns
+            self.pods,
+            self.health,
+            heartbeats,
+            type(detector).__name__,
+            probes,
+            move_after,
+            period_ns,
+            self._health_columns,
         )
         self.heartbeats = heartbeats
 
@@ -275,9 +312,42 @@ class Services:
         if enabled and self.compactor is not None:
             self.compactor.compact_if_due()
 
-    def add_default_nodes(self) -> None:
-        """Add node-1 to node-3 to a cluster without nodes."""
-        if self.nodes.list_nodes():
+    def deployment_names(self) -> Sequence[str]:
+        """Return the name of each Deployment, by the number that its pods have as their owner."""
+        return () if self._live is None else self._live.workloads.names
+
+    def fill(self, nodes: Mapping[str, Any], pods: Mapping[str, Any], pod_nodes: Ints, devices: Ints | None) -> None:
+        """Add nodes with their running pods. With peers, this is one command, so a cluster is never half there.
+
+        nodes, pods : the arguments of the state's `add_nodes` and `add_pods`
+        pod_nodes   : int64[P]     the position of each pod's node in `nodes`
+        devices     : int64[P, D]  the units that each pod holds of its node's devices
+        """
+        assert self.columns is not None
+        state = self.columns.state
+        node_rows = state.add_nodes(**nodes)
+        pod_rows = state.add_pods(**pods)
+        state.bind(pod_rows, node_rows[pod_nodes], devices=devices, force=True)
+        self.columns.store_heartbeats(node_rows, self._event_clock.now())
+        self.start_heartbeats(nodes["names"], nodes["states"].tolist())
+        if self.admitted_pods is not None and self.admitted_pods.admission is not None:
+            self.admitted_pods.admission.adopt()
+
+    def start_heartbeats(self, node_ids: Iterable[str], states: Iterable[int]) -> None:
+        """Start the automatic heartbeats of a cluster's nodes, except of those that have failed."""
+        healthy = (node_id for node_id, code in zip(node_ids, states, strict=True) if code in (READY, CORDONED))
+        self.added_nodes.start_heartbeats(healthy)
+
+    def add_initial_nodes(self) -> None:
+        """Add node-1 to node-3 to a store without nodes, or the given cluster to one without nodes and pods."""
+        columns = self.columns
+        if self.nodes.list_nodes() if columns is None else columns.state.node_alive.any():
+            return
+        if self._start is not None:
+            from k8slab.coordination.datasets import load_cluster
+
+            if not (self.pods.list_pods() if columns is None else columns.state.pod_alive.any()):
+                load_cluster(self._start, self)
             return
         now = from_ns(self.options.clock.now())
         for node_id, zone in OWN_NODES.items():

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
-from typing import Final
+from collections.abc import Hashable, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final
 
 import numpy as np
 
@@ -156,6 +157,21 @@ def node_columns_of(nodes: Sequence[Node]) -> NodeColumns:
 
 def pod_columns_of(pods: Sequence[Pod], schema: ResourceSchema, first_row: int = 0) -> PodColumns:
     """Build the columns of these pods, numbered from `first_row`."""
+    if len(pods) == 1:  # The scheduler's usual case, which takes half the time with shared columns.
+        pod = pods[0]
+        return PodColumns(
+            schema=schema,
+            names=Names([pod.pod_id]),
+            requests=schema.vector(request_of(pod))[None],
+            rows=np.array([first_row]),
+            namespaces=one_row(pod.namespace),
+            tolerations=one_row(tolerations_of(pod)),
+            priority=np.array([pod.priority], dtype=np.int32),
+            labels={key: Codes.of([value]) for key, value in pod.labels.items()},
+            specs=one_row(None),
+            leaving=np.zeros(1, dtype=np.int8),
+            started_ns=np.array([NOT_STARTED]),
+        )
     return PodColumns(
         schema=schema,
         names=Names(pod.pod_id for pod in pods),
@@ -169,6 +185,25 @@ def pod_columns_of(pods: Sequence[Pod], schema: ResourceSchema, first_row: int =
         leaving=np.zeros(len(pods), dtype=np.int8),
         started_ns=np.full(len(pods), NOT_STARTED),
     )
+
+
+@lru_cache(1024)
+def one_row(value: Hashable) -> Codes[Any]:
+    """Return a column with one row. It is shared, so do not write to it."""
+    return Codes.of([value])
+
+
+def pod_arguments(pods: PodColumns) -> dict[str, Any]:
+    """Return the arguments of a state's `add_pods` that create these pods."""
+    return {
+        "names": list(pods.names),
+        "requests": pods.requests,
+        "namespaces": pods.namespaces,
+        "tolerations": pods.tolerations,
+        "priority": pods.priority,
+        "labels": dict(pods.labels),
+        "specs": pods.specs,
+    }
 
 
 def _check_labels(where: str, labels: Mapping[str, str]) -> None:

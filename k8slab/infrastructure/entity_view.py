@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterable, Mapping
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from functools import cached_property
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -35,17 +36,19 @@ from k8slab.domain.entity_columns import (
     check_pod,
     floor_bytes,
     floor_milli,
+    one_row,
     request_of,
     taints_of,
     tolerations_of,
     used_of,
 )
-from k8slab.domain.instants import from_ns
+from k8slab.domain.instants import from_ns, to_ns
 from k8slab.domain.models import NODE_STATES, POD_PHASES, Node, Pod, PodPhase, utc_now
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.row_map import RowMap
 from k8slab.domain.taints import taint_text, toleration_text
+from k8slab.infrastructure.field_columns import FieldColumns
 from k8slab.state import ClusterState
 from k8slab.units import bytes_to_mib, milli_to_cores
 
@@ -68,14 +71,51 @@ class Records:
     claims: dict[int, set[str]] = field(default_factory=dict)
     stranded: dict[str, set[int]] = field(default_factory=dict)
 
+    @cached_property
+    def heartbeats(self) -> FieldColumns:
+        """The nodes' last heartbeats in nanoseconds. A current value supersedes that of the saved node."""
+        return FieldColumns(np.int64)
+
+    @cached_property
+    def node_fields(self) -> dict[object, FieldColumns]:
+        """The columns that readers have derived from the saved nodes."""
+        return {}
+
+    @cached_property
+    def pod_fields(self) -> dict[object, FieldColumns]:
+        """The columns that readers have derived from the saved pods."""
+        return {}
+
+    def set_node(self, row: int, node: Node) -> None:
+        """Replace the saved node of a row."""
+        self.nodes[row] = node
+        for columns in (self.heartbeats, *self.node_fields.values()):
+            columns.invalidate(row)
+
+    def invalidate_pod(self, row: int) -> None:
+        """Take note that the saved pod of a row has been replaced."""
+        for columns in self.pod_fields.values():
+            columns.invalidate(row)
+
+    def last_heartbeat(self, row: int) -> datetime:
+        """Return the last heartbeat of a saved node."""
+        saved = self.nodes[row].last_heartbeat
+        if self.heartbeats.has(row) and (at_ns := self.heartbeats.values.item(row)) != to_ns(saved):
+            return from_ns(at_ns)
+        return saved
+
     def export(self) -> dict[str, Any]:
         """Return a copy for a Raft snapshot."""
-        return deepcopy({"pods": self.pods, "nodes": self.nodes, "claims": self.claims, "stranded": self.stranded})
+        nodes = {row: replace(node, last_heartbeat=self.last_heartbeat(row)) for row, node in self.nodes.items()}
+        return deepcopy({"pods": self.pods, "nodes": nodes, "claims": self.claims, "stranded": self.stranded})
 
     def restore(self, stored: Mapping[str, Any]) -> None:
         """Replace the content with the result of `export`."""
         self.pods, self.nodes = stored["pods"], stored["nodes"]
         self.claims, self.stranded = stored["claims"], stored["stranded"]
+        self.heartbeats = FieldColumns(np.int64)
+        self.node_fields.clear()
+        self.pod_fields.clear()
 
 
 _RECORDS: Final[WeakKeyDictionary[ClusterState, Records]] = WeakKeyDictionary()
@@ -100,6 +140,7 @@ class EntityView:
         """Renumber the saved pods. All views of the state share the result."""
         records = self._records
         records.pods = rows.rekey(records.pods)
+        records.pod_fields.clear()
         stranded = {node: set(rows.renumber(pods).tolist()) for node, pods in records.stranded.items()}
         records.stranded = {node: pods for node, pods in stranded.items() if pods}
 
@@ -120,6 +161,7 @@ class EntityView:
             if self.state.pod_restarts[row] != pod.restart_count:
                 self.state.update_pod(row, restarts=pod.restart_count)
             self._records.pods[row] = replace(pod, labels=dict(pod.labels), tolerations=list(pod.tolerations))
+            self._records.invalidate_pod(row)
 
     def delete_pod(self, pod_id: str) -> bool:
         """Delete a pod. Return False if it does not exist."""
@@ -137,20 +179,20 @@ class EntityView:
         """Return a copy of a pod, or None if it does not exist."""
         with self.state.lock:
             row = self.state.pod_row(pod_id)
-            return None if row < 0 else self._pods(np.array([row]))[0]
+            return None if row < 0 else self.pods_at(np.array([row]))[0]
 
     def list_pods(self, namespace: str | None = None) -> list[Pod]:
         """Return copies of the pods in insertion order, optionally for one namespace."""
         with self.state.lock:
-            pods = self._pods(np.flatnonzero(self.state.pod_alive))
+            pods = self.pods_at(np.flatnonzero(self.state.pod_alive))
         return [pod for pod in pods if namespace is None or pod.namespace == namespace]
 
     def _add_pod(self, pod: Pod, amounts: Mapping[str, int]) -> int:
         rows = self.state.add_pods(
             [pod.pod_id],
             self.state.schema.vector(amounts)[None],
-            namespaces=Codes.constant(pod.namespace, 1),
-            tolerations=Codes.constant(tolerations_of(pod), 1),
+            namespaces=one_row(pod.namespace),
+            tolerations=one_row(tolerations_of(pod)),
             priority=pod.priority,
             labels={key: Codes.constant(value, 1) for key, value in pod.labels.items()},
         )
@@ -159,7 +201,7 @@ class EntityView:
     def _update_pod(self, row: int, pod: Pod, amounts: Mapping[str, int]) -> int:
         request = self.state.pod_request[row].copy()
         request[[self._cpu, self._memory]] = amounts[CPU], amounts[MEMORY]
-        current = self._pods(np.array([row]))[0]
+        current = self.pods_at(np.array([row]))[0]
         same = (request == self.state.pod_request[row]).all() and _scheduling_fields(current) == _scheduling_fields(pod)
         if not same:
             self.state.update_pod(
@@ -200,7 +242,13 @@ class EntityView:
             if not rows:
                 del self._records.stranded[saved.node_id]
 
-    def _pods(self, rows: Ints) -> list[Pod]:
+    def pod_name(self, row: int) -> str:
+        """Return a pod's name, which can differ from its ID."""
+        saved = self._records.pods.get(row)
+        return self.state.pod_name(row) if saved is None else saved.name
+
+    def pods_at(self, rows: Ints) -> list[Pod]:
+        """Return copies of the pods in these rows."""
         columns = self.state.pod_columns(rows)
         return [self._pod(row, columns, index) for index, row in enumerate(rows.tolist())]
 
@@ -265,13 +313,15 @@ class EntityView:
             row = self._add_node(node, allocatable) if known < 0 else self._update_node(known, node, allocatable)
             if with_usage or known < 0:
                 self._store_usage(row, node)
-            self._records.nodes[row] = _copy_of(node)
+            elif (saved := self._records.nodes.get(row)) is not None:
+                node = replace(node, cpu_used=saved.cpu_used, memory_used=saved.memory_used)
+            self._records.set_node(row, _copy_of(node))
 
     def get_node(self, node_id: str) -> Node | None:
         """Return a copy of a node, or None if it does not exist."""
         with self.state.lock:
             row = self.state.node_row(node_id)
-            return None if row < 0 else self._node(row, self.state.node_columns(), self.state.pods_on(row).tolist())
+            return None if row < 0 else self.nodes_at(np.array([row]))[0]
 
     def list_nodes(self) -> list[Node]:
         """Return copies of the nodes in insertion order."""
@@ -282,6 +332,20 @@ class EntityView:
                 pod_rows.setdefault(int(self.state.pod_node[pod_row]), []).append(pod_row)
             rows = np.flatnonzero(self.state.node_alive).tolist()
             return [self._node(row, columns, pod_rows.get(row, [])) for row in rows]
+
+    def nodes_at(self, rows: Ints) -> list[Node]:
+        """Return copies of the nodes in these rows."""
+        columns = self.state.node_columns()
+        return [self._node(row, columns, self.state.pods_on(row).tolist()) for row in rows.tolist()]
+
+    def saved_nodes(self, rows: Ints) -> list[Node]:
+        """Return the records of the nodes in these rows. Do not modify them."""
+        columns = self.state.node_columns()
+        return [self._saved_node(row, columns) for row in rows.tolist()]
+
+    def set_heartbeats(self, rows: Ints, at_ns: int) -> None:
+        """Set the last heartbeat of nodes for which `records.heartbeats` is current."""
+        self._records.heartbeats.values[rows] = at_ns - at_ns % 1000  # A datetime has microseconds.
 
     def _add_node(self, node: Node, allocatable: Mapping[str, int]) -> int:
         (row,) = self.state.add_nodes(
@@ -340,10 +404,13 @@ class EntityView:
         if (foreign != self.state.foreign[:, row]).any():
             self.state.set_foreign(row, foreign)
 
+    def _saved_node(self, row: int, columns: NodeColumns) -> Node:
+        if row not in self._records.nodes:
+            self._records.nodes[row] = _node_of_columns(columns, row)
+        return self._records.nodes[row]
+
     def _node(self, row: int, columns: NodeColumns, pod_rows: Iterable[int]) -> Node:
-        saved = self._records.nodes.get(row)
-        if saved is None:
-            saved = self._records.nodes[row] = _node_of_columns(columns, row)
+        saved = self._saved_node(row, columns)
         taints = columns.taints[row] or ()
         cpu, memory = columns.allocatable[[self._cpu, self._memory], row].tolist()
         cpu_used, memory_used = columns.requested[[self._cpu, self._memory], row].tolist()
@@ -357,13 +424,14 @@ class EntityView:
             pods=self._pods_listed(row, saved, pod_rows),
             labels=_in_order(saved.labels, _labels(columns.labels, row)),
             taints=list(saved.taints) if taints_of(saved) == taints else [taint_text(taint) for taint in taints],
+            last_heartbeat=self._records.last_heartbeat(row),
         )
         vars(node)[_READ_MARKER] = (id(self._records), *_usage_of(node))
         return node
 
     def _pods_listed(self, row: int, saved: Node, pod_rows: Iterable[int]) -> list[str]:
-        """Return the node's pods in their saved order, including claims, followed by pods bound since."""
-        bound = dict.fromkeys(self.state.pod_name(pod_row) for pod_row in pod_rows)
+        """Return the node's pods in their saved order, including claims, followed by later pods as they started."""
+        bound = dict.fromkeys(map(self.state.pod_name, sorted(pod_rows, key=self.state.pod_started.item)))
         present = bound.keys() | self._records.claims.get(row, set())
         listed = [name for name in saved.pods if name in present]
         for name in listed:

@@ -14,6 +14,7 @@ from k8slab.domain.instants import SECOND_NS, to_ns
 from k8slab.domain.models import Node, Pod
 from k8slab.domain.ports import TimePort
 from k8slab.errors import InputError
+from k8slab.infrastructure.column_reads import ids_of
 
 # Long enough for a member to become the leader and act on earlier reports.
 REPORT_TTL_NS: Final = 60 * SECOND_NS
@@ -105,8 +106,11 @@ class ReportedHealth:
         with self._lock:
             reported, self._failed = self._failed, {}
         failed = {pod_id: at_ns for pod_id, at_ns in reported.items() if now_ns - at_ns <= REPORT_TTL_NS}
-        # Do not iterate over `running` without a report, because it may build its pods lazily.
-        return {pod.pod_id for pod in running if _last_restart_ns(pod) <= failed.get(pod.pod_id, -1)} if failed else ()
+        if not failed:
+            return ()
+        # `running` may build its pods lazily, so read only those that have a report.
+        pods = [running[index] for index, pod_id in enumerate(ids_of(running)) if pod_id in failed]
+        return {pod.pod_id for pod in pods if _last_restart_ns(pod) <= failed[pod.pod_id]}
 
     def heard_from(self, nodes: Sequence[Node], now_ns: int) -> Collection[str]:
         """Collect the heartbeats since the last call, including automatic ones.
@@ -125,7 +129,7 @@ class ReportedHealth:
         """
         with self._lock:
             heard, self._heard = self._heard | self._beating, set()
-        return heard.intersection(node.node_id for node in nodes)
+        return heard.intersection(ids_of(nodes))
 
 
 def _last_restart_ns(pod: Pod) -> int:
@@ -196,8 +200,8 @@ class FaultModel:
             self._pods_asked_ns = now_ns
             if math.isinf(self._pod_mtbf_s):
                 return ()
-            draws = self._pod_dice.random(len(running))
-            return {pod.pod_id for pod, draw in zip(running, draws, strict=True) if draw < chance}
+            failed = np.flatnonzero(self._pod_dice.random(len(running)) < chance)
+            return {running[index].pod_id for index in failed.tolist()}
 
     def heard_from(self, nodes: Sequence[Node], now_ns: int) -> Collection[str]:
         """Draw the node failures since the last call, and return the nodes that are not silent.
@@ -217,11 +221,11 @@ class FaultModel:
         with self._lock:
             chance = _failure_probability(self._nodes_asked_ns, now_ns, self._node_mtbf_s)
             self._nodes_asked_ns = now_ns
-            draws = self._node_dice.random(len(nodes))
-            for node, draw in zip(nodes, draws, strict=True):
-                if draw < chance and now_ns >= self._silent_until_ns.get(node.node_id, 0):
-                    self._silent_until_ns[node.node_id] = now_ns + self._repair_ns
-            return {node.node_id for node in nodes if now_ns >= self._silent_until_ns.get(node.node_id, 0)}
+            node_ids = ids_of(nodes)
+            for index in np.flatnonzero(self._node_dice.random(len(nodes)) < chance).tolist():
+                if now_ns >= self._silent_until_ns.get(node_ids[index], 0):
+                    self._silent_until_ns[node_ids[index]] = now_ns + self._repair_ns
+            return {node_id for node_id in node_ids if now_ns >= self._silent_until_ns.get(node_id, 0)}
 
 
 def _failure_probability(before_ns: int | None, now_ns: int, mean_s: float) -> float:

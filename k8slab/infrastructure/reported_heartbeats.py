@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import numpy as np
@@ -10,8 +11,10 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.domain.health.detectors import FailureDetector
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import Node
 from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, StateReadPort
 from k8slab.domain.state_codes import UNKNOWN
+from k8slab.infrastructure.column_reads import ids_of
 
 # The period at which the node lifecycle controller checks its nodes.
 POLL_NS: Final = 5 * SECOND_NS
@@ -21,6 +24,8 @@ class ReportedHeartbeats:
     """A HeartbeatPort that polls a health source every `poll_ns`.
 
     A heartbeat gets the time of the poll that receives it. The first poll of a new node counts as a heartbeat.
+
+    list_nodes : returns the nodes for the health source
     """
 
     def __init__(
@@ -33,7 +38,7 @@ class ReportedHeartbeats:
         poll_ns: int = POLL_NS,
     ) -> None:
         self._state = state
-        self._nodes = nodes
+        self.list_nodes: Callable[[], Sequence[Node]] = nodes.list_nodes
         self._health = health
         self._detector = detector
         self._poll_ns = poll_ns
@@ -52,13 +57,15 @@ class ReportedHeartbeats:
     def take(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.bool_]]:
         """Poll now. Return the rows of the nodes whose status changed, and whether each is now suspected."""
         self._next_ns = (now_ns // self._poll_ns + 1) * self._poll_ns
-        nodes = self._nodes.list_nodes()
+        nodes = self.list_nodes()
         heard = set(self._health.heard_from(nodes, now_ns))
         changed = []
-        known = {self._state.node_row(node.node_id): node.node_id for node in nodes}
+        known = {self._state.node_row(node_id): node_id for node_id in ids_of(nodes)}
+        # Most nodes have the same recent heartbeats, so the detector is asked once for all of them.
+        deadlines: dict[tuple[int, ...], int] = {}
         for row, node_id in sorted(known.items()):
             if node_id in heard or row not in self._arrivals:
-                self._record_heartbeat(row, now_ns)
+                self._record_heartbeat(row, now_ns, deadlines)
             suspected = now_ns >= self._deadline[row]
             if suspected != (row in self._suspected):
                 changed.append((row, suspected))
@@ -81,8 +88,11 @@ class ReportedHeartbeats:
         self._deadline = dict.fromkeys(unknown, 0)
         self._suspected = set(unknown)
 
-    def _record_heartbeat(self, row: int, now_ns: int) -> None:
+    def _record_heartbeat(self, row: int, now_ns: int, deadlines: dict[tuple[int, ...], int]) -> None:
         arrivals = self._arrivals.setdefault(row, [])
         if not arrivals or arrivals[-1] != now_ns:
             arrivals[:] = [*arrivals, now_ns][-self._detector.memory :]
-        self._deadline[row] = int(self._detector.deadlines(np.array(arrivals, dtype=np.int64))[-1])
+        key = tuple(arrivals)
+        if key not in deadlines:
+            deadlines[key] = int(self._detector.deadlines(np.array(arrivals, dtype=np.int64))[-1])
+        self._deadline[row] = deadlines[key]

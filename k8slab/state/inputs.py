@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -14,6 +14,9 @@ from k8slab.domain.resources import LARGEST_AMOUNT
 from k8slab.errors import InputError, StateConflict
 from k8slab.state.tables import NameTable
 
+# Python finds the range of this many values faster than NumPy.
+_FEW_AMOUNTS: Final = 16
+
 
 def as_amounts(values: npt.ArrayLike, shape: tuple[int, ...], description: str) -> Ints:
     """Return an int64 array. Raises InputError unless all values are integers from 0 to `LARGEST_AMOUNT`."""
@@ -21,7 +24,11 @@ def as_amounts(values: npt.ArrayLike, shape: tuple[int, ...], description: str) 
     assert array.shape == shape, f"{description} have shape {array.shape}, not {shape}"
     if array.size and array.dtype.kind not in "iu":
         raise InputError(f"{description}: got {array.dtype}; expected integers")
-    low, high = int(array.min(initial=0)), int(array.max(initial=0))
+    if 0 < array.size <= _FEW_AMOUNTS:
+        amounts = array.ravel().tolist()
+        low, high = min(amounts), max(amounts)
+    else:
+        low, high = int(array.min(initial=0)), int(array.max(initial=0))
     if low < 0:
         raise InputError(f"{description}: {low:,} is negative")
     if high > LARGEST_AMOUNT:

@@ -104,7 +104,8 @@ class PodMutations(SinglePodMutations):
             self._pod_node.extend(count)
             self._pod_last_node.extend(count)
             self._pod_priority.extend(count, priorities)
-            self._lowest_priority = min(self._lowest_priority, int(priorities.min(initial=MAX_INT32)))
+            lowest = priorities.item() if count == 1 else int(priorities.min(initial=MAX_INT32))
+            self._lowest_priority = min(self._lowest_priority, lowest)
             self._pod_request.extend(amounts)
             self._pod_namespace.extend(count, Codes.constant("default", count) if namespaces is None else namespaces)
             self._pod_tolerations.extend(count, Codes.constant((), count) if tolerations is None else tolerations)
@@ -121,7 +122,7 @@ class PodMutations(SinglePodMutations):
             self._pod_unready.extend(count)
             self._pod_restarts.extend(count)
             if arrived:
-                self._log("POD_ADDED", pod_rows=rows.copy())
+                self._log("POD_ADDED", pod_rows=rows.item() if count == 1 else rows.copy())
             return rows
 
     def arrive(self, pod_rows: PodRows) -> None:

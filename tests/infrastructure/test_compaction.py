@@ -9,6 +9,7 @@ from types import FunctionType, ModuleType, SimpleNamespace
 import pytest
 
 from k8slab.application.admission.namespaces import Namespace, Quota
+from k8slab.coordination import history
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.errors import StateConflict
@@ -35,6 +36,7 @@ PROBES = {"web": Probes(liveness=Probe(ProbeKind.LIVENESS), readiness=Probe(Prob
 def compact_often(monkeypatch):
     monkeypatch.setattr(compaction, "MIN_JOURNAL_ROWS", 1)
     monkeypatch.setattr(compaction, "JOURNAL_ROWS_PER_OBJECT", 0)
+    monkeypatch.setattr(history, "CHANGES_KEPT", 50)
 
 
 def reachable_bytes(root):

@@ -47,12 +47,18 @@ class AdmittingPodRepository:
             request, row = self._vector(pod), self.state.pod_row(pod.pod_id)
             if self._is_unchanged(row, pod, request):
                 return pod
-            result = self.admission.check_update(row, pod.namespace, request, pod.priority, spec_of(pod).limits)
-            if not result.admitted:
-                message = f"pod {pod.pod_id!r} was rejected by namespace {pod.namespace!r}: {result.message}"
-                self.admission.emit_rejection(result.message, self._clock.now(), subject=pod.pod_id)
-                raise AdmissionRefused(message + (f" ({result.detail})" if result.detail else ""))
-            return self._with_request(pod, request, result.request)
+            return self._with_request(pod, request, self.admit_request(pod, request))
+
+    def admit_request(self, pod: Pod, request: Ints) -> Ints:
+        """Return a pod's request for all resources, int64[R], with defaults. Raises AdmissionRefused."""
+        assert self.admission is not None
+        row = self.state.pod_row(pod.pod_id)
+        result = self.admission.check_update(row, pod.namespace, request, pod.priority, spec_of(pod).limits)
+        if not result.admitted:
+            message = f"pod {pod.pod_id!r} was rejected by namespace {pod.namespace!r}: {result.message}"
+            self.admission.emit_rejection(result.message, self._clock.now(), subject=pod.pod_id)
+            raise AdmissionRefused(message + (f" ({result.detail})" if result.detail else ""))
+        return result.request
 
     def save_pod(self, pod: Pod) -> None:
         """Store the pod if its namespace admits it."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 
@@ -27,6 +27,7 @@ from k8slab.domain.ports import (
     IntentPort,
     PodRepositoryPort,
 )
+from k8slab.domain.ports.column_reads import ColumnReadsPort
 from k8slab.domain.replicas import replicate
 from k8slab.domain.row_map import RowMap
 from k8slab.domain.state_codes import UNKNOWN
@@ -36,7 +37,8 @@ from k8slab.errors import UnknownName
 class PodFailurePoller:
     """Polls a health source for failed containers and passes them to `exited` for a restart.
 
-    pods : supplies the `Pod` entities that are passed to the health source
+    pods    : supplies the `Pod` entities that are passed to the health source
+    columns : supplies them instead, each only if the source reads it
     """
 
     name = "pod-news"
@@ -50,7 +52,9 @@ class PodFailurePoller:
         exited: Callable[[Ints, str, int], object],
         period_ns: int,
         start_ns: int,
+        columns: ColumnReadsPort | None = None,
     ) -> None:
+        self._columns = columns
         self._state = state
         self._pods = pods
         self._health = health
@@ -63,16 +67,22 @@ class PodFailurePoller:
     def run_once(self, now_ns: int) -> None:
         self._ticks.take(now_ns)
         state = self._state
-        failed = self._health.failed_pods(LazyPods(lambda: self._running(now_ns)), now_ns)
+        failed = self._health.failed_pods(self._running(now_ns), now_ns)
         if failed:
             rows = np.array(sorted(state.pod_row(pod_id) for pod_id in failed), dtype=np.int64)
             self._exited(rows, "Error", now_ns)
 
-    def _running(self, now_ns: int) -> list[Pod]:
+    def _running(self, now_ns: int) -> Sequence[Pod]:
         state = self._state
-        runs = state.pod_alive & (state.pod_node >= 0) & (state.pod_runs_ns <= now_ns)
-        names = {state.pod_name(row) for row in np.flatnonzero(runs).tolist()}
-        return [pod for pod in self._pods.list_pods() if pod.pod_id in names]
+
+        def find_rows() -> Ints:
+            return np.flatnonzero(state.pod_alive & (state.pod_node >= 0) & (state.pod_runs_ns <= now_ns))
+
+        def list_pods() -> list[Pod]:
+            names = {state.pod_name(row) for row in find_rows().tolist()}
+            return [pod for pod in self._pods.list_pods() if pod.pod_id in names]
+
+        return LazyPods(list_pods) if self._columns is None else self._columns.lazy_pods(find_rows)
 
 
 class LiveHealth:

@@ -12,12 +12,13 @@ from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.application.runtime.ledger import lock_of, state_of
 from k8slab.domain.health.detectors import FailureDetector, FixedTimeout
 from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns, to_ns
-from k8slab.domain.models import POD_PHASES, Node, NodeState, Pod, PodPhase
+from k8slab.domain.models import Node, NodeState, Pod, PodPhase
 from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, PodRepositoryPort, TimePort
+from k8slab.domain.ports.column_reads import ColumnReadsPort
+from k8slab.domain.state_codes import FAILED, READY, RUNNING
 
 HEARTBEAT_TIMEOUT_NS: Final = 30 * SECOND_NS
 INTERVAL_S: Final = 10.0
-_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 
 class _NullHealthSource:
@@ -53,6 +54,9 @@ class HealthMonitor:
     detector : FailureDetector, optional
         Decides from a node's heartbeat times when it has failed. Defaults to a fixed timeout of 30 s.
     """
+
+    # The orchestrator sets this for its built-in repositories and health sources, with the default detector.
+    _columns: ColumnReadsPort | None = None
 
     def __init__(
         self,
@@ -128,12 +132,11 @@ class HealthMonitor:
 
     def _newly_failed(self) -> list[Pod]:
         with self._lock:
-            candidates = LazyPods(lambda: [pod for pod in self._pods.list_pods() if pod.phase is PodPhase.RUNNING])
-            reported = set(self._health.failed_pods(candidates, self._clock.now()))
+            reported = set(self._health.failed_pods(self._running_pods(), self._clock.now()))
             if not reported and not self._reported and self._none_failed():
                 self._notified = set()
                 return []
-            pods = self._pods.list_pods()
+            pods = self._suspect_pods(reported | {pod_id for pod_id, _ in self._reported})
             running = [pod for pod in pods if pod.phase is PodPhase.RUNNING]
             # Keep the reports until they are saved, because the source returns each one only once.
             self._reported |= {(pod.pod_id, pod.restart_count) for pod in running if pod.pod_id in reported}
@@ -147,10 +150,25 @@ class HealthMonitor:
             self._notified = set(failed)
             return new
 
+    def _running_pods(self) -> Sequence[Pod]:
+        if self._columns is not None:
+            state = self._columns.state
+            return self._columns.lazy_pods(lambda: np.flatnonzero(state.pod_alive & (state.pod_phase == RUNNING)))
+        return LazyPods(lambda: [pod for pod in self._pods.list_pods() if pod.phase is PodPhase.RUNNING])
+
+    def _suspect_pods(self, reported: Collection[str]) -> list[Pod]:
+        """Return a list that includes the failed pods and the reported ones, in the repository's order."""
+        if self._columns is None:
+            return self._pods.list_pods()
+        state = self._columns.state
+        is_suspect = state.pod_alive & (state.pod_phase == FAILED)
+        is_suspect[[row for row in map(state.pod_row, reported) if row >= 0]] = True
+        return self._columns.pods(np.flatnonzero(is_suspect))
+
     def _none_failed(self) -> bool:
         """Return whether the state columns show no FAILED pod; False if there are no columns."""
         state = state_of(self._pods)
-        return state is not None and not (state.pod_alive & (state.pod_phase == _FAILED)).any()
+        return state is not None and not (state.pod_alive & (state.pod_phase == FAILED)).any()
 
     def _forget_if_healed(self, pod: Pod) -> None:
         # A pod that was healed immediately can fail again before the next check, which is a new failure.
@@ -162,6 +180,8 @@ class HealthMonitor:
     def _mark_unresponsive(self) -> list[Node]:
         with self._lock:
             now = self._clock.now()
+            if self._columns is not None:
+                return self._mark_on_columns(self._columns, now)
             nodes = self._nodes.list_nodes()
             alive = set(self._health.heard_from(nodes, now))
             unresponsive = []
@@ -177,6 +197,21 @@ class HealthMonitor:
             known = {node.node_id for node in nodes}
             self._arrivals = {node_id: at for node_id, at in self._arrivals.items() if node_id in known}
             return unresponsive
+
+    def _mark_on_columns(self, columns: ColumnReadsPort, now_ns: int) -> list[Node]:
+        """Do the work of `_mark_unresponsive`, and build only the nodes that have failed."""
+        nodes = columns.nodes()
+        alive = set(self._health.heard_from(nodes, now_ns))
+        is_heard = np.fromiter(map(alive.__contains__, columns.node_ids()), np.bool_, len(nodes))
+        rows = np.flatnonzero(columns.state.node_alive)
+        columns.store_heartbeats(rows[is_heard], now_ns)
+        is_overdue = now_ns > np.maximum(columns.heartbeats_ns() + HEARTBEAT_TIMEOUT_NS, self._earliest_deadline_ns)
+        has_failed = is_overdue & ~is_heard & (columns.state.node_state[rows] == READY)
+        unresponsive = [nodes[index] for index in np.flatnonzero(has_failed).tolist()]
+        for node in unresponsive:
+            node.state = NodeState.NOT_READY
+            self._nodes.save_node(node)
+        return unresponsive
 
     def _record_heartbeat(self, node: Node) -> None:
         """Record the node's last heartbeat, keeping as many earlier ones as the detector uses."""

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
+import numpy as np
+
 from k8slab._aliases import alias_of, keyword_alias
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.disruption.draining import NodeDrainer
@@ -16,8 +18,10 @@ from k8slab.domain.health.restart_backoff import should_reschedule
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase, SelfHealingEvent
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
+from k8slab.domain.ports.column_reads import ColumnReadsPort
 from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import keep_in_snapshots
+from k8slab.domain.state_codes import FAILED
 from k8slab.errors import InputError
 
 MAX_RESTARTS: Final = 3
@@ -50,6 +54,8 @@ class SelfHealer:
     """
 
     observer: OrchestratorObserver | None = None
+    # The orchestrator sets this for its built-in repositories.
+    _columns: ColumnReadsPort | None = None
     is_draining = alias_of("drain_lasts")
 
     def __init__(
@@ -136,13 +142,22 @@ class SelfHealer:
             stored = self._ledger.nodes.get_node(node.node_id)
             emptied = replace(stored if stored is not None else node, state=NodeState.CORDONED)
             self._ledger.nodes.save_node(emptied)
-            for pod in self._ledger.pods.list_pods():
+            for pod in self._pods_near(node.node_id):
                 if pod.node_id == node.node_id and pod.phase is not PodPhase.SUCCEEDED:
                     self._ledger.release(pod)
                     self._record("node_evacuation", pod, node.node_id, f"its node is {node.state.value}", "evicted")
             emptied = replace(emptied, pods=[], cpu_used=0, memory_used=0)
             self._ledger.nodes.save_node(emptied)
             update(node, replace(emptied, pods=[]))
+
+    def _pods_near(self, node_id: str) -> list[Pod]:
+        """Return a list that includes the pods of a node. A failed pod can name a node without being bound to it."""
+        if self._columns is None:
+            return self._ledger.pods.list_pods()
+        state = self._columns.state
+        is_unbound_failure = (state.pod_phase == FAILED) & (state.pod_node < 0)
+        is_near = (state.pod_node == state.node_row(node_id)) | is_unbound_failure
+        return self._columns.pods(np.flatnonzero(state.pod_alive & is_near))
 
     def drain_node(self, node: Node, reason: str = "drain") -> None:
         """Cordon a node and evict its pods, respecting disruption budgets and the grace period.

@@ -5,18 +5,22 @@ The rule is in domain/pod_autoscaling/threshold.py.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from itertools import count
+from typing import Any
 
 from k8slab._aliases import keyword_alias
 from k8slab.application.runtime.ledger import Ledger, update
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
-from k8slab.domain.pod_autoscaling.threshold import next_to_remove, replicas_of, threshold_direction
+from k8slab.domain.pod_autoscaling.threshold import Reading, next_to_remove, replicas_of, utilization_percent
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
+from k8slab.domain.ports.column_reads import ColumnReadsPort
 from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import keep_in_snapshots
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.state_codes import RUNNING
 from k8slab.errors import AdmissionRefused, InputError
 
 
@@ -36,6 +40,9 @@ class AutoScaler:
     """
 
     observer: OrchestratorObserver | None = None
+    # The orchestrator sets these: the columns of its built-in repositories, and a receiver of "scaling" rows.
+    _columns: ColumnReadsPort | None = None
+    _store_row: Callable[..., object] | None = None
 
     def __init__(
         self, pod_repo: PodRepositoryPort, node_repo: NodeRepositoryPort, *, clock: TimePort | None = None
@@ -108,8 +115,7 @@ class AutoScaler:
         """Apply the threshold rule to each deployment, scaling it by at most one pod."""
         with self._ledger.lock:
             for config in list(self._configs.values()):
-                direction = threshold_direction(config, self._replicas(config), self._clock.now())
-                self.scale_deployment(config, direction)
+                self.scale_deployment(config, self._read(config).direction(config, self._clock.now()))
 
     def scale_deployment(self, config: AutoScalingConfig, direction: ScalingDirection) -> None:
         """Scale a deployment by one pod and restart both of its cooldowns.
@@ -123,7 +129,10 @@ class AutoScaler:
         direction : ScalingDirection
             UP stores a pending copy of the deployment's last pod, DOWN deletes one pod, and NONE does nothing.
         """
+        if direction is ScalingDirection.NONE:
+            return
         with self._ledger.lock:
+            before = self._read(config)
             replicas = self._replicas(config)
             victim = next_to_remove(replicas)
             if direction is ScalingDirection.UP:
@@ -136,11 +145,24 @@ class AutoScaler:
                 self._ledger.remove(victim)
             else:
                 return
+            change = 1 if direction is ScalingDirection.UP else -1
             if self.observer is not None:
-                self.observer.scaled("threshold", 1 if direction is ScalingDirection.UP else -1)
+                self.observer.scaled("threshold", change)
             config.last_scale_time = from_ns(self._clock.now())
+            if self._store_row is not None:
+                self._store_row("scaling", time_ns=self._clock.now(), **_scaling_row(config, before, change))
+
+    def _read(self, config: AutoScalingConfig) -> Reading:
+        if self._columns is None:
+            return Reading.of(self._replicas(config))
+        rows = self._columns.replica_rows(config.namespace, config.deployment_name)
+        requests, limits = self._columns.pod_amounts(rows[self._columns.state.pod_phase[rows] == RUNNING])
+        cpu, memory = map(utilization_percent, requests.T.tolist(), limits.T.tolist())
+        return Reading(len(rows), cpu, memory)
 
     def _replicas(self, config: AutoScalingConfig) -> list[Pod]:
+        if self._columns is not None:
+            return self._columns.pods(self._columns.replica_rows(config.namespace, config.deployment_name))
         return replicas_of(config, self._ledger.pods.list_pods(config.namespace))
 
     def _new_replica(self, config: AutoScalingConfig, replicas: Sequence[Pod]) -> Pod:
@@ -163,3 +185,20 @@ class AutoScaler:
         """Return the first of "web-1", "web-2", ... that is not the ID of a pod in any namespace."""
         names = (f"{config.deployment_name}-{number}" for number in count(1))
         return next(name for name in names if self._ledger.pods.get_pod(name) is None)
+
+
+def _scaling_row(config: AutoScalingConfig, before: Reading, change: int) -> dict[str, Any]:
+    """Return a scaling step with the columns and values that a simulation's `ThresholdScaler` gives it."""
+    by_memory = not before.cpu > config.target_cpu_utilization and before.memory > config.target_memory_utilization
+    return {
+        "autoscaler": config.config_id,
+        "workload": config.deployment_name,
+        "replicas": before.replicas,
+        "desired": before.replicas + change,
+        "proposed": before.replicas + change,
+        "metric": MEMORY if by_memory else CPU,
+        "utilization_percent": before.memory if by_memory else before.cpu,
+        "able": "SucceededRescale",
+        "active": "ValidMetricFound",
+        "limited": "DesiredWithinRange",
+    }

@@ -164,6 +164,8 @@ class ConsensusManager:
 
     role_and_term = alias_of("standing")
     tick_if_due = alias_of("pass_time")
+    # The orchestrator sets this. It is called under the lock after each event that may have changed the role.
+    _observe_role: Callable[[], object] | None = None
 
     def __init__(
         self,
@@ -447,6 +449,8 @@ class ConsensusManager:
             if self._raft.peers:
                 # Step down, because a stopped member would never learn of a newer leader.
                 self._raft.become_follower(self._raft.term, NO_MEMBER)
+                if self._observe_role is not None:
+                    self._observe_role()
         if self._line is not None:
             self._line.leave()
 
@@ -476,6 +480,8 @@ class ConsensusManager:
                 raise
             if self._raft.role == "leader":
                 self._heartbeat_ns = self._clock.now()
+            if self._observe_role is not None:
+                self._observe_role()
             envelopes = self._outbox.drain()
             self._changed.notify_all()
         self._outbox.deliver(envelopes)

@@ -36,7 +36,7 @@ class ControllerRows:
 
     def join(self, intents: IntentPort) -> None:
         """Replicate emitted rows across a Raft cluster."""
-        replicate(self, "rows", intents, "emit")
+        replicate(self, "rows", intents, "emit", "store")
 
     def recent(self, table: str) -> list[dict[str, Any]]:
         """Return the last 1,000 rows of a table, oldest first."""
@@ -54,10 +54,14 @@ class ControllerRows:
         self._rows[table] = deque(rows, maxlen=ROWS_KEPT)
 
     def emit(self, table: str, **columns: Any) -> None:
-        """Store rows. Rows of the `healing` table are also recorded as healing events."""
-        names = list(columns)
+        """Report rows to the observer, and store them."""
         if self.observer is not None:
             _report(self.observer, table, columns)
+        self.store(table, **columns)
+
+    def store(self, table: str, **columns: Any) -> None:
+        """Store rows. Rows of the `healing` table are also recorded as healing events."""
+        names = list(columns)
         for values in zip(*np.broadcast_arrays(*map(np.atleast_1d, columns.values())), strict=True):
             row: dict[str, Any] = {
                 name: value.item() if isinstance(value, np.generic) else value

@@ -40,6 +40,7 @@ from k8slab.domain.ports import (
     PodRepositoryPort,
     TimePort,
 )
+from k8slab.domain.ports.column_reads import ColumnReadsPort
 from k8slab.domain.replicas import replicate
 from k8slab.domain.row_map import RowMap
 from k8slab.domain.state_codes import UNKNOWN
@@ -330,6 +331,7 @@ class LiveCluster:
         probes: Mapping[str, Probes],
         move_after: int | None,
         period_ns: int,
+        columns: ColumnReadsPort | None = None,
     ) -> None:
         """Replace the basic health checks with the Kubernetes node and pod health controllers."""
         with self._state.lock:
@@ -347,7 +349,9 @@ class LiveCluster:
             )
             if self._intents is not None:
                 health.join(self._intents)
-            pod_reports = PodFailurePoller(self._state, pods, source, health.exited, period_ns, self._clock.now())
+            pod_reports = PodFailurePoller(
+                self._state, pods, source, health.exited, period_ns, self._clock.now(), columns
+            )
             self._control.replace_health_checks([*health.controllers, pod_reports])
             self._health = health
 

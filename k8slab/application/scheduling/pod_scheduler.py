@@ -16,21 +16,25 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.application.runtime.ledger import Ledger, state_of, unchanged_on_error
-from k8slab.domain.arrays import Floats
+from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
-from k8slab.domain.entity_columns import node_columns_of, pod_columns_of, request_of
+from k8slab.domain.entity_columns import node_columns_of, pod_arguments, pod_columns_of, request_of
 from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
+from k8slab.domain.ports.column_reads import ColumnReadsPort
 from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies import Policy, PolicyLike, as_policy
 from k8slab.policies.absent_resources import Resources, policy_notices
+from k8slab.policies.engine.node_plugins import prepares
 from k8slab.policies.feasibility import policy_for_state
+from k8slab.policies.incremental.least_used import LeastUsedScan
 from k8slab.policies.incremental.service import PathUse, PlacementService
 from k8slab.policies.plugins import (
     Decision,
+    GpuScore,
     InterPodAffinity,
     NodeAffinity,
     NodeName,
@@ -124,6 +128,9 @@ class PodScheduler:
     """
 
     observer: OrchestratorObserver | None = None
+    # The orchestrator sets this for its built-in repositories.
+    _columns: ColumnReadsPort | None = None
+    _least_used: LeastUsedScan | None = None
 
     def __init__(
         self,
@@ -149,6 +156,8 @@ class PodScheduler:
             numpy_decisions=check_integer(numpy_decisions, "numpy_decisions", 0),
             waits_for_kernels=numpy_decisions == 0,
         )
+        if self._policy is LEAST_USED and self._state is not None:
+            self._least_used = LeastUsedScan(self._state, numpy_decisions)
         # The cached hostname label of `_node_columns`.
         self._host_names: Codes[str] = Codes.none(0)
         self._seed = seed
@@ -258,7 +267,9 @@ class PodScheduler:
                 self._report_retry(0)
                 return 0
             placed = 0
-            pending = pending_by_priority(self._ledger.pods.list_pods())
+            columns = self._columns
+            pods = self._ledger.pods.list_pods() if columns is None else columns.pods(columns.state.pending_rows())
+            pending = pending_by_priority(pods)
             for pod in pending:
                 if self._place(pod, pod):
                     placed += 1
@@ -268,6 +279,41 @@ class PodScheduler:
                     self.preemption.preempt_for(pod)
             self._report_retry(len(pending) - placed)
             return placed
+
+    def _schedule_new(self, pods: PodColumns) -> Mask:
+        """Schedule one or more of the first pods as `schedule_pod` would in turn, and return which of these are bound.
+
+        No pod may be stored yet. The caller holds the lock.
+        """
+        state = self._state
+        assert state is not None
+        start_s = perf_counter()
+        if any(_reads_batch(profile) for profile in self._policy.profiles):
+            pods = pods.take(np.array([0]))
+        pods = replace(pods, rows=self._placed + np.arange(len(pods)))
+        decisions = self._choose(self._node_columns(needs_host_names=bool(pods.specs.values)), pods)
+        is_bound = decisions.node_rows >= 0
+        self._search_start = decisions.next_start
+        if self._least_used is None and not is_bound[:-1].all():
+            # The later decisions are void: an unschedulable pod may preempt, and it shifts the keys of random ties.
+            is_bound = is_bound[: is_bound.argmin() + 1]
+            if decisions.starts is not None:
+                self._search_start = decisions.starts.item(len(is_bound))
+        placed = np.flatnonzero(is_bound)
+        if len(placed):
+            devices = None if decisions.devices is None or not decisions.devices.any() else decisions.devices[placed]
+            rows = state.add_pods(**pod_arguments(pods.take(placed)))
+            state.bind(rows, decisions.node_rows[placed], devices=devices, force=True)
+            self._placed += len(placed)
+        if self.observer is not None:
+            duration_s = (perf_counter() - start_s) / len(is_bound)
+            for is_placed in is_bound.tolist():
+                self.observer.attempted("scheduled" if is_placed else "unschedulable", duration_s)
+        if self.preemption is not None and not is_bound[-1]:
+            self._report_preemption_attempt()
+            last = replace(pods.take(np.array([len(is_bound) - 1])), rows=np.array([self._placed]))
+            self.preemption.admit(last, lambda: state.add_pods(**pod_arguments(last)))
+        return is_bound
 
     def _report_retry(self, unschedulable: int) -> None:
         if self.observer is not None:
@@ -312,15 +358,23 @@ class PodScheduler:
         if stored is not None and self._is_charged(stored):
             decisions = self._service.choose_on(self._snapshot(pod, stored), self._search_start)
         else:
-            decisions = self._service.choose(nodes, self._pod_columns(pod, nodes), self._search_start)
+            decisions = self._choose(nodes, self._pod_columns(pod, nodes))
         row = decisions.node_rows.item()
         return None if row < 0 else nodes.names[row], decisions
 
-    def _node_columns(self) -> NodeColumns:
+    def _choose(self, nodes: NodeColumns, pods: PodColumns) -> Decisions:
+        """Decide where pods that have no node would go in turn."""
+        decisions = None if self._least_used is None else self._least_used.place(nodes, pods)
+        if decisions is None:
+            return self._service.choose(nodes, pods, self._search_start)
+        self._service._count(decisions)
+        return decisions
+
+    def _node_columns(self, *, needs_host_names: bool = False) -> NodeColumns:
         if self._state is None:
             return node_columns_of(self._ledger.nodes.list_nodes())
         nodes = self._state.node_columns()
-        if HOSTNAME in nodes.labels or not (nodes.objects.services or nodes.bound_specs):
+        if HOSTNAME in nodes.labels or not (needs_host_names or nodes.objects.services or nodes.bound_specs):
             return nodes
         # The kubelet sets this label, which topology spreading uses. Simulations add it too.
         if len(self._host_names) != len(nodes):
@@ -364,6 +418,11 @@ class PodScheduler:
         """Return whether the pod's node lists the pod, and so counts its requests."""
         node = self._ledger.nodes.get_node(stored.node_id) if stored.node_id else None
         return node is not None and stored.pod_id in node.pods
+
+
+def _reads_batch(profile: Policy) -> bool:
+    """Return whether a profile's scores depend on the other pods that are decided, or were stored, before."""
+    return prepares(profile) or any(isinstance(score, GpuScore) for score, _ in profile.scores)
 
 
 def pending_by_priority(pods: Iterable[Pod]) -> list[Pod]:

@@ -6,7 +6,9 @@ arrays: the rows of all tracked pods, and the owner of each.
 
 from __future__ import annotations
 
+import itertools
 from array import array
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -18,6 +20,7 @@ from k8slab.application.workloads.controller import WorkloadController, Workload
 from k8slab.application.workloads.rollouts import Rollout, same_template
 from k8slab.domain.api_objects import Service
 from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes
 from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodSpec, Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.errors import InputError
@@ -77,6 +80,19 @@ class RestorableWorkloads(WorkloadController):
         self._specs[owner] = replace(spec, startup_ns=self._specs[owner].startup_ns)
         self.scale(owner, spec.replicas)
         return owner
+
+    def create(
+        self,
+        owner: int,
+        count: int,
+        numbers: Sequence[int] | None = None,
+        specs: Codes[PodSpec] | None = None,
+        old: WorkloadSpec | None = None,
+    ) -> Ints:
+        """Create pods, and skip the names that callers or the threshold autoscaler have given to other pods."""
+        spec = self._specs[owner]
+        free = (n for n in itertools.count(self._made[owner]) if self._state.pod_row(spec.pod_names([n])[0]) < 0)
+        return super().create(owner, count, numbers or list(itertools.islice(free, count)), specs, old)
 
     def scale(self, owner: int, replicas: int) -> None:
         if owner in self._deleted and replicas:

@@ -4,9 +4,31 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from k8slab.domain.instants import SECOND_NS, to_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
+
+
+class Reading(NamedTuple):
+    """A deployment's number of pods, and the utilization of its running pods in percent."""
+
+    replicas: int
+    cpu: float
+    memory: float
+
+    @classmethod
+    def of(cls, replicas: Sequence[Pod]) -> Reading:
+        """Measure the pods of a deployment."""
+        running = [pod for pod in replicas if pod.phase is PodPhase.RUNNING]
+        cpu = utilization_percent([pod.cpu_request for pod in running], [pod.cpu_limit for pod in running])
+        memory = utilization_percent([pod.memory_request for pod in running], [pod.memory_limit for pod in running])
+        return cls(len(replicas), cpu, memory)
+
+    def direction(self, config: AutoScalingConfig, now_ns: int) -> ScalingDirection:
+        """Apply the rule of `threshold_direction`."""
+        last_ns = None if config.last_scale_time is None else to_ns(config.last_scale_time)
+        return threshold_step(config, self.cpu, self.memory, self.replicas, last_ns, now_ns)
 
 
 def replicas_of(config: AutoScalingConfig, pods: Iterable[Pod]) -> list[Pod]:
@@ -41,11 +63,7 @@ def threshold_direction(config: AutoScalingConfig, replicas: Sequence[Pod], now_
     max_replicas. The direction's cooldown must have passed since the last step in either direction. There is no step if
     no pod is running.
     """
-    running = [pod for pod in replicas if pod.phase is PodPhase.RUNNING]
-    cpu = utilization_percent([pod.cpu_request for pod in running], [pod.cpu_limit for pod in running])
-    memory = utilization_percent([pod.memory_request for pod in running], [pod.memory_limit for pod in running])
-    last_ns = None if config.last_scale_time is None else to_ns(config.last_scale_time)
-    return threshold_step(config, cpu, memory, len(replicas), last_ns, now_ns)
+    return Reading.of(replicas).direction(config, now_ns)
 
 
 def threshold_step(

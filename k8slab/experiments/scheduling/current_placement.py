@@ -1,4 +1,4 @@
-"""The placement that a cluster dump records, as a reference for the policies that place its pods again."""
+"""The placement that a cluster dump or a state records. That of a dump is a reference for policies."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ import numpy as np
 
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.arrays import Ints
+from k8slab.domain.entity_columns import pod_arguments
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.extended_state import is_extended
 from k8slab.experiments.scheduling.placement import NODES_GIVEN, Placement
 from k8slab.policies import FILTERS, Policy
 
@@ -32,6 +35,33 @@ def bound_placement(cluster: Cluster) -> Placement:
     nodes = replace(cluster, bound=None, bound_node=cluster.bound_node[:0])
     pods = Workload.synthetic(1).take([]) if cluster.bound is None else cluster.bound
     return _given(nodes, pods, cluster.bound_node)
+
+
+def state_placement(state: ClusterStatePort) -> Placement:
+    """Return a copy of a state's nodes, with its bound pods and then its pending pods. The caller holds the lock."""
+    node_rows = np.flatnonzero(state.node_alive)
+    nodes = state.node_columns().take(node_rows)
+    cluster = Cluster.of(
+        list(nodes.names),
+        nodes.allocatable,
+        state.schema,
+        states=nodes.state,
+        taints=nodes.taints,
+        labels=nodes.labels,
+        foreign=state.foreign[:, node_rows],
+        source="an orchestrator",
+    )
+    bound = np.flatnonzero(state.pod_node >= 0)
+    rows = np.concatenate([bound, state.pending_rows()])
+    # Selecting rows twice copies the columns, which could otherwise be views of the state.
+    pods = state.pod_columns(rows).take(np.arange(len(rows)))
+    workload = Workload.of(**pod_arguments(pods), schema=state.schema, source="an orchestrator")
+    chosen = np.full(len(rows), -1)
+    chosen[: len(bound)] = np.searchsorted(node_rows, state.pod_node[bound])
+    placement = _given(cluster, workload, chosen)
+    if is_extended(state) and state.pod_devices.amounts.any():
+        return replace(placement, devices=state.pod_devices.amounts[rows].astype(np.int64), gpu_model="devices")
+    return placement
 
 
 def _given(cluster: Cluster, workload: Workload, rows: Ints) -> Placement:

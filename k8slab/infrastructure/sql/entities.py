@@ -66,6 +66,10 @@ class StoredEntities(EntityView):
             self.changed_nodes.add(name)
             self._node_rows[name] = max(row, self._node_rows.get(name, row))
 
+    def set_heartbeats(self, rows: Ints, at_ns: int) -> None:
+        super().set_heartbeats(rows, at_ns)
+        self._collect_nodes(rows.tolist())
+
     def mark_all_changed(self) -> None:
         """Treat every pod and node as changed."""
         self.changed_pods.update(map(self.state.pod_name, np.flatnonzero(self.state.pod_alive).tolist()))
@@ -174,7 +178,7 @@ class StoredEntities(EntityView):
             self._add_nodes(new)
         for stored in nodes:
             row = self._node_rows[stored.node.node_id]
-            self._records.nodes[row] = stored.node
+            self._records.set_node(row, stored.node)
             self._records.claims.pop(row, None)
             if stored.claims and not stored.removed:
                 self._records.claims[row] = set(stored.claims)
@@ -228,6 +232,10 @@ class StoredEntities(EntityView):
         self._parse_pod(row)
         return super()._pod(row, columns, index)
 
+    def pod_name(self, row: int) -> str:
+        self._parse_pod(row)
+        return super().pod_name(row)
+
     def _parse_pod(self, row: int) -> None:
         if row in self._bodies:
             self._records.pods[row] = _entity(self.state.pod_name(row), self._bodies[row])
@@ -242,6 +250,7 @@ class StoredEntities(EntityView):
         if row >= 0:
             self._unstrand(row)
             self._bodies[row] = body
+            self._records.invalidate_pod(row)
             self._update_pod(row, _entity(name, body), {CPU: stored.cpu_milli, MEMORY: stored.memory_bytes})
         return row
 

@@ -347,9 +347,9 @@ class PlacementService:
             decisions = self._scans[profile].place(nodes, pods, search_start)
             if decisions is not None:
                 return self._record(decisions, _NOT_STORED)
-            reason = self._scans[profile].reason or _MIXED
+            reason = self._scans[profile].reason or (_MIXED if len(profile.profiles) > 1 else "")
         decisions = self._policy.place(nodes, pods, seed=self._seed, search_start=search_start)
-        return self._record(decisions, reason if decisions.path == "stepwise" else decisions.path_reason)
+        return self._record(decisions, reason if reason and decisions.path == "stepwise" else decisions.path_reason)
 
     def place_batch(
         self,
@@ -402,6 +402,10 @@ class PlacementService:
         snapshot.search_start = search_start
         run = PlacementRun(self._policy, snapshot, self._seed, self._policy.ties)
         return self._record(place_stepwise(run, lambda done: None), reason)
+
+    def _count(self, decisions: Decisions) -> None:
+        """Count in `paths` the decisions of a caller's own scan."""
+        self._attempts[decisions.path, decisions.path_reason] += len(decisions.node_rows)
 
     def _record(self, decisions: Decisions, reason: str) -> Decisions:
         self._attempts[decisions.path, reason] += len(decisions.node_rows)
