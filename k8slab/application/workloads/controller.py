@@ -314,6 +314,9 @@ class WorkloadController(WorkloadPods):
         spec = self._specs[owner]
         active = self.active(owner)
         status = self._status(owner, self.pods(owner), now_ns)
+        # As in Kubernetes, only a StatefulSet's rollout waits for terminating pods. On a dead node, they may never go.
+        if spec.kind != "StatefulSet":
+            status = status._replace(old=_count(~self.is_updated(owner, active)))
         updated = rollouts.with_progress(rollout, status, self.desired(owner), spec.strategy, now_ns)
         if updated is not rollout:
             self.set_rollout(owner, updated)

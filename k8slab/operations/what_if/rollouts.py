@@ -119,7 +119,8 @@ def _endings(steady: SteadyState) -> dict[str, _Ending]:
     for owner in workloads.with_rollouts():
         name = workloads.spec(owner).name
         status = workloads.status(owner, steady.world.clock.now())
-        if not status.old:  # New pods that stay Pending have their own rows in the answer.
+        # New pods that stay Pending have their own rows in the answer.
+        if status.state == COMPLETE or not status.old:
             endings[name] = _Ending(COMPLETE, status.revision)
         else:
             endings[name] = _Ending(HELD if status.state == HELD else STUCK, status.revision)
