@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -99,6 +99,14 @@ class MetricReader:
             except MetricUnavailable:
                 metric_columns.failed[m] = True
         return Readings(used, taken_ns, custom, requested, custom_taken_ns)
+
+    def fail_without_requests(
+        self, metric_columns: HpaMetrics, targets: Sequence[int], missing: Container[tuple[int, str]]
+    ) -> None:
+        """Mark the utilization of whole pods as unavailable for these (owner, resource) pairs."""
+        for m, (h, metric) in enumerate(self._specs):
+            is_utilization = metric.type == "Resource" and metric.target_type == "Utilization"
+            metric_columns.failed[m] |= is_utilization and (targets[h], metric.resource) in missing
 
     def _read_container(
         self, metric: MetricSpec, metrics: MetricsPort, rows: Ints, now_ns: int

@@ -100,6 +100,8 @@ class HorizontalScaler:
 
     Syncs are skipped while their inputs cannot change, and the history is then updated as if they had run. Raises
     UnknownName if a target workload does not exist.
+
+    missing_requests : returns the (owner, resource) pairs for which one of these pods has a container without a request
     """
 
     name = "horizontal-autoscaler"
@@ -108,6 +110,7 @@ class HorizontalScaler:
     watches_nodes = False
     # The count of node outages when syncs were last skipped.
     _idle_outages = 0
+    _missing_requests: Callable[[Ints], set[tuple[int, str]]] | None = None
 
     def __init__(
         self,
@@ -124,6 +127,7 @@ class HorizontalScaler:
         on_sync: Callable[[HpaSync], None] | None = None,
         on_rollback: Callable[[int], None] | None = None,
         name: str = "horizontal-autoscaler",
+        missing_requests: Callable[[Ints], set[tuple[int, str]]] | None = None,
     ) -> None:
         names = [autoscaler.name for autoscaler in autoscalers]
         for other in names:
@@ -134,6 +138,7 @@ class HorizontalScaler:
         self._scale = scale
         self._metrics = metrics
         self._sink = sink
+        self._missing_requests = missing_requests
         self._on_sync = on_sync
         self._on_rollback = on_rollback
         self._ticks = Ticks(period_ns, start_ns)
@@ -164,6 +169,7 @@ class HorizontalScaler:
             and metrics.has_sources
             and isinstance(self._engine, CompiledHpaEngine)
             and self._reader.resources_only
+            and missing_requests is None
         ):
             self._sampled = SampledSyncs(
                 state, scale, metrics, self._engine, self._metric_columns, self._owners, self._reader.resources
@@ -364,6 +370,8 @@ class HorizontalScaler:
         """Return the pod columns for this sync."""
         rows, owners = self._scale.members()
         readings = self._reader.read(self._metric_columns, self._metrics, rows, owners, self._owners, now_ns)
+        if self._missing_requests is not None:
+            self._reader.fail_without_requests(self._metric_columns, self._owners, self._missing_requests(rows))
         return hpa_pod_columns(self._state, self._target, rows, owners, readings)
 
     def _targets(self, count: int) -> Ints:

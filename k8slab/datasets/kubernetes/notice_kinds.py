@@ -327,6 +327,11 @@ NOTICE_KINDS: Final = {
     "steady-metric": NoticeKind(
         "autoscaler metric", "Assumed that {0} without a current value will start on target: {1}."
     ),
+    "missing-request": NoticeKind(
+        "autoscaler metric",
+        "As in Kubernetes, {0} on utilization cannot be computed, because a container has no request: {1}.",
+        Effect.CAVEAT,
+    ),
     "container-metric": NoticeKind("ContainerResource metric", "Applied {0} to the whole pod: {1}."),
     "node-pool-setting": NoticeKind(
         "NodePool setting", "Ignored {0} that no known instance type or resource models: {1}.", Effect.ASSUMPTION

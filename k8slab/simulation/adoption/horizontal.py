@@ -68,21 +68,41 @@ def adopt_autoscalers(
             continue
         counts = _pod_counts(target.part.replicas, target.pods)
         modeled = (CPU,) if target.part.name in loaded else ()
-        autoscalers.append(read_autoscaler(hpa, target.part.name, counts, dump.report, modeled=modeled))
+        missing = target.part.missing_requests
+        autoscalers.append(
+            read_autoscaler(hpa, target.part.name, counts, dump.report, modeled=modeled, missing=missing)
+        )
         by_target[key] = target._replace(part=_with_usage(target.part, hpa, counts))
     return autoscalers, list(by_target.values())
 
 
 def read_autoscaler(
-    hpa: ApiObject, workload: str, pods: PodCounts, report: Report, *, modeled: Collection[str] = ()
+    hpa: ApiObject,
+    workload: str,
+    pods: PodCounts,
+    report: Report,
+    *,
+    modeled: Collection[str] = (),
+    missing: Collection[tuple[str, str]] = (),
 ) -> HorizontalAutoscaler:
     """Convert an object of any version for a workload that has these pods now.
 
     Custom metrics keep the value in the status, or else the value that meets their target. `modeled` names
-    the resources whose usage the workload models itself.
+    the resources whose usage the workload models itself, and `missing` has the workload's `missing_requests`.
     """
     hpa = as_version_2(hpa)
     metrics = [_metric(hpa, entry, pods, report, modeled) for entry in _metric_entries(hpa)]
+    for position, entry in enumerate(_metric_entries(hpa)):
+        source = entry.inside(SOURCES[entry.text("type")])
+        lacking = [container for container, resource in missing if resource == source.text("name")]
+        if not lacking or source.inside("target").text("type") != "Utilization":
+            continue
+        named = source.text("container")
+        if named and named not in lacking:
+            # This metric needs no request of the other containers. A simulated container is named after its workload.
+            metrics[position] = {**entry.content, "containerResource": {**source.content, "container": workload}}
+        else:
+            report.add("missing-request", f"{hpa.full_name} ({source.text('name')} of {named or lacking[0]})")
     minimum, maximum = hpa.spec.integer("minReplicas", 0, MAX_INT32, 1), hpa.spec.integer("maxReplicas", 1, MAX_INT32)
     try:
         return HorizontalAutoscaler(

@@ -47,7 +47,7 @@ from k8slab.simulation.adoption.pod_templates import NextPod, copy_of, newest, n
 from k8slab.simulation.adoption.revisions import ROLLING_KINDS, Revision, RevisionFinder, read_strategy
 from k8slab.simulation.adoption.timers import own_grace_label, probed_startup_ns
 from k8slab.simulation.distributions import Distribution, Duration
-from k8slab.simulation.workloads.declared_containers import declared_pod
+from k8slab.simulation.workloads.declared_containers import declared_pod, missing_requests
 from k8slab.simulation.workloads.imported import (
     ImportedDaemonSet,
     ImportedDeployment,
@@ -354,5 +354,6 @@ def _template_fields(next_one: NextPod, reader: PodReader) -> dict[str, Any]:
         "constraints": replace(parsed.spec, limits=limits_of(pod)),
         "capped": capped_resources(pod),
         "declared": declared_pod(pod),
+        "missing_requests": missing_requests(pod),
         "rejection": next_one.rejection,
     }

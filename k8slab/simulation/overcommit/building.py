@@ -59,9 +59,15 @@ def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits, contain
 
 
 def may_exceed_requests(world: World, resource: str) -> bool:
-    """Return whether a pod so far may use more than it requested, or the requests on a node may exceed its capacity."""
+    """Return whether a pod so far may exceed its request or limit, or the requests on a node its capacity."""
     state = world.state
     column = state.schema.index(resource)
     if world.policy.may_overfill or (state.requested[column] > state.allocatable[column]).any():
         return True
+    if world.delivered is not None:
+        # A limit is below the pod's request if an init container has raised the request.
+        limits = world.delivered.cpu_limits if resource == CPU else world.delivered.memory_limits
+        rows = np.arange(state.pod_count)
+        if (limits.of(rows) < state.pod_request[rows, column]).any():
+            return True
     return (resource == CPU and bool(world.usage.loads_by_owner)) or world.usage.exceeds_requests(column)

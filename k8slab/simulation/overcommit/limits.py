@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.simulation.overcommit.pod_containers import PodContainers, imported_workloads, templates_of
+from k8slab.simulation.overcommit.pod_containers import PodContainers
 from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler
+from k8slab.simulation.workloads.declared_containers import AXES
+from k8slab.simulation.workloads.imported_templates import imported_workloads, templates_of
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.specs import Deployment
 from k8slab.state.tables import Column
 from k8slab.units import amount
@@ -24,8 +29,14 @@ _UNITS_PER_QUANTITY: Final = {CPU: 1000, MEMORY: 1}
 class PodLimits:
     """The limits of one resource, from each pod's spec, its template in a dump, or its namespace's limit range.
 
-    A vertical autoscaler keeps the ratio of limit to request, as it does by default. No limit is below its request.
+    A vertical autoscaler keeps the ratio of limit to request, as it does by default. No limit is below its request,
+    apart from the part of the request that only an init container needs.
     """
+
+    # By pod row, the `running_share` of the pods in which it is below 1.
+    _shares: Mapping[int, float] = MappingProxyType({})
+    # The workloads whose CPU load is given or measured, and not derived from their requests.
+    _loaded: Sequence[int] = ()
 
     def __init__(self, world: World, inputs: RunInputs, resource: str, containers: PodContainers | None = None) -> None:
         self._world = world
@@ -46,6 +57,12 @@ class PodLimits:
         parts = world.workload_parts
         workloads = world.workloads
         self._imported = imported_workloads(world)
+        self._shares = {}
+        self._loaded = [
+            owner
+            for owner, load in world.usage.loads_by_owner.items()
+            if resource == CPU and (isinstance(load, RecordedLoad) or workloads.names[owner] in inputs.loads)
+        ]
         resized = {item.deployment for item in inputs.autoscalers if isinstance(item, VerticalAutoscaler)}
         # By workload with a vertical autoscaler, the request that belongs to its declared limit.
         self._scaled_from = {
@@ -72,7 +89,24 @@ class PodLimits:
                     request = int(requests[index])
                     if row in self._containers.declared:
                         limits[index] = self._containers.pod_limit(row, self._resource, request)
+        if self._shares:
+            shares = np.array([self._shares.get(row, 1.0) for row in pod_rows.tolist()])
+            is_relative = self._follows_request(pod_rows, requests)
+            # A usage that is a fraction of the pod's request stands for that fraction of the running containers'.
+            limits = np.where(is_relative, limits / shares, limits)
+            requests = np.where(is_relative, requests, np.rint(requests * shares))
         return np.asarray(np.where(limits > 0, np.maximum(limits, requests), np.inf))
+
+    def _follows_request(self, pod_rows: Ints, requests: Ints | Floats) -> Mask:
+        """Return bool[n]: the pods whose usage is assumed from their request, or whose request was sized as a whole."""
+        owners = self._state.pod_owner[pod_rows]
+        is_known = np.isin(owners, self._loaded)
+        if (series := self._world.usage.series) is not None:
+            is_known |= series.covers(pod_rows, self._column)
+        for owner, declared_request in self._scaled_from.items():
+            if self._containers is None or not self._containers.has_sized_limits(owner):
+                is_known &= (owners != owner) | (requests == declared_request)
+        return ~is_known
 
     def _read_new_pods(self) -> None:
         """Store the declared limits of the pods that were created since the last call, with 0 for none."""
@@ -89,6 +123,14 @@ class PodLimits:
         for index, template in templates_of(self._world, self._imported, rows).items():
             capped = {name: limit for name, limit in template.own.constraints.limits if name in template.own.capped}
             limits[index] = (capped | template.workload.limit_amounts()).get(self._resource, 0)
+        # The limits so far are those that quotas count. A larger limit of an init container ends with that container.
+        declared = {} if self._containers is None else self._containers.declared
+        shares = {}
+        for index, row in enumerate(rows.tolist()):
+            if row in declared:
+                limits[index] = declared[row].running_limit(AXES[self._resource])
+                shares[row] = declared[row].running_share(AXES[self._resource])
+        self._shares = {**self._shares, **{row: share for row, share in shares.items() if share < 1}}
         self._declared.extend(len(rows), limits)
 
     def _limits_in_specs(self, rows: Ints) -> Floats:

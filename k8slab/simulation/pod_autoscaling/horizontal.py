@@ -32,7 +32,13 @@ from k8slab.simulation.pod_autoscaling.hpa_manifest import (
     policy_arguments,
     rules_arguments,
 )
-from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS, MetricSource, Series, metrics_of
+from k8slab.simulation.pod_autoscaling.metrics import (
+    RESOLUTION_NS,
+    MetricSource,
+    Series,
+    metrics_of,
+    missing_request_finder,
+)
 from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
 from k8slab.simulation.reprs import repr_without_default
 from k8slab.simulation.runtime.world import World
@@ -599,6 +605,7 @@ def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World,
         start_ns=duration_ns(flags.sync_offset),
         on_sync=record.record_horizontal,
         on_rollback=record.roll_back,
+        missing_requests=missing_request_finder(world, [scaler.deployment for scaler in autoscalers]),
         name=name,
     )
 

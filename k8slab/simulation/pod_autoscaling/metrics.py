@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from numbers import Real
 from typing import TYPE_CHECKING, Final
 
@@ -18,6 +19,8 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
 from k8slab.simulation.distributions import Duration
+from k8slab.simulation.workloads.imported import ImportedWorkload
+from k8slab.simulation.workloads.imported_templates import imported_workloads, templates_of
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.units import Quantity, duration_ns, parse_quantity
@@ -201,3 +204,21 @@ def metrics_of(world: World, sources: Mapping[str, MetricSource]) -> SimulatedMe
         lambda: world.parts.lives is not None and world.parts.lives.any_faults,
         world.delivered,
     )
+
+
+def missing_request_finder(world: World, targets: Sequence[str]) -> Callable[[Ints], set[tuple[int, str]]] | None:
+    """Return the `missing_requests` of a `HorizontalScaler`, or None if no template of its targets lacks a request."""
+    lacking = {
+        owner: part
+        for owner, part in imported_workloads(world).items()
+        if part.name in targets and any(template.missing_requests for template in (*part.earlier, part))
+    }
+    return partial(_missing_requests, world, lacking) if lacking else None
+
+
+def _missing_requests(world: World, workloads: Mapping[int, ImportedWorkload], pod_rows: Ints) -> set[tuple[int, str]]:
+    return {
+        (world.state.pod_owner.item(pod_rows[index]), resource)
+        for index, template in templates_of(world, workloads, pod_rows).items()
+        for _, resource in template.own.missing_requests
+    }

@@ -44,6 +44,17 @@ class DeclaredPod(NamedTuple):
         """The containers that run as long as the pod."""
         return [container for container in self.containers if container.kind != "init"]
 
+    def running_limit(self, axis: int) -> int:
+        """Return the limit of one resource once the init containers have ended, or 0 if the pod has none."""
+        limits = [container.limits[axis] for container in self.running]
+        limit = self.limits[axis] or (sum(limits) if all(limits) else 0)
+        return limit + self.overhead[axis] if limit else 0
+
+    def running_share(self, axis: int) -> float:
+        """Return the part of the pod's request that does not go back to a larger init container."""
+        without_init = self.request_with(axis, {item.name: 0 for item in self.containers if item.kind == "init"})
+        return max(without_init, 1) / max(self.request_with(axis, {}), 1)
+
     def request_with(self, axis: int, changed: Mapping[str, int]) -> int:
         """Return the pod's request of one resource after some containers have changed theirs."""
         running = peak = 0
@@ -75,6 +86,19 @@ def declared_pod(pod: ApiObject) -> DeclaredPod:
     containers = container_fields(pod, "name", "resources", "restartPolicy")
     inputs = containers, pod.spec.get("resources"), pod.spec.get("overhead"), pod.has_uid
     return _DECLARED.get(inputs, lambda: _read_pod(pod))
+
+
+def missing_requests(pod: ApiObject) -> tuple[tuple[str, str], ...]:
+    """Return the (container, resource) pairs without a CPU or memory request, for which an HPA has no utilization.
+
+    Init containers count only if they are sidecars. A request of 0 is a request, and so is a pod-level one.
+    """
+    pod_level = effective_requests(pod.spec.inside("resources"))
+    missing = []
+    for container in (*pod.spec.items("containers"), *filter(is_sidecar, pod.spec.items("initContainers"))):
+        requests = effective_requests(container.inside("resources"))
+        missing += [(container.text("name"), name) for name in AXES if not pod_level and name not in requests]
+    return tuple(missing)
 
 
 def containers_label(pod: ApiObject) -> str | None:

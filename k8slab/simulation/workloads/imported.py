@@ -50,6 +50,7 @@ class Imported:
     node_selectors : if Kueue has assigned different nodes to its new pods, the node selector of each
     capped        : the resources whose limits in `constraints` bound the whole pod, because every container has one
     declared      : the requests and limits of each container
+    missing_requests : the (container, resource) pairs for which an HPA cannot compute a utilization
     """
 
     constraints: PodSpec = field(repr=False)
@@ -64,6 +65,7 @@ class Imported:
     node_selectors: tuple[tuple[tuple[str, str], ...], ...] = field(default=(), repr=False)
     capped: tuple[str, ...] = field(default=(), repr=False)
     declared: DeclaredPod | None = field(default=None, repr=False)
+    missing_requests: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     limits: Mapping[str, Quantity] | None = field(default=None, repr=False)
 
     @property
