@@ -34,6 +34,7 @@ def test_second_warmup_compiles_nothing(one_kernel, tmp_path, monkeypatch):
     assert json.loads(CliRunner().invoke(app, ["warmup", "pack", "--json"]).stdout)["compiled"] == 0
 
 
+@pytest.mark.skipif(os.name == "nt", reason="no variable sets the user's cache folder on Windows")
 def test_warmup_fails_without_writable_folder(one_kernel, tmp_path, monkeypatch):
     (file := tmp_path / "file").write_text("")
     monkeypatch.setattr("numba.core.config.CACHE_DIR", str(file))
