@@ -215,6 +215,15 @@ def replay_command(
             "tiresias suspend a job without loss, and other queues restart it from zero.",
         ),
     ] = None,
+    checkpoint_cost: Annotated[
+        str | None,
+        typer.Option(
+            "--checkpoint-cost",
+            metavar="TIME",
+            rich_help_panel=_PROGRESS_PANEL,
+            help="How long a job pauses after each checkpoint interval to write the checkpoint. Default: 0.",
+        ),
+    ] = None,
     restart_cost: Annotated[
         str | None,
         typer.Option(
@@ -361,7 +370,7 @@ def replay_command(
     queues = _read_queues(queue, has_kueue=bool(kueue))
     configurations = _read_kueue(kueue, local_queue, eviction_delay, fair_sharing)
     weights = {tenant: _weight(text) for tenant, text in _pairs(weight, "--weight").items()}
-    checkpoints = _read_checkpoints(checkpoint_interval, restart_cost)
+    checkpoints = _read_checkpoints(checkpoint_interval, restart_cost, checkpoint_cost)
     speeds = [load_speed(text) for text in speed or ()]
     jobs = _read_trace(
         trace,
@@ -434,14 +443,14 @@ def _read_queues(texts: list[str] | None, *, has_kueue: bool) -> list[QueuePolic
     return list(dict.fromkeys(load_queue(text) for text in texts or defaults))
 
 
-def _read_checkpoints(interval: str | None, restart_cost: str | None) -> Checkpoints | None:
+def _read_checkpoints(interval: str | None, restart_cost: str | None, cost: str | None) -> Checkpoints | None:
     from k8slab.application.jobs.progress import Checkpoints
 
     interval_time = _optional_time(interval)
     restart_time = _optional_time(restart_cost)
-    if interval_time is None and restart_time is None:
+    if interval_time is None and restart_time is None and cost is None:
         return None
-    return Checkpoints(interval_time, restart_time or 0)
+    return Checkpoints(interval_time, restart_time or 0, cost=_optional_time(cost) or 0)
 
 
 def _optional_time(text: str | None) -> str | float | None:

@@ -281,7 +281,7 @@ _JOBS: Final = (
     ),
     _count("job_requeues", "job requeues", "Returns to the queue"),
     _count("job_preemptions", "job preemptions", "Returns that the queue or a pod of higher priority caused"),
-    MetricDefinition("overhead_mean", "mean restart overhead", "s", "A job's start and restart costs"),
+    MetricDefinition("overhead_mean", "mean restart overhead", "s", "A job's start, restart and checkpoint costs"),
     MetricDefinition(
         "lost_cpu_hours",
         "lost work (core-hours)",
@@ -289,6 +289,12 @@ _JOBS: Final = (
         "The cores held in runs that were cut short. With checkpoints, lost work times requests.",
     ),
     MetricDefinition("lost_gpu_hours", "lost work (GPU-hours)", "GPU-hours", "The same for GPUs"),
+    MetricDefinition(
+        "useful_work_percent",
+        "useful work",
+        "percent",
+        "The share of the jobs' GPU time, or else CPU time, that went to neither overhead, lost work nor stalls",
+    ),
 )
 
 _KUEUE: Final = (

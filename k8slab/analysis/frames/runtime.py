@@ -101,7 +101,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("preemptions", "int64", "count", "times that the queue or a pod of higher priority stopped the job"),
         Column("resizes", "int64", "count", "times that the running job changed its size or its nodes"),
         Column("total_wait_s", "float64", "s", "all time without nodes, from submission to the end of the job or run"),
-        Column("overhead_s", "float64", "s", "start and restart costs"),
+        Column("overhead_s", "float64", "s", "start, restart and checkpoint costs"),
         Column("lost_work_s", "float64", "s", "work that was lost, in seconds of duration_s"),
         Column("finish_time_fairness", "float64", "ratio", "jct_s over the run time on an equal share of the cluster"),
         Column(

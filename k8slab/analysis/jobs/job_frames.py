@@ -266,7 +266,25 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     metrics["lost_cpu_hours"] = (float(jobs["lost_cpu_s"].sum()) / 3600, "core-hours")
     if milli_units(outcomes.table.resources).any():
         metrics["lost_gpu_hours"] = (float(jobs["lost_gpu_s"].sum()) / 3600, "GPU-hours")
+    metrics["useful_work_percent"] = (_useful_work_percent(outcomes, outcomes.submitted[jobs.index]), "percent")
     return metrics
+
+
+def _useful_work_percent(outcomes: JobOutcomes, jobs: Ints) -> float:
+    """Return the share of the jobs' time on nodes that went to work that was kept, weighted by GPUs or else cores."""
+    table = outcomes.table
+    totals = outcomes.totals
+    until_ns = outcomes.history.until_ns
+    held_ns = np.minimum(outcomes.end_ns[jobs], until_ns) - table.submit_ns[jobs] - totals["wait_ns"][jobs]
+    if (progress := outcomes.world.parts.progress) is not None:
+        useful_ns = held_ns * progress.useful_share(jobs, held_ns, until_ns)
+    else:
+        useful_ns = np.maximum(held_ns - totals["lost_ns"][jobs], 0)
+    gpus = table.total[jobs] @ milli_units(table.resources)
+    sizes = (gpus if gpus.any() else table.total[jobs, outcomes.world.state.schema.index(CPU)]).astype(np.float64)
+    held = float(sizes @ held_ns)
+    # Rounded, so that runs without any loss are equal.
+    return round(100 * float(sizes @ useful_ns) / held, 9) if held else np.nan
 
 
 def _deadline_misses(jobs: pd.DataFrame, until_s: float) -> int:

@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import heapq
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Final, Literal, NamedTuple, Protocol
 
 import numpy as np
 
+from k8slab.application.jobs.checkpoint_writes import CheckpointWrites
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Floats, Ints, Mask
@@ -30,7 +31,7 @@ from k8slab.units import duration_ns
 _POD_EVENTS: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED", "RESTARTED", "LEAVING", "POD_UPDATED")
 _JOB_COLUMNS: Final = (
     "done_ns", "attained_ns", "attained_gpu_s", "since_ns", "resume_ns", "cost_ns", "speed", "gpus", "overhead_ns",
-    "lost_ns", "requeues", "preemptions", "resizes", "last_key",
+    "lost_ns", "requeues", "preemptions", "resizes", "last_key", "stalled_ns",
 )  # fmt: skip
 # Why a queue policy stops a job. "resize" includes a move to other nodes.
 StopReason = Literal["suspend", "restart", "resize"]
@@ -52,6 +53,9 @@ class Checkpoints:
         How long a job holds its nodes without progress after its first start.
     on_preemption : bool, default False
         Whether a job also takes a checkpoint when its queue preempts it.
+    cost : str or float, default 0
+        How long a job holds its nodes without progress after each interval, while it writes the checkpoint. The
+        checkpoint is valid only once it is written. A cost requires an interval above 0.
 
     Raises
     ------
@@ -68,11 +72,27 @@ class Checkpoints:
     restart_cost: str | float = 0
     start_cost: str | float = 0
     on_preemption: bool = False
+    cost: str | float = 0
 
     def __post_init__(self) -> None:
         _ = self.interval_ns, self.costs_ns  # parsing the durations validates them
         if not isinstance(self.on_preemption, bool):
             raise InputError(f"on_preemption is {self.on_preemption!r}; expected True or False")
+        if self.cost_ns and not self.interval_ns:
+            raise InputError(
+                f"the checkpoint cost is {self.cost!r}, but the interval is {self.interval!r}; expected an interval "
+                "above 0. For the time to save a preempted job, use the restart cost"
+            )
+
+    def __repr__(self) -> str:
+        # Saved results identify their settings by this text, and those of earlier releases have no cost.
+        shown = [item.name for item in fields(self) if item.name != "cost" or self.cost_ns]
+        return f"{type(self).__qualname__}({', '.join(f'{name}={getattr(self, name)!r}' for name in shown)})"
+
+    @property
+    def cost_ns(self) -> int:
+        """The time to write one checkpoint, in nanoseconds."""
+        return duration_ns(self.cost, "checkpoint cost")
 
     @property
     def interval_ns(self) -> int | None:
@@ -148,6 +168,7 @@ class JobProgress:
     resume_ns   : the time from which the job advances, which follows a delay of `cost_ns`; NEVER if it does not
     speed, gpus : the speed and the GPUs of a running job; 0 for any other job
     overhead_ns, lost_ns, requeues, preemptions, resizes : the totals for the frame of jobs
+    stalled_ns  : the time for which the job has held nodes after a fault, before it could restart
     position, last_key : see `QueuedJob`
     running     : job -> its bound pods, int64[n]
     top_speed   : the highest speed of any job so far, and at least 1
@@ -160,6 +181,9 @@ class JobProgress:
     rank: int = Rank.PODS
     speeds: SpeedPort | None = None
     top_speed = 1.0
+    # None if writing a checkpoint takes no time. The compiled loops and the recorded orders support only that case.
+    writes: CheckpointWrites | None = None
+    stalled_ns: Ints = np.zeros(0, dtype=np.int64)
 
     def __init__(
         self, state: ClusterStatePort, table: JobTable, kubelets: KubeletsPort, checkpoints: Checkpoints
@@ -170,6 +194,8 @@ class JobProgress:
         self.checkpoints = checkpoints
         self._interval_ns = checkpoints.interval_ns
         self._start_cost_ns, self._restart_cost_ns = checkpoints.costs_ns
+        if self._interval_ns and checkpoints.cost_ns:
+            self.writes = CheckpointWrites(self._interval_ns, checkpoints.cost_ns)
         ints: Ints = np.zeros(0, dtype=np.int64)
         floats: Floats = np.zeros(0)
         self.done_ns = self.attained_ns = self.since_ns = self.resume_ns = self.cost_ns = ints
@@ -206,13 +232,19 @@ class JobProgress:
     def done_at(self, jobs: int | Ints, now_ns: int) -> Floats:
         """Return the work that jobs have done, in nanoseconds."""
         # The speed is capped because it can be infinite, and 0 * infinity is NaN.
-        if isinstance(jobs, int):  # NumPy is slow for one job
+        if isinstance(jobs, int) and self.writes is None:  # NumPy is slow for one job
             run_ns = max(now_ns - max(self.since_ns.item(jobs), self.resume_ns.item(jobs)), 0)
             done = self.done_ns.item(jobs) + float(round(run_ns * min(self.speed.item(jobs), float(NEVER))))
             return np.float64(min(done, self._table.duration_ns.item(jobs)))  # type: ignore[return-value]
         ran_ns = np.maximum(now_ns - np.maximum(self.since_ns[jobs], self.resume_ns[jobs]), 0)
+        if self.writes is not None:
+            ran_ns = ran_ns - self.writes.writing_ns(self._advanced_ns(jobs), ran_ns)
         done_ns = self.done_ns[jobs] + np.rint(ran_ns * np.minimum(self.speed[jobs], NEVER))
         return np.minimum(done_ns, self._table.duration_ns[jobs])  # type: ignore[no-any-return]
+
+    def _advanced_ns(self, jobs: int | Ints) -> Ints:
+        """Return the time from the last start of jobs, after its cost, until `since_ns`; 0 before that start."""
+        return np.asarray(np.maximum(self.since_ns[jobs] - self.resume_ns[jobs], 0))
 
     def held_ns(self, jobs: int | Ints, now_ns: int) -> Ints:
         """Return the time for which jobs have held nodes since `since_ns`."""
@@ -220,10 +252,25 @@ class JobProgress:
         return np.where(since_ns < NEVER, now_ns - since_ns, 0)
 
     def overhead_until(self, job: int, now_ns: int) -> int:
-        """Return the start or restart cost that a running job has paid since `since_ns`."""
+        """Return the start, restart and checkpoint costs that a running job has paid since `since_ns`."""
         resume_ns = self.resume_ns.item(job)
         paid_from_ns = max(self.since_ns.item(job), resume_ns - self.cost_ns.item(job))
-        return max(min(now_ns, resume_ns) - paid_from_ns, 0)
+        paid_ns = max(min(now_ns, resume_ns) - paid_from_ns, 0)
+        if self.writes is None:
+            return paid_ns
+        ran_ns = max(now_ns - max(self.since_ns.item(job), resume_ns), 0)
+        return paid_ns + int(self.writes.writing_ns(self._advanced_ns(job), ran_ns))
+
+    def useful_share(self, jobs: Ints, held_ns: Ints, now_ns: int) -> Floats:
+        """Return float64[n]: the part of the time `held_ns` in which jobs did work that they have kept."""
+        idle_ns = self.overhead_ns + with_room(self.stalled_ns, len(self.overhead_ns))
+        for job in self.running:
+            is_stalled = self.resume_ns[job] == NEVER
+            idle_ns[job] += now_ns - self.since_ns[job] if is_stalled else self.overhead_until(job, now_ns)
+        kept_ns = self.done_at(jobs, now_ns)
+        # Work is not time if a job has a speed, so the time of the work is split in proportion.
+        kept_share = kept_ns / np.maximum(kept_ns + self.lost_ns[jobs], 1)
+        return np.asarray(kept_share * np.maximum(held_ns - idle_ns[jobs], 0) / np.maximum(held_ns, 1))
 
     def end_ns(self, pod_rows: Ints) -> Ints:
         """Return int64[n]: when the pods finish at their current speed; NEVER for those that do not advance."""
@@ -264,6 +311,10 @@ class JobProgress:
         left_ns = np.where(work_ns < NEVER, work_ns - done_ns, np.inf)
         with np.errstate(divide="ignore"):
             run_ns = np.divide(left_ns, np.minimum(speeds, NEVER), out=np.zeros(len(jobs)), where=left_ns > 0)
+        if self.writes is not None:
+            advanced_ns = np.where(advances, self._advanced_ns(jobs), 0)
+            spans = zip(advanced_ns.tolist(), np.rint(run_ns).tolist(), strict=True)
+            run_ns = np.array([self.writes.time_for(start, int(run)) if run < NEVER else run for start, run in spans])
         return np.asarray(np.maximum(begins_in_ns + np.rint(run_ns), 0))
 
     def time_to_do_ns(self, pod_rows: Ints, work_ns: Ints) -> Ints:
@@ -379,7 +430,10 @@ class JobProgress:
         self.top_speed = max(self.top_speed, speed)
         begin_ns = max(now_ns, self.resume_ns.item(job))
         work = zip(self._kubelets.lifetime(pods).tolist(), self._pod_done[pods].tolist(), strict=True)
-        ends = [min(begin_ns + _time_for(total, done, speed), NEVER) for total, done in work]
+        times_ns = [_time_for(total, done, speed) for total, done in work]
+        if self.writes is not None:
+            times_ns = [self.writes.time_for(int(self._advanced_ns(job)), time_ns) for time_ns in times_ns]
+        ends = [min(begin_ns + time_ns, NEVER) for time_ns in times_ns]
         first_end_ns = min(ends)
         # If the first end has not moved, the heap already has its timer.
         if first_end_ns < NEVER and first_end_ns != min(self._pod_end[pods].tolist()):
@@ -393,6 +447,8 @@ class JobProgress:
         if now_ns <= since_ns:
             return
         self.overhead_ns[job] += self.overhead_until(job, now_ns)
+        if resume_ns == NEVER:
+            self.stalled_ns[job] += now_ns - since_ns
         self.since_ns[job] = now_ns
         self.attained_ns[job] += now_ns - since_ns
         self.attained_gpu_s[job] += (now_ns - since_ns) / SECOND_NS * self.gpus.item(job)
@@ -407,12 +463,18 @@ class JobProgress:
         left = self._kubelets.lifetime(pods) - done
         if self._interval_ns is not None:
             # Checkpoints are periodic from the time at which the job resumed. Only the last one matters.
-            checkpoint_ns = now_ns - (now_ns - resume_ns) % max(self._interval_ns, 1)
+            period_ns = max(self._interval_ns, 1) if self.writes is None else self.writes.period_ns
+            checkpoint_ns = now_ns - (now_ns - resume_ns) % period_ns
             if checkpoint_ns > begin_ns:
-                self._pod_saved[pods] = done + np.minimum(_work_in(checkpoint_ns - begin_ns, speed), left)
-        done += np.minimum(_work_in(now_ns - begin_ns, speed), left)
+                worked_ns = self._worked_ns(begin_ns - resume_ns, checkpoint_ns - begin_ns)
+                self._pod_saved[pods] = done + np.minimum(_work_in(worked_ns, speed), left)
+        done += np.minimum(_work_in(self._worked_ns(begin_ns - resume_ns, now_ns - begin_ns), speed), left)
         self._pod_done[pods] = done
         self.done_ns[job] = max(done.tolist())
+
+    def _worked_ns(self, start_ns: int, span_ns: int) -> int:
+        """Return the part of a span in which a job writes no checkpoint. It begins `start_ns` after the job resumed."""
+        return span_ns if self.writes is None else span_ns - int(self.writes.writing_ns(start_ns, span_ns))
 
     def grow(self) -> None:
         """Add rows for new jobs and pods."""

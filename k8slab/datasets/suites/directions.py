@@ -20,7 +20,9 @@ DIRECTIONS: Final = {
         **dict.fromkeys(("total_wait_mean", "finish_time_fairness_mean", "finish_time_fairness_max"), LOWER),
         **dict.fromkeys(("makespan", "jobs_unfinished", "deadline_misses", "job_requeues", "job_preemptions"), LOWER),
         **dict.fromkeys(("overhead_mean", "lost_*_hours"), LOWER),
-        **dict.fromkeys(("jobs_completed", "*_utilization", "jain_slowdown", "jain_share"), HIGHER),
+        **dict.fromkeys(
+            ("useful_work_percent", "jobs_completed", "*_utilization", "jain_slowdown", "jain_share"), HIGHER
+        ),
     },
 }
 

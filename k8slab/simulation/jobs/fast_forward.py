@@ -326,7 +326,7 @@ def queue_fast_forwarder(world: World, kind: type[QueueFastForwarder] = QueueFas
     if world.parts.kueue is not None and world.parts.kueue.kueue.nodes is not None:
         return None  # Topology-aware admission reads the nodes, which the loop does not update in the state.
     progress = scheduler.progress
-    # It models the progress of jobs only without speeds, elastic jobs (which have a `nominal` size) and Kueue.
-    if progress is not None and (progress.speeds or parts.table.nominal.any() or world.parts.kueue is not None):
+    # It models the progress of jobs only without speeds, checkpoint costs, elastic jobs (a `nominal` size) and Kueue.
+    if progress and (progress.speeds or progress.writes or parts.table.nominal.any() or world.parts.kueue is not None):
         return None
     return kind(world, scheduler, service)

@@ -294,8 +294,9 @@ def preemptive_fast_forwarder(
     progress = scheduler.progress
     if PREEMPTIVE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.preemption is None:
         return None
-    # The loop needs jobs and their progress accounts. It does not resize elastic jobs, which have a `nominal` size.
-    if progress is None or parts.table.nominal.any() or not parts.table.count:
+    # The loop needs jobs and their progress accounts. It does not pause for checkpoints, or resize elastic jobs,
+    # which have a `nominal` size.
+    if progress is None or progress.writes is not None or parts.table.nominal.any() or not parts.table.count:
         return None
     speeds = progress.speeds
     # The loop sets a job's speed only at its start, so the speed may depend on nothing but the job and its nodes.

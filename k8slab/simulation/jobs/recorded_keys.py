@@ -17,7 +17,7 @@ class RecordedKeys:
     """A replacement for `order_keys` that gives the same results.
 
     It calls `order_keys` for a user's function, which may keep state, and once the table has changed, because a
-    recording holds the jobs' constants.
+    recording holds the jobs' constants. A recording also knows nothing of the time that checkpoints take.
     """
 
     def __init__(self, table: JobTable, progress: JobProgress) -> None:
@@ -34,7 +34,7 @@ class RecordedKeys:
 
     def _program(self, order: Order) -> Program | None:
         is_shipped = getattr(order, "__module__", None) == preemptive_orders.__name__
-        if not is_shipped or self._table.revision != self._revision:
+        if not is_shipped or self._progress.writes is not None or self._table.revision != self._revision:
             return None
         if order not in self._programs:
             self._programs[order] = record(order, self._table)
