@@ -64,7 +64,7 @@ class Omissions:
         ranked: Mask = has_value & ~self.understated & ~lost_another_seed
         if ranked.any() and self.bounded.any():
             means = self.mean_limits
-            return ranked | (self.bounded & (means > means[ranked].max()))
+            ranked = ranked | (self.bounded & (means > means[ranked].max()))
         return ranked
 
     @property
