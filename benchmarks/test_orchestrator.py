@@ -63,7 +63,7 @@ def plain_stats(nodes: list[Node], pods: list[Pod]) -> tuple[int, int, float, fl
     return running, failed, cpu, memory
 
 
-@pytest.mark.parametrize(("size", "limits"), [(500, (1.5, 0.5, 1.5)), (5_000, (0.15, 0.25, 0.5))], ids=["500", "5000"])
+@pytest.mark.parametrize(("size", "limits"), [(500, (1.5, 0.2, 0.8)), (5_000, (0.15, 0.15, 0.3))], ids=["500", "5000"])
 def test_calls_against_plain_loops(size: int, limits: tuple[float, float, float]) -> None:
     service = filled(sized(size, size // 100))
     nodes, pods = service.nodes.list_nodes(), service.pods.list_pods()
@@ -117,4 +117,4 @@ def test_evacuation() -> None:
     assert (stats["ready_nodes"], stats["running_pods"]) == (nodes - failed, 10 * nodes)
     assert stats["healing_events"] == 10 * failed
     check_answer(service.frames.pods["node"])
-    publish_duration("Orchestrator: evacuate 100 of 5,000 nodes, and place their 1,000 pods again", seconds, limit=40)
+    publish_duration("Orchestrator: evacuate 100 of 5,000 nodes, and place their 1,000 pods again", seconds, limit=22)
