@@ -75,7 +75,9 @@ def test_difference_whose_direction_depends_on_the_seed_is_no_finding():
 def test_significance_allows_for_the_choice_among_all_pairs_of_variants():
     short, long = np.arange(6.0), 100 + 2 * np.arange(6.0)
     assert backtest_of(a=short, b=long).text.endswith("The difference is significant.")
-    assert "is significant" not in backtest_of(a=short, b=long, c=short + 9).text
+    assert backtest_of(a=[*short, 7], b=[*long, 99], c=[*short + 9, 9], d=[*short, 8]).text.endswith(
+        "needs more seeds."
+    )
 
 
 def test_tables_keep_their_columns_and_gain_the_leading_metrics():

@@ -79,13 +79,14 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
         return [f"No run has a finite value for {subject}."]
     ranked = rows[rows["ranked"]]
     others = rows[~rows["ranked"]]
-    mean = f"the {subject}" if subject.startswith("mean ") else f"the mean of {subject}"
+    named = subject if subject == sweep.heading(metric) else f"the {subject}"  # a heading may be a plural or a name
+    mean = f"the {subject}" if subject.startswith("mean ") else f"the mean of {named}"
     if ranked.empty:
         opening = f"Over {_count_range(others['seeds'], 'seed')}, {mean} is {_mean_range(others, number)}"
         return [f"{opening}, but the means are incomplete and cannot be ranked." if sweep.grid else f"{opening}."]
     opening = f"Over {_count_range(ranked['seeds'], 'seed')}, {mean}"
     if ranked["seeds"].max() == 1:
-        opening = f"With one seed, {subject}"
+        opening = f"With one seed, {named}"
     lowest, highest = ranked.iloc[[0, -1]].itertuples()
     low, high = (f"{_mean_text(row, number)} with {sweep.describe(row.Index)}" for row in (lowest, highest))
     if lowest.mean != highest.mean:

@@ -64,6 +64,8 @@ def chance_sentence(result: TrialResult, effects: Sequence[Effect]) -> str:
     if len(result.trials.seeds) < SEEDS_FOR_A_TEST:
         return f"This may be chance; a test needs {SEEDS_FOR_A_TEST} or more seeds."
     firm = [effect.metric for effect in effects if effect.certainty in (Certainty.EXACT, Certainty.SIGNIFICANT)]
+    if not firm and any(effect.certainty is Certainty.UNTESTED for effect in effects):
+        return "This may be chance; a test among this many variants needs more seeds."
     if not firm:
         return "This is not significant, so it may be chance."
     if len(firm) < len(effects):
@@ -97,7 +99,7 @@ def ranges_sentence(
         omissions = result.trials.omissions(metric)
         means = result.trials.lower_limits(metric)[omissions.ranked]
         if means.empty:
-            clauses.append(f"the means of {result.heading(metric)} are incomplete and cannot be ranked")
+            clauses.append(f"the {subject_of(result, metric)} is incomplete and cannot be ranked")
             continue
         ends = dict.fromkeys([int(means.idxmin()), int(means.idxmax())])
         amounts = {end: ("at least " if omissions.bounded[end] else "") + number(means[end]) for end in ends}
