@@ -24,11 +24,13 @@ CHECKED = {
     "round robin": Case(1, 0.4, 0.85, balancer="round-robin"),
     "limits that add up to the node": Case(1, 0.5, 0.7, node_cores=3),
 }
-# The reporter flags these. Each has a limit that keeps its documented error true.
+# The errors that docs/fidelity.md gives: of the three times, and of the share of requests that miss the goal.
+CHECKED_ERRORS = (0.1, 0.11)
+# The reporter flags these. Each has its own documented errors.
 UNCHECKED = {
-    "utilization 0.95": (Case(1, 0.4, 0.95), 0.15),
-    "overload": (Case(1, 0.4, 1.3), 0.1),
-    "busy shared node": (Case(1, 0.5, 1.5, limit=4, node_cores=4), 0.5),
+    "utilization 0.95": (Case(1, 0.4, 0.95), (0.2, 0.11)),
+    "overload": (Case(1, 0.4, 1.3), (0.1, 0.11)),
+    "busy shared node": (Case(1, 0.5, 1.5, limit=4, node_cores=4), (0.24, 0.46)),
 }
 
 
@@ -62,25 +64,24 @@ def test_steady_load_is_within_25_percent_or_flagged():
     assert_full_size(cases["throttled_error"].max() <= 10)
 
 
-def largest_error(name, case):
+def check_errors(name, case, limits):
+    """Assert the limits on the errors, and return the percentage of requests that the reporter flags."""
     # With 20 runs, the simulated p99 has an error of several percent itself.
     table, unchecked_percent = compare_with_requests(case, range(sized(200, 1)))
     errors = table["modeled"] / table["simulated"] - 1
     report(name, ", ".join(f"{metric} {error:+.1%}" for metric, error in errors.items()))
     check_answer(table["modeled"].round(2))
-    return errors.abs().max(), unchecked_percent
+    time_limit, missed_limit = limits
+    assert_full_size(errors[TIMES].abs().max() <= time_limit)
+    assert_full_size(abs(errors["missed_percent"]) <= missed_limit)
+    return unchecked_percent
 
 
 @pytest.mark.parametrize("name", sized(list(CHECKED), ["half a core"]))
-def test_model_is_within_10_percent_in_the_checked_range(name):
-    error, unchecked_percent = largest_error(name, CHECKED[name])
-    assert unchecked_percent == 0
-    assert_full_size(error <= 0.1)
+def test_model_has_its_documented_error_in_the_checked_range(name):
+    assert check_errors(name, CHECKED[name], CHECKED_ERRORS) == 0
 
 
 @pytest.mark.parametrize("name", sized(list(UNCHECKED), ["overload"]))
 def test_model_flags_other_cases(name):
-    case, limit = UNCHECKED[name]
-    error, unchecked_percent = largest_error(name, case)
-    assert unchecked_percent > 10
-    assert_full_size(error <= limit)
+    assert check_errors(name, *UNCHECKED[name]) > 10
