@@ -42,7 +42,7 @@ def shares_axes(plot: Callable[..., Axes]) -> Callable[..., Axes]:
     def draw(*args: Any, label: str | None = None, color: Any = None, **keywords: Any) -> Axes:
         if color is not None and not is_color_like(color):
             raise InputError(f'color={color!r}; expected a matplotlib color, such as "red" or "#0072B2"')
-        given = signature.bind(*args, **keywords).arguments.get("ax")
+        given: Any = signature.bind(*args, **keywords).arguments.get("ax")
         earlier = [] if given is None else _data_artists(given)
         ax = _draw_over(given, lambda: plot(*args, **keywords)) if earlier else plot(*args, **keywords)
         if earlier or label is not None or color is not None:
@@ -72,7 +72,8 @@ def _draw_over(ax: Axes, draw: Callable[[], Axes]) -> Axes:
     limits = ax.get_xlim(), ax.get_ylim()
     ax.set_autoscale_on(True)
     draw()
-    for (first, last), axis, set_limits in zip(limits, (ax.xaxis, ax.yaxis), (ax.set_xlim, ax.set_ylim), strict=True):
+    setters: list[Callable[..., object]] = [ax.set_xlim, ax.set_ylim]
+    for (first, last), axis, set_limits in zip(limits, (ax.xaxis, ax.yaxis), setters, strict=True):
         ends = [first, last, *axis.get_view_interval()]
         ends = sorted(end for end in ends if end > 0 or axis.get_scale() != "log")
         set_limits((ends[-1], ends[0]) if axis.get_inverted() else (ends[0], ends[-1]))
@@ -90,7 +91,8 @@ def _color_of(artist: Any) -> str | None:
     if isinstance(artist, Line2D):
         return to_hex(artist.get_color())
     if isinstance(artist, Collection):
-        colors = {to_hex(rgba) for rgba in [*artist.get_facecolor()] or artist.get_edgecolor()}
+        rows: list[Any] = [*artist.get_facecolor()] or [*artist.get_edgecolor()]
+        colors = set(map(to_hex, rows))
         return colors.pop() if len(colors) == 1 else None
     return to_hex(artist.get_facecolor() if artist.get_fill() else artist.get_edgecolor())
 

@@ -175,7 +175,9 @@ class NodePlugin:
         """Run the callback for a pod on some nodes, which have these requested amounts, int64[R, n]."""
         layout, callback, _, parameters = snapshot.cached(self, lambda: self._inputs(snapshot))
         inputs = input_rows(layout.node_fields[0], layout.pod_fields[0])
-        return callback.run(*self._arrays(snapshot, pod, rows, requested), inputs, parameters, binding=binding)
+        arrays = self._arrays(snapshot, pod, rows, requested)
+        result: Floats = callback.run(*arrays, inputs, parameters, binding=binding)
+        return result
 
     def _raise_own_error(self, snapshot: SchedulingSnapshot, pod: int, node: int, requested: Ints) -> None:
         """Call the function as plain Python, because compiled code loses exceptions. Raise PluginError if it raises.

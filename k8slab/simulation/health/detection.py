@@ -115,7 +115,12 @@ def match_suspicions(down_node: Ints, down_start_ns: Ints, down_end_ns: Ints, su
 def all_detectors(world: World) -> Mapping[str, FailureDetector]:
     """Return the run's active detector, under its class name, and the comparison detectors."""
     health = world.parts.health
-    return {} if health is None else {type(health.detector).__name__: health.detector, **health.compare}
+    if health is None:
+        return {}
+    active = type(health.detector).__name__
+    # A comparison detector with the name of the active one must not replace it.
+    compared = {f"{name} (compared)" if name == active else name: item for name, item in health.compare.items()}
+    return {active: health.detector, **compared}
 
 
 def _clip(suspicions: Suspicions, until_ns: Ints) -> Suspicions:

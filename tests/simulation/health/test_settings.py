@@ -45,6 +45,15 @@ def test_each_time_of_a_detector_takes_a_duration(kind, name):
         kind(**{name: 20, field: "20s"})
 
 
+def test_compared_detector_does_not_replace_the_active_one_of_its_name():
+    cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 8, "memory": "32Gi"})
+    failure = sim.ListedFailures(events=[{"at": "1m", "node": "a"}])
+    health = sim.Health(compare={"LeaseMonitor": sim.LeaseMonitor(grace="20s")})
+    run = k8slab.Simulation(cluster, sim.Deployment("web", {"cpu": 1}), faults=[failure], health=health).run("3m")
+    delay_s = run.frames.detections.set_index("detector")["delay_s"]
+    assert delay_s["LeaseMonitor"] - delay_s["LeaseMonitor (compared)"] == 30
+
+
 def test_probes_take_mappings_and_durations():
     probes = sim.Probes(liveness={"period_seconds": "1m"}, readiness=sim.Probe("readiness"), latency_seconds="500ms")
     assert (probes.liveness.period_seconds, probes.latency_seconds) == (60, 0.5)

@@ -24,7 +24,7 @@ def draw_replicas(ax: Axes, run: RunRecord, workload: str, unit: str) -> str:
     """Draw the curves that the workload has, and return a note on their meaning. `unit` is that of the x axis."""
 
     def steps(at_ns: pd.Series | np.ndarray) -> np.ndarray:
-        return np.append(at_ns, run.until_ns) / (UNIT_SECONDS[unit] * SECOND_NS)
+        return np.asarray(np.append(at_ns, run.until_ns) / (UNIT_SECONDS[unit] * SECOND_NS))
 
     availability = run.frames.availability
     counts = availability[availability["workload"] == workload]
