@@ -7,6 +7,8 @@ from typing import Final
 from k8slab.analysis.frames.column import POLICY, SEED, Column
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES
 
+# A column with the unit "percent" has that word in its name. These metrics of runs do not.
+_OUTCOME_UNITS: Final = dict.fromkeys(("unavailable_mean", "unavailable_after_start_mean"), "% of replicas")
 _ALLOCATED: Final = Column(
     "<resource>_allocated_percent",
     "float64",
@@ -204,7 +206,10 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("pods_never_placed", "float64", "pods", "pods that were never scheduled"),
         Column("overload_percent", "float64", "percent", "CPU demand above the serving pods' requests", optional=True),
         Column("cpu_requested_percent", "float64", "percent", "mean CPU requests, on a fixed cluster", optional=True),
-        *(Column(metric.name, "float64", metric.unit, metric.label, optional=True) for metric in BACKTEST_OUTCOMES),
+        *(
+            Column(metric.name, "float64", _OUTCOME_UNITS.get(metric.name, metric.unit), metric.label, optional=True)
+            for metric in BACKTEST_OUTCOMES
+        ),
     ),
     # Backtest.summary(): one row per autoscaler and metric.
     "backtest.summary": (
