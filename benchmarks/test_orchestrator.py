@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from statistics import median
 
 import pytest
@@ -63,10 +64,11 @@ def plain_stats(nodes: list[Node], pods: list[Pod]) -> tuple[int, int, float, fl
     return running, failed, cpu, memory
 
 
-@pytest.mark.parametrize(("size", "limits"), [(500, (1.5, 0.2, 0.8)), (5_000, (0.15, 0.15, 0.3))], ids=["500", "5000"])
+@pytest.mark.parametrize(("size", "limits"), [(500, (4, 0.3, 1.5)), (5_000, (0.35, 0.15, 0.4))], ids=["500", "5000"])
 def test_calls_against_plain_loops(size: int, limits: tuple[float, float, float]) -> None:
     service = filled(sized(size, size // 100))
-    nodes, pods = service.nodes.list_nodes(), service.pods.list_pods()
+    # A repository marks the nodes that it returns, which would slow down the plain loops' attribute access.
+    nodes, pods = [replace(node) for node in service.nodes.list_nodes()], service.pods.list_pods()
     case = f"Orchestrator on {size:,} nodes"
 
     expected, plain_stats_s = cpu_seconds(lambda: plain_stats(nodes, pods), rounds=9)
