@@ -113,6 +113,15 @@ def test_benchmark_of_a_custom_detector_takes_20_lines_with_public_names():
     assert set(re.findall(r"sim\.(\w+)", code)) <= set(k8slab.simulation.__all__)
 
 
+def test_benchmark_of_a_custom_autoscaler_takes_20_lines_with_public_names():
+    blocks = re.findall(r"```python\n(.*?)```", read("docs/guides/autoscaling.md"), re.DOTALL)
+    (code,) = [block for block in blocks if "suite=" in block]
+    assert len(code.splitlines()) <= 20
+    assert "def reconcile" in code
+    assert ".to_html(" in code
+    assert set(re.findall(r"k8slab\.(\w+)", code)) <= set(k8slab.__all__)
+
+
 def test_metrics_page_matches_the_definitions():
     page = read("docs/reference/metrics.md")
     assert runpy.run_path(str(ROOT / "docs/metrics.py"))["updated"](page) == page, "run: python docs/metrics.py"

@@ -66,7 +66,7 @@ class SuitePlots(TrialPlots):
         style.legend(ax)
         return ax
 
-    __call__ = profile  # type: ignore[assignment]
+    __call__ = profile
 
     def leads(self, policy: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot a policy's lead over the best other policy on each input, with its 95 % confidence interval.

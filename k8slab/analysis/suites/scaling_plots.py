@@ -5,6 +5,7 @@ from __future__ import annotations
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
+from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.suites.plots import SuitePlots
 from k8slab.units import counted
 
@@ -18,6 +19,7 @@ class SuiteBacktestPlots(SuitePlots):
         The result to plot.
     """
 
+    @shares_axes
     def pareto(self, ax: Axes | None = None) -> Axes:
         """Plot each autoscaler's unserved load against its replica-hours, and the bound.
 

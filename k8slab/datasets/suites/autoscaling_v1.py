@@ -112,5 +112,8 @@ SUITE: Final = LoadSuite(
     inputs={**_TUNING, **_inputs(REPORT, _REPORT)},
     tuning=_TUNING,
     tuned_target=85,
-    agreement="",
+    agreement=(
+        "The suite's ranking of six autoscalers agrees only in part with their ranking on three public traces "
+        "(Kendall's tau of 0.47), so confirm the result on your own loads."
+    ),
 )

@@ -115,6 +115,7 @@ def test_built_in_suite_has_both_baselines_and_states_its_agreement():
     assert f"the tuned HPA (target {load_suite('autoscaling').tuned_target} %)" in result.answer()
     for text in (result.answer(), result.methods()):
         assert "1 synthetic input" in text
+        assert "three public traces (Kendall's tau of 0.47)" in text
 
 
 @pytest.mark.long
