@@ -132,3 +132,11 @@ def test_resampled_replay_prints_its_ranking_as_json(tmp_path):
 
 def test_help_lists_every_trace_format():
     assert set(TRACE_FORMATS) <= set(replay("--help").stdout.replace(",", " ").split())
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
+def test_checkpoint_cost_is_overhead(log, tmp_path):
+    result = replay(log, "-q", "fcfs", "--checkpoint-interval", "40s", "--checkpoint-cost", "5s", "--out", tmp_path)
+    assert result.exit_code == 0, result.output
+    assert pd.read_csv(tmp_path / "jobs.csv").set_index("job").loc[11, ["end_s", "overhead_s"]].tolist() == [110, 10]
