@@ -261,7 +261,11 @@ class Counterfactual(TrialResult):
         return [name for name in changed if not self._is_built_in_among(name, _RESTATEMENTS)]
 
     def _is_built_in_among(self, metric: str, names: Container[str]) -> bool:
-        return metric.removeprefix(DISPLACED) in names and metric not in self.base.custom_metrics
+        # A loaded result has no runs to ask. A user's metric has displaced the built-in one of its name, or is from a
+        # release that had none of these metrics.
+        known = {name.removeprefix(DISPLACED) for name in self.trials.metrics}
+        is_custom = DISPLACED + metric in self.trials.metrics or not known.issuperset(INCIDENTS)
+        return metric.removeprefix(DISPLACED) in names and not is_custom
 
     @property
     def main_metrics(self) -> list[str]:
