@@ -4,6 +4,7 @@
     ├── InputError (ValueError)         an invalid frame, file or option
     │   ├── QuantityError               an invalid Kubernetes quantity, such as "1.5Gib"
     │   ├── UnknownName                 an unknown policy, column or node; suggests the closest name
+    │   ├── AmbiguousCell               a cell of a table has two readings, such as "1,500"
     │   ├── DamagedResult               a saved result that is incomplete or was changed
     │   ├── MembershipError             a Raft membership change that is not currently allowed
     │   ├── EntryTooLarge               a proposal that exceeds the configured Raft entry size
@@ -33,7 +34,7 @@
     └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds the finished results
 
 Errors that are specific to one subsystem are defined there: in `k8slab.domain.raft.errors`,
-`k8slab.domain.object_store`, `k8slab.state.past`, `k8slab.experiments.saved.folder`,
+`k8slab.domain.object_store`, `k8slab.state.past`, `k8slab.experiments.saved.folder`, `k8slab.datasets.tables.cells`,
 `k8slab.domain.pod_autoscaling.horizontal.values` and `k8slab.simulation.raft.invariants`.
 
 An unschedulable pod is a result, not an error.

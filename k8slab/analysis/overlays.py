@@ -28,8 +28,6 @@ label : str, optional
 color : matplotlib color, optional
     The color of this result, whose curves then differ in their dashes. By default, colors that `ax` lacks.
 """
-# The entry of `ax` in a numpydoc docstring, without its last line break.
-_AX_ENTRY: Final = re.compile(r"^ax : .*(?:\n    .*)+", re.MULTILINE)
 # The legend entry of a plot that has one curve and no name for it.
 _UNNAMED: Final = "result"
 
@@ -57,7 +55,9 @@ def shares_axes(plot: Callable[..., Axes]) -> Callable[..., Axes]:
         inspect.Parameter("color", keyword, default=None, annotation="Any"),
     ]
     vars(draw)["__signature__"] = signature.replace(parameters=[*signature.parameters.values(), *added])
-    draw.__doc__ = _AX_ENTRY.sub(lambda entry: entry[0] + _DOCUMENTATION.rstrip(), inspect.getdoc(plot) or "", count=1)
+    # The numpydoc entry of the last parameter, without its last line break.
+    last_entry = re.compile(rf"^(?:\w+, )*{[*signature.parameters][-1]} : .*(?:\n    .*)+", re.MULTILINE)
+    draw.__doc__ = last_entry.sub(lambda entry: entry[0] + _DOCUMENTATION.rstrip(), inspect.getdoc(plot) or "", count=1)
     return draw
 
 

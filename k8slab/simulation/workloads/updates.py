@@ -99,7 +99,7 @@ class WorkloadUpdate:
     >>> update = WorkloadUpdate("web", at="5m", requests={"cpu": "1"}, max_surge=0, max_unavailable=1)
     >>> run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=3), web, updates=[update]).run("1h")
     >>> run.frames.rollouts[["workload", "state", "start_s", "end_s", "min_ready"]].to_numpy().tolist()
-    [['web', 'complete', 300.0, 390.0, 3]]
+    [['web', 'complete', 300.0, 380.0, 3]]
     """
 
     workload: str

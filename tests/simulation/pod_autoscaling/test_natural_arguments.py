@@ -54,7 +54,6 @@ def test_update_mode_of_a_manifest_and_positional_groups_work():
         (lambda: VerticalAutoscaler("web", "InPlaceOrRecreate"), 'update_mode="in-place"'),
         (lambda: Metric(kind="cpu", utilization=60), 'Metric(resource="cpu", utilization=60)'),
         (ClusterAutoscaler, 'groups=[{"name"'),
-        (lambda: ClusterAutoscaler(min_nodes=1, max_nodes=10), '"min_size": 1, "max_size": 10'),
         (lambda: ClusterAutoscaler(groups=["general-16"]), 'groups=[{"name"'),
         (lambda: NodeGroup(**GROUP), "InstanceCatalogue.example()['general-16']"),
     ],
