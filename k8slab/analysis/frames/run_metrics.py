@@ -425,6 +425,7 @@ _HARMS: Final = {
     "recovery_mean": Outcome("recovery", 10),
     "lost_replica_seconds": Outcome("recovery", 10),
     "deadline_misses": Outcome("deadlines", 1),
+    "useful_work_percent": Outcome("useful work", 1, is_harm=False, higher_is_better=True),
     "lost_gpu_hours": Outcome("lost work", 0.1),
     "lost_cpu_hours": Outcome("lost work", 0.1),
     "spot_work_lost": Outcome("lost work", 60),

@@ -142,5 +142,6 @@ def test_best_interval_of_a_sweep_agrees_with_young_and_daly():
     result = k8slab.sweep(train, {"interval_s": intervals_s}, seeds=1, workers=1, progress=False)
     shares = result.to_frame()["useful_work_percent"].to_numpy()
     assert intervals_s[shares.argmax()] == young_s
+    assert result.leading_metrics[0] == "useful_work_percent"
     expected = [100 * work_s / (mtbf_s * math.expm1((work_s + cost_s) / mtbf_s)) for work_s in intervals_s]
     assert shares == pytest.approx(expected, rel=0.03)
