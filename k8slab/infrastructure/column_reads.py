@@ -147,7 +147,7 @@ class ColumnReads:
         state = self.state
         rows = np.flatnonzero(state.pod_alive & (state.pod_phase != SUCCEEDED))
         rows = rows[_cached(self._view.records.pod_fields, ("prefix", prefix), np.bool_).read(rows, has_prefix)]
-        return rows.compress(state.pod_columns(rows).namespaces.equals(namespace))
+        return np.asarray(rows[state.pod_columns(rows).namespaces.equals(namespace)])
 
 
 def _take(names: Sequence[str], rows: Ints) -> list[str]:

@@ -7,7 +7,7 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.analysis.frames.run_metrics import DEFINITIONS, definition_of
+from k8slab.analysis.frames.run_metrics import DEFINITIONS, OUTCOMES, definition_of
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
@@ -74,9 +74,13 @@ def possible_range(metric: str) -> tuple[float, float]:
 
     >>> possible_range("mean_wait_s"), possible_range("gpu_allocated_percent"), possible_range("wait_change_s")
     ((0.0, inf), (0.0, 100.0), (-inf, inf))
+    >>> possible_range("without_leader_max_ms")
+    (0.0, inf)
     """
     words = set(re.split(r"[_ ]", metric.lower()))
-    is_amount = metric in DEFINITIONS or (bool(words & _AMOUNTS) and words <= _AMOUNTS | _QUALIFIERS)
+    is_amount = (
+        metric in DEFINITIONS or metric in OUTCOMES or (bool(words & _AMOUNTS) and words <= _AMOUNTS | _QUALIFIERS)
+    )
     if not is_amount:
         return -np.inf, np.inf
     is_share = "percent" in words and bool(words & {"allocated", "stranded"})
