@@ -129,7 +129,8 @@ def headline(run: RunRecord) -> str:
         routine = [_waits(value, has_events=bool(lead or cut_off)), pending, _first_start(value), _requests(value)]
     faults = [_recovery(run, value), _node_failures(run), _spot_interruptions(value), _container_failures(run, value)]
     # The user asked for what a reporter measures, so it comes first among the details.
-    details = [*run.reporter_sentences, _measures(run), *faults, _rejections(run), arrivals, *routine]
+    measured = [*run.reporter_sentences, _measures(run)]
+    details = [*measured, _failed_autoscalers(run), *faults, _rejections(run), arrivals, *routine]
     if run.interrupted:  # a reader must learn of the interruption however long the text is
         lead.append(arrivals)
     sentences: list[str] = []
@@ -234,6 +235,19 @@ def _measures(run: RunRecord) -> str:
         if outcome and outcome.topic != "response time":
             by_topic.setdefault(outcome.topic, f"the {metric_label(name)} was {format_metric(*run.metrics[name])}")
     return f"T{joined(list(by_topic.values())[:MAX_OUTCOMES])[1:]}." if by_topic else ""
+
+
+def _failed_autoscalers(run: RunRecord) -> str:
+    """Name the HPAs that never computed their metrics. The frame has a row for each change of that condition."""
+    if not run.built_in_metrics["scaling_told"][0]:
+        return ""
+    scaling = run.frames.scaling
+    has_failed = scaling["active"].astype(str).str.startswith("FailedGet").groupby(scaling["autoscaler"]).all()
+    names = has_failed.index[has_failed].tolist()
+    if not names:
+        return ""
+    subject = f"The HPA {names[0]}" if len(names) == 1 else f"{len(names):,} HPAs, such as {names[0]},"
+    return f"{subject} could not read a metric at any time; frames.scaling has the condition."
 
 
 def _node_faults(run: RunRecord) -> pd.DataFrame:

@@ -79,3 +79,11 @@ def test_metric_that_needs_no_such_request_still_scales(metrics, expected):
 def test_rule_applies_to_an_autoscaler_from_python():
     own = sim.HorizontalAutoscaler("shop/web", target=50)
     assert scaled([], autoscalers=[own], containers=[MAIN, PROXY])[0] == 3
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize(("containers", "is_named"), [([MAIN, PROXY], True), ([MAIN], False)])
+def test_text_of_a_run_names_an_autoscaler_that_never_read_its_metric(containers, is_named):
+    objects = [node(), *deployment("web", ["ash"] * 3, containers), autoscaler("web", least=1, current=None)]
+    run = k8slab.Simulation.from_kubernetes(objects, loads={"shop/web": sim.Load(2)}).run(60)
+    assert run.text.startswith("The HPA shop/web could not read a metric at any time") == is_named
