@@ -6,13 +6,8 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-
-NODES = k8slab.Cluster.from_frame({"node": ["a", "b", "c"], "cpu": 4, "memory": "16Gi"})
-WEB = sim.Deployment("web", {"cpu": 1}, replicas=6, startup="20s")
-
-
-def simulate(workload=WEB, until="10m", **settings):
-    return k8slab.Simulation(NODES, workload, **settings).run(until, progress=False)
+from k8slab.analysis.frames.run_metrics import OUTCOMES
+from tests.support.outcome_cases import CASES, WEB, serving_by_second, simulate, using_memory
 
 
 def value(run, metric):
@@ -94,12 +89,6 @@ def test_completed_rollout_is_not_stuck():
     assert value(simulate(updates=[sim.WorkloadUpdate("web", at="1m", startup="5s")]), "rollouts_stuck") == 0
 
 
-def using_memory(share):
-    size = {"memory": "1Gi"}
-    api = sim.Deployment("api", size, limits=size, usage=sim.Usage(memory=share))
-    return simulate(api, until="3m", usage="workloads")
-
-
 def test_oom_kills_are_the_healing_events_with_that_reason():
     run = using_memory(1.3)
     assert value(run, "oom_kills") == (run.frames.healing["reason"] == "OOMKilled").sum() > 0
@@ -121,11 +110,6 @@ def test_undisturbed_run_has_no_harm():
     run = simulate(sim.Deployment("web", {"cpu": 1}, replicas=6, load=sim.Load(cpu=6)), health=sim.Health())
     harms = "pods_never_placed overload_percent lost_replica_seconds recoveries_completed pods_evicted pending_max"
     assert [value(run, name) for name in (*harms.split(), "unavailable_mean")] == [0] * 7
-
-
-def serving_by_second(run):
-    steps = run.frames.availability.set_index("time_s")["serving"]
-    return steps.reindex(np.arange(run.until_ns // 10**9), method="ffill").fillna(0).to_numpy()
 
 
 @pytest.mark.parametrize("spike_s", [0, 1, 8, 13])
@@ -211,3 +195,78 @@ def test_cost_is_the_price_of_each_node_since_its_launch():
 
 def test_cluster_without_nodes_costs_nothing():
     assert value(autoscaled(replicas=0), "cost") == 0
+
+
+# -- Every outcome
+
+# For each outcome that is not in `CASES`, the test against the frames and the test of the neutral value.
+NO_HARM, NO_WAIT = test_undisturbed_run_has_no_harm, test_jobs_that_fit_at_once_neither_wait_nor_lose_work
+TESTED_ABOVE = {
+    "leaderless": (
+        test_store_outage_is_the_length_of_the_intervals_without_a_leader,
+        test_store_without_failures_has_no_outage,
+    ),
+    "rollouts_stuck": (
+        test_stuck_rollouts_are_those_that_never_ended,
+        test_completed_rollout_is_not_stuck,
+    ),
+    "blocked_drains": (
+        test_blocked_drains_are_those_that_began_and_never_finished,
+        test_drain_that_a_budget_only_delays_is_not_blocked,
+    ),
+    "failed_jobs": (
+        test_failed_jobs_are_those_with_more_failed_pods_than_their_backoff_limit,
+        test_job_that_may_retry_has_not_failed,
+    ),
+    "oom_kills": (
+        test_oom_kills_are_the_healing_events_with_that_reason,
+        test_container_below_its_limit_is_not_killed,
+    ),
+    "false_alarms": (
+        test_false_alarms_are_the_suspicions_of_nodes_that_were_up,
+        test_detected_outage_is_no_false_alarm,
+    ),
+    "pods_never_placed": (test_pods_never_scheduled_have_no_binding, NO_HARM),
+    "overload_percent": (test_overload_of_a_load_in_steps_is_exact, NO_HARM),
+    "unavailable_mean": (test_unavailability_is_the_share_of_missing_replicas, NO_HARM),
+    "pods_evicted": (test_evictions_are_the_stays_that_an_eviction_or_a_preemption_ended, NO_HARM),
+    "lost_cpu_hours": (test_lost_work_is_the_cpu_time_of_the_stays_that_were_cut_short, NO_WAIT),
+    "jct_mean": (test_waits_and_completion_times_follow_from_the_times_of_the_pods, NO_WAIT),
+    "wait_mean": (test_waits_and_completion_times_follow_from_the_times_of_the_pods, NO_WAIT),
+    "cost": (
+        test_cost_is_the_price_of_each_node_since_its_launch,
+        test_cluster_without_nodes_costs_nothing,
+    ),
+}
+INTENDED_WARNINGS = pytest.mark.filterwarnings(
+    "ignore:Elasticity of web. no replica served in the first 20s", "ignore:The cluster is too small for 1 job"
+)
+
+
+def reported(result, outcome):
+    metric = result.metrics[outcome.removeprefix("<name>")]
+    return metric[0] if isinstance(metric, tuple) else metric
+
+
+def test_every_outcome_has_a_case():
+    assert sorted([*CASES, *TESTED_ABOVE]) == sorted(OUTCOMES)
+
+
+@pytest.mark.long
+@INTENDED_WARNINGS
+@pytest.mark.parametrize("outcome", CASES)
+def test_outcome_equals_its_computation_from_the_frames(outcome):
+    case = CASES[outcome]
+    result = case.study()
+    expected = float(case.compute(result))
+    assert expected > 0
+    assert expected != pytest.approx(case.neutral, rel=0.01), "the study does not show the outcome"
+    assert reported(result, outcome) == pytest.approx(expected, rel=case.tolerance)
+
+
+@pytest.mark.long
+@INTENDED_WARNINGS
+@pytest.mark.parametrize("outcome", CASES)
+def test_outcome_is_neutral_without_its_cause(outcome):
+    case = CASES[outcome]
+    assert reported(case.control(), outcome) == pytest.approx(case.neutral, rel=case.tolerance, nan_ok=True)
