@@ -7,10 +7,12 @@ from matplotlib.colors import to_hex
 from matplotlib.figure import Figure
 
 import k8slab
+from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.analysis import style
 from k8slab.errors import InputError
 from tests.support.plots import placement_plots, run_plots
+from tests.support.simulation.jobs import job, trace
 
 CLUSTER = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 8, "memory": "32Gi"})
 PODS = k8slab.Workload.from_frame({"pod": ["p"], "count": [4], "cpu": 1, "memory": "1Gi"})
@@ -39,6 +41,26 @@ def test_curves_of_one_color_differ_in_their_dashes():
     assert legend_of(ax) == ["mine: CPU", "mine: memory"]
     with pytest.raises(InputError, match="color='rot'"):
         placement.plot.utilization(color="rot")
+
+
+def raft_plot():
+    return raft.ablate_elections("loss", [0.1], trials=2, minutes=0.01, progress=False).plot
+
+
+def queue_plot():
+    return k8slab.replay(trace(job("a"), job("b")), CLUSTER, ["fcfs", "sjf"], workers=1, progress=False).plot.cdf
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("make_plot", "curves"),
+    [(raft_plot, ["neither", "pre-vote", "check-quorum", "both"]), (queue_plot, ["fcfs", "sjf"])],
+    ids=["raft", "queues"],
+)
+def test_raft_and_queue_plots_take_a_label_and_a_color(make_plot, curves):
+    ax = make_plot()(ax=new_axes(), label="mine", color="red")
+    assert legend_of(ax) == [f"mine: {curve}" for curve in curves]
+    assert [to_hex(line.get_color()) for line in ax.lines if style.has_label(line)] == ["#ff0000"] * len(curves)
 
 
 @pytest.mark.long
