@@ -36,7 +36,7 @@ def test_array_parameters_change_in_shape_and_value():
     changed = lookup.with_parameters(table=[[0, 0], [7, 9]], extra=np.arange(4))
     assert scores(changed, pods(2), pod=1) == [15.5, 13.5]
     assert changed.arguments()["parameters"]["table"] != lookup.arguments()["parameters"]["table"]
-    with pytest.raises(PluginError, match="index out of range"):
+    with pytest.raises(PluginError, match="IndexError: index 2 is out of bounds"):
         scores(changed, pods(3))
 
 
