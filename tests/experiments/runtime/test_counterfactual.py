@@ -70,7 +70,8 @@ def test_differences_are_paired_by_seed(run, found):
     check_frame("counterfactual", found.frame)
     rows = found.frame.set_index("metric")
     # With one seed, there is no time to recover.
-    assert rows.loc[rows["pairs"] != 3, "pairs"].to_dict() == {"recovery_mean": 2, "recovery_max": 2}
+    times = ["recovery_mean", "recovery_max", "recovery_mean_low", "recovery_max_low"]
+    assert rows.loc[rows["pairs"] != 3, "pairs"].to_dict() == dict.fromkeys(times, 2)
     metric = "cpu_requested_mean"
     alone = [
         [

@@ -106,7 +106,7 @@ def health():
     settings = sim.Health(
         drains=[sim.Drain(node="main-0", at="12m")], probes={"web": Probes(liveness=Probe(ProbeKind.LIVENESS))}
     )
-    return k8slab.Simulation(sim.cluster_of(nodes()), [web()], faults=faults, health=settings)
+    return k8slab.Simulation(sim.cluster_of(nodes()), [web()], faults=faults, health=settings, start_ready=True)
 
 
 def pod_autoscalers():
