@@ -20,7 +20,7 @@ ALWAYS = ("tests/compat/", "tests/integration/test_documentation.py")
 # The stage `lint` runs the first folder, and the second needs servers.
 NEVER = ("tests/project/", "tests/servers/")
 # The time that 25 minutes on two cores leave for the tests of the changed features.
-BUDGET_S = 700
+BUDGET_S = 450
 # The assumed time of a test file without a record.
 NEW_FILE_S = 5
 

@@ -14,6 +14,7 @@ MIN_HIT_RATE = 0.9
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_cause_and_remedy_match_the_planted_bottleneck():
     first, last = map(int, os.environ.get("K8SLAB_PLANTED", f"0-{len(FAMILIES) - 1}").split("-"))
     verdicts = [verdict_of(seed) for seed in range(first, last + 1)]
