@@ -194,4 +194,3 @@ def test_run_that_always_kills_its_worker_fails_alone(client):
     with pytest.warns(RuntimeWarning, match="1 of 4 runs failed.*the worker process died"):
         swept = k8slab.sweep(lambda x, seed: {"value": x} if x else os._exit(1), {"x": range(4)}, 1, client=client)
     assert swept.frame["value"].tolist()[1:] == [1, 2, 3]
-    client.wait_for_workers(2, timeout=300)
