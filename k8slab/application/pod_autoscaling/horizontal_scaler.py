@@ -296,6 +296,12 @@ class HorizontalScaler:
         if self._on_rollback is not None:
             self._on_rollback(checkpoint.at_ns)
 
+    def keep_at_least(self, owner: int, replicas: int) -> None:
+        """Set a further minimum for a workload, within the bounds of its autoscaler. It needs the compiled engine."""
+        for h in np.flatnonzero(self._owner_rows == owner).tolist():
+            hpa = self.autoscalers[h].hpa
+            self._rules.min_replicas[h] = min(max(replicas, hpa.min_replicas), hpa.max_replicas)
+
     def pause_until(self, at_ns: int) -> None:
         """Leave out the syncs before `at_ns`, as if the controller were down. Its recommendations still expire."""
         self._ticks.next_ns = self._tick_from(at_ns)

@@ -174,7 +174,8 @@ def _pod_spec(also_dropped: str = "", **inner: Rule) -> Rule:
 _POD_SPEC: Final = _pod_spec("securityContext")
 # A pod keeps its security contexts, which show whether Pod Security admission accepts its replacement.
 _SPEC_OF_POD: Final = _pod_spec(securityContext=_without(windowsOptions=_only("hostProcess")))
-_CONTAINER_STATUS: Final = _only("name resources allocatedResources ready restartCount")
+_STATE: Final = _only(terminated=_only("reason"))
+_CONTAINER_STATUS: Final = _only("name resources allocatedResources ready restartCount", state=_STATE, lastState=_STATE)
 _CONDITION: Final = _only("type status reason lastTransitionTime")
 # The latest heartbeat tells when a dump was taken.
 _NODE_CONDITION: Final = _only("type status reason lastTransitionTime lastHeartbeatTime")

@@ -159,6 +159,10 @@ class Baseline:
             self.steady_states[order] = self.settle(Change(), self.dump, self.adoption, order)
         return self.steady_states[order]
 
+    def for_commands(self, order: int) -> Baseline:
+        """Return the cluster on which a plan's drains act. With new requests, rollouts have first moved its pods."""
+        return self
+
     def prepare(self) -> None:
         """Settle the cluster, and build the indexes of its objects that all questions share."""
         self.steady_state()

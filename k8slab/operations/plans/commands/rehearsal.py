@@ -57,7 +57,7 @@ def rehearse(
     with progress_bar("simulating the commands", len(orders), show=baseline.progress, announce=False) as bar:
         for order, shuffles in enumerate(orders):
             with hidden_progress():
-                cluster = SimulatedCluster(baseline, order, bar, shuffles=shuffles)
+                cluster = SimulatedCluster(baseline.for_commands(order), order, bar, shuffles=shuffles)
             for step in steps:
                 step.simulate(cluster)
             end, harms, found = cluster.finish(fail_on)
