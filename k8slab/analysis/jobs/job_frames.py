@@ -244,7 +244,7 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
         metrics[f"{name}_max"] = (float(values.max()), unit)
     metrics["makespan"] = (float(completed["end_s"].max() - jobs["submit_s"].min()), "s")
     window_ns = busy_window(outcomes, warmup_ns)
-    metrics |= _utilization(outcomes, window_ns)
+    metrics |= utilization_metrics(outcomes, window_ns)
     slowdowns = completed.groupby("tenant")["bounded_slowdown"].mean().to_numpy()
     shares = tenant_shares(outcomes, bin_edges(window_ns, _SHARE_BINS)).mean(axis=1)
     present = set(jobs["tenant"])
@@ -320,7 +320,8 @@ def bin_edges(window_ns: Ints, bins: int) -> Ints:
     return np.linspace(window_ns.item(0), window_ns.item(1), bins + 1).astype(np.int64)
 
 
-def _utilization(outcomes: JobOutcomes, window_ns: Ints) -> Metrics:
+def utilization_metrics(outcomes: JobOutcomes, window_ns: Ints) -> Metrics:
+    """Return the requested share of each resource between two times."""
     history = outcomes.history
     metrics = {}
     for resource, name in enumerate(outcomes.table.resources):

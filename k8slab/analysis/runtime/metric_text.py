@@ -77,13 +77,15 @@ def possible_range(metric: str) -> tuple[float, float]:
     >>> possible_range("without_leader_max_ms")
     (0.0, inf)
     """
+    if metric.endswith("_utilization"):
+        return 0.0, 100.0
     words = set(re.split(r"[_ ]", metric.lower()))
     is_amount = (
         metric in DEFINITIONS or metric in OUTCOMES or (bool(words & _AMOUNTS) and words <= _AMOUNTS | _QUALIFIERS)
     )
     if not is_amount:
         return -np.inf, np.inf
-    is_share = "percent" in words and bool(words & {"allocated", "stranded"})
+    is_share = "percent" in words and bool(words & {"allocated", "stranded", "useful"})
     return 0.0, 100.0 if is_share else np.inf
 
 
