@@ -39,7 +39,7 @@ from k8slab.operations.plans.bounds import (
 )
 from k8slab.operations.plans.drains import ConfirmedDrain, DrainSearch
 from k8slab.operations.plans.effort import TOLERANCE, Effort
-from k8slab.operations.plans.given_up import given_up
+from k8slab.operations.plans.given_up import given_up, risks
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import read_problem
 from k8slab.operations.plans.new_nodes.node_caveats import price_caveats
@@ -169,6 +169,7 @@ class Consolidation:
         closed = cluster.nodes.alive & ~best.is_open
         end = None if drain.rehearsal is None else drain.rehearsal.end
         stranded = reserves.stranded(end)
+        disruptions = Disruptions() if drain.rehearsal is None else drain.rehearsal.disruptions
         names = cluster.nodes.names
         rows = self._rows[moved]
         saving = float(self._cost[closed].sum())
@@ -196,13 +197,13 @@ class Consolidation:
             drain=drain.answer,
             order_dependent=[],
             orders=0 if drain.rehearsal is None else drain.rehearsal.orders,
-            disruptions=Disruptions() if drain.rehearsal is None else drain.rehearsal.disruptions,
+            disruptions=disruptions,
             rejected_harm=drain.last_harm,
             headroom=reserves.headroom,
             survive=reserves.survive,
             stranded=stranded,
             already_stranded=stranded,
-            given_up=() if end is None else self._given_up(end),
+            given_up=() if end is None else (*risks(disruptions), *self._given_up(end)),
         )
 
     def _best_verified(self, found: Solution) -> _Verified:

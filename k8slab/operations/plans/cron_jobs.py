@@ -101,7 +101,7 @@ class CronJobs:
         # Build a problem from one pod of each CronJob, without a home node (-1). The problem reorders its pods, and the
         # argsort inverts that order, so that `class_of` follows `needed`.
         first = np.array([self._indices[name][0] for name in self.needed])
-        problem = read_problem(self._policy, nodes, self._pods.take(first), np.full(len(first), -1))
+        problem = read_problem(self._policy, nodes, self._pods_for(nodes).take(first), np.full(len(first), -1))
         class_of = problem.model.class_of[np.argsort(problem.order)].tolist()
         room = (problem.room * share).astype(np.int64)
         return {
@@ -185,13 +185,18 @@ class CronJobs:
             start += count
         if not templates:
             return
-        self._pods = Workload.of(**pod_columns(templates, reader, "")).columns(schema)
+        self._workload = Workload.of(**pod_columns(templates, reader, ""))
+        self._pods = self._workload.columns(schema)
         pods = [
             Pod(row, name, "", "", PENDING, is_stateful=False, is_node_bound=False, is_batch=True)
             for row, name in enumerate(self._pods.names)
         ]
         filters = filters_only(cluster.scheduler, scoring=False)
         self._policy = with_same_platform(filters, cluster.origins, pods, self._pods, cluster.allow)
+
+    def _pods_for(self, nodes: NodeColumns) -> PodColumns:
+        """Return the pods with the resources of some nodes. New nodes may have resources that the cluster lacks."""
+        return self._pods if nodes.schema == self._pods.schema else self._workload.columns(nodes.schema)
 
     @cached_property
     def _room_now(self) -> dict[str, int]:
@@ -205,7 +210,7 @@ class CronJobs:
         """Return by CronJob how many of the wanted pods fit on the open nodes."""
         if not wanted:
             return {}
-        verifier = Verifier(self._policy, nodes, self._pods)
+        verifier = Verifier(self._policy, nodes, self._pods_for(nodes))
         return {name: verifier.count_fitting(self._indices[name][:count], is_open) for name, count in wanted.items()}
 
 

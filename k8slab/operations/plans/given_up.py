@@ -11,6 +11,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.model import Problem
 from k8slab.operations.plans.settled import Settled
@@ -19,6 +20,14 @@ from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Decision
 
 _ONLY_SPOT: Final = Notice("only-spot-nodes", "It leaves only spot nodes.")
+
+
+def risks(disruptions: Disruptions) -> Iterator[Notice]:
+    """Yield the risks that any simulation of a plan's commands shows. Every kind of plan states them."""
+    if names := sorted(disruptions.unsized):
+        yield Notice("no-requests", f"Pods without requests may not fit: {some(names)}.", len(names))
+    if names := sorted(disruptions.one_node):
+        yield Notice("one-node", f"It can put all pods of {some(names)} on one node.", len(names))
 
 
 def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -> list[Notice]:
@@ -57,19 +66,16 @@ def _lost_zones(cluster: Settled, stays: Mask) -> list[Notice]:
 
 
 def _workloads_in_one_zone(before: Settled, after: Settled) -> list[Notice]:
-    """Return the notices for the workloads that span several zones now, and afterward one zone or even one node."""
+    """Return the notice for the workloads that span several zones now, and afterward several nodes of one zone."""
     zones_before = np.array(before.label(ZONE))
     zones_after = np.array(after.label(ZONE))
     earlier = _nodes_by_workload(before)
-    by_place: dict[str, list[str]] = {"on one node": [], "in one zone": []}
-    for name, nodes in sorted(_nodes_by_workload(after).items()):
-        if len(set(zones_after[nodes])) == 1 and len(set(zones_before[earlier[name]])) > 1:
-            by_place["on one node" if len(set(nodes)) == 1 else "in one zone"].append(name)
-    return [
-        Notice("fewer-zones", f"It can put all pods of {some(names)} {place}.", len(names))
-        for place, names in by_place.items()
-        if names
+    names = [
+        name
+        for name, nodes in sorted(_nodes_by_workload(after).items())
+        if len(set(nodes)) > 1 and len(set(zones_after[nodes])) == 1 and len(set(zones_before[earlier[name]])) > 1
     ]
+    return [Notice("fewer-zones", f"It can put all pods of {some(names)} in one zone.", len(names))] if names else []
 
 
 def _nodes_by_workload(cluster: Settled) -> defaultdict[str, list[int]]:

@@ -26,6 +26,7 @@ from k8slab.operations.plans.commands.rehearsal import Rehearsal, rehearse
 from k8slab.operations.plans.commands.simulated_cluster import Harm
 from k8slab.operations.plans.commands.steps import Evict, Matching
 from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.given_up import risks
 from k8slab.operations.plans.limits import Cause, limits_frame
 from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.room import Move, RoomSearch
@@ -85,7 +86,7 @@ def make_room(
     rehearsal = effort.verify(lambda: _rehearsed(plan, request, baseline))
     harm = rehearsal.harms[0].text if rehearsal.harms else ""
     plan = replace(plan, orders=rehearsal.orders, harm=harm, disruptions=rehearsal.disruptions)
-    return replace(plan, interrupted=effort.interrupted)
+    return replace(plan, given_up=tuple(risks(rehearsal.disruptions)), interrupted=effort.interrupted)
 
 
 def _evictions(cluster: Settled, moves: pd.DataFrame) -> tuple[Evict, ...]:

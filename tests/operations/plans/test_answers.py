@@ -8,8 +8,9 @@ import pytest
 from k8slab.domain.notices import Notice
 from k8slab.operations.plans.answers import CheapestNodesPlan, ConsolidationPlan, RoomPlan
 from k8slab.operations.plans.answers.disruptions import Disruptions
-from k8slab.operations.plans.answers.plan import DRAIN, money, some
+from k8slab.operations.plans.answers.plan import money, some
 from k8slab.operations.plans.answers.room import RULED_OUT
+from k8slab.operations.plans.commands.steps import Drain
 from tests.support.kubernetes.plan_text import said
 
 NO_ROWS = pd.DataFrame(columns=["pod", "from_node", "to_node", "workload", "reason", "nodes", "example_node"])
@@ -230,7 +231,7 @@ def test_summary_and_commands_of_a_consolidation():
     assert consolidation().summary == {"nodes": 3, "drainable": 0, "removed": 0, "bound": 0, "moves": 0}
     assert consolidation(saving_per_hour=2).summary["saving_per_hour"] == 2
     assert consolidation().commands == []
-    assert consolidation(drainable=["a"]).commands[:-1] == [f"{DRAIN} a"]
+    assert consolidation(drainable=["a"]).commands[:-1] == Drain(["a"]).lines()
     assert consolidation(drainable=["b", "a"]).commands[0].startswith("# Keep the order")
 
 

@@ -23,7 +23,7 @@ from tests.support.kubernetes.packed import (
     nodes_of,
     what_if,
 )
-from tests.support.kubernetes.plan_text import said
+from tests.support.kubernetes.plan_text import drained, said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 WEB = {"matchLabels": {"app": "web"}}
@@ -94,7 +94,7 @@ def test_plan_leads_with_the_drain_and_has_commands_a_report_and_a_plot(tmp_path
     assert plan.ok
     assert plan.text.startswith("2 of 4 nodes can be drained together, which saves 0.380 per hour (277 per month).")
     assert plan.bound == pytest.approx(plan.saving_per_hour) == 0.38
-    assert f"kubectl drain --ignore-daemonsets --delete-emptydir-data {' '.join(plan.drainable)}" in plan.commands
+    assert drained(plan) == plan.drainable
     assert plan.limits[["nodes", "reason"]].to_numpy().tolist() == [[2, "the other nodes have too little free cpu"]]
     assert plan.usage.groupby("when")["requested_cpu_milli"].agg(["size", "sum"]).to_numpy().tolist() == [
         [2, 7600],

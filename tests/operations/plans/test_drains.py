@@ -14,6 +14,7 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.change import Change
 from k8slab.policies import plugins
 from tests.support.kubernetes.packed import RECORDED, app, case_of, what_if
+from tests.support.kubernetes.plan_text import drained
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 # The large pod fits only on c, which the small pod prefers too.
@@ -52,7 +53,7 @@ def test_pods_reach_the_scheduler_in_the_order_of_the_drained_nodes():
 def test_plan_drains_the_nodes_in_an_order_that_works():
     plan = what_if(TIGHT).consolidate()
     assert (plan.drainable, plan.order_dependent) == (["b", "a"], [])
-    assert "kubectl drain --ignore-daemonsets --delete-emptydir-data b a" in plan.commands
+    assert drained(plan) == ["b", "a"]
 
 
 @pytest.mark.long

@@ -83,6 +83,7 @@ def test_consolidation_states_what_the_drains_of_its_nodes_do():
         "Workloads that go down: default/alone.",
         "Workloads that go down if pods start slowly: default/lax, default/pair.",
         "Jobs that restart: default/train.",
+        "It can put all pods of default/api, default/lax, default/pair and 1 more on one node.",
     ]
     assert plan.outages == cluster.change(cordon=plan.drainable, drain=plan.drainable, one_by_one=True).outages
     assert sorted([*plan.outages, *plan.possible_outages]) == cluster.drain(plan.drainable).outages
@@ -102,7 +103,7 @@ def test_cheapest_nodes_state_outages_restarts_and_losses(one_order):
     assert (plan.outages, plan.restarted_jobs) == (["default/alone"], ["default/train"])
     assert plan.possible_outages == ["default/cache", "default/lax", "default/pair", "default/web"]
     assert plan.lost_local_data == ["default/cache"]
-    assert [notice.code for notice in plan.given_up] == ["fewer-zones"]
+    assert [notice.code for notice in plan.given_up] == ["one-node", "fewer-zones"]
     assert len(plan.overview) <= 10
     assert len(plan.text.split()) <= 80
 

@@ -5,3 +5,9 @@ def said(plan):
     """Return everything that --verbose prints besides the tables and the commands."""
     notices = [notice.message for notice in (*plan.unevaluated, *plan.caveats)]
     return " ".join([*(line.strip() for line in plan.overview), *plan.explanations, *plan.notes, *notices])
+
+
+def drained(plan):
+    """Return the nodes that the script drains, in its order."""
+    words = [word for line in plan.commands if line.startswith("kubectl drain") for word in line.split()[2:]]
+    return [word for word in words if not word.startswith(("--", "\\"))]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 
 
 @dataclass(frozen=True)
@@ -13,17 +13,17 @@ class Disruptions:
     unguarded  : a drain evicts all their ready pods, and no budget makes it wait for a replacement to become ready
     jobs       : the Jobs of which a pod starts again
     local_data : a pod loses its emptyDir or hostPath data
+    one_node   : their pods run on several nodes now, and on one afterward
+    unsized    : a pod requests no CPU or no memory, and it moves or its node gets further pods
     """
 
     outages: frozenset[str] = frozenset()
     unguarded: frozenset[str] = frozenset()
     jobs: frozenset[str] = frozenset()
     local_data: frozenset[str] = frozenset()
+    one_node: frozenset[str] = frozenset()
+    unsized: frozenset[str] = frozenset()
 
     def __or__(self, other: Disruptions) -> Disruptions:
-        return Disruptions(
-            outages=self.outages | other.outages,
-            unguarded=self.unguarded | other.unguarded,
-            jobs=self.jobs | other.jobs,
-            local_data=self.local_data | other.local_data,
-        )
+        names = [item.name for item in fields(self)]
+        return Disruptions(**{name: getattr(self, name) | getattr(other, name) for name in names})

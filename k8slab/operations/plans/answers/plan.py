@@ -40,6 +40,8 @@ _WITHOUT_SCRIPT: Final = "See .notes and .caveats for bounds, alternatives and n
 # By the code of a notice in `given_up`, its subject in a few words.
 _LOSSES: Final = {
     "fewer-zones": "zones",
+    "one-node": "replicas on separate nodes",
+    "no-requests": "room for pods without requests",
     "only-spot-nodes": "on-demand nodes",
     "moved-to-spot": "on-demand nodes",
     "no-room-for-rollouts": "room for rollouts",

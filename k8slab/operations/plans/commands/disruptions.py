@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
 import numpy as np
 
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.what_if.findings.readiness import Readiness
-from k8slab.operations.what_if.outcomes import Comparison, Outcome, Pod
+from k8slab.operations.what_if.outcomes import Comparison, Outcome, Pod, pods_of
 from k8slab.operations.what_if.reasons import Cause
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.simulation.disruption.evictor import ensure_evictor
@@ -28,7 +29,8 @@ def simulated_disruptions(
     untouched = comparison.untouched_pods(services)
     pods_before = [*untouched, *comparison.pods_before.values()]
     old = Readiness(before, pods_before, services)
-    new = Readiness(after, [*untouched, *comparison.pods_after.values()], services)
+    pods_after = [*untouched, *comparison.pods_after.values()]
+    new = Readiness(after, pods_after, services)
     outages = {name for name in services if old.final[name] and new.outages[name] > old.outages[name]}
     drained = {after.world.state.node_name(row) for row in after.drained.tolist()}
     with_data = [item for item in outcomes if Cause.LOSES_LOCAL_DATA in item.reason.causes]
@@ -38,7 +40,23 @@ def simulated_disruptions(
         unguarded=_unguarded(before, [pod for pod in pods_before if pod.workload in services], drained),
         jobs=frozenset(pod.workload for pod in stopped if pod.is_batch),
         local_data=frozenset(item.workload or item.pod for item in with_data),
+        one_node=frozenset((services & _on_several_nodes(pods_before)) - _on_several_nodes(pods_after)),
+        unsized=_unsized(after, {item.to_node for item in outcomes if item.to_node}),
     )
+
+
+def _on_several_nodes(pods: Iterable[Pod]) -> set[str]:
+    places = {(pod.workload, pod.node) for pod in pods if pod.node}
+    return {name for name, nodes in Counter(workload for workload, _ in places).items() if nodes > 1}
+
+
+def _unsized(steady: SteadyState, nodes: Collection[str]) -> frozenset[str]:
+    """Return the workloads with a pod on these nodes that requests no CPU or no memory, other than DaemonSets."""
+    state = steady.world.state
+    rows = state.pods_on(np.array([state.node_row(name) for name in nodes], dtype=np.int64))
+    requests = state.pod_request[rows][:, [state.schema.index(CPU), state.schema.index(MEMORY)]]
+    pods = pods_of(steady, rows[~requests.all(axis=1)]).values()
+    return frozenset(pod.workload or pod.name for pod in pods if not pod.is_node_bound)
 
 
 def _unguarded(before: SteadyState, pods: Sequence[Pod], drained: Collection[str]) -> frozenset[str]:

@@ -14,24 +14,34 @@ from k8slab.operations.plans.commands.shell import command, comment_lines, fille
 if TYPE_CHECKING:
     from k8slab.operations.plans.commands.simulated_cluster import SimulatedCluster
 
-DRAIN: Final = "kubectl drain --ignore-daemonsets --delete-emptydir-data"
+DRAIN: Final = "kubectl drain --ignore-daemonsets --delete-emptydir-data --timeout=30m"
+# A pod that should have ended an hour ago is stuck, as with a finalizer that nothing removes. The hour exceeds the
+# timeout, so a pod that gets stuck during the drain of its node still makes the script fail.
+_SKIP_STUCK_PODS: Final = "--skip-wait-for-delete-timeout=3600"
 PLAN_TAINT: Final = "k8slab.io/plan"
 # `kubectl wait` passes for whichever objects exist when it starts, so the loop first waits for their number.
 _WAIT_READY: Final = """\
 wait_ready() {  # Wait until at least $1 objects match the other arguments, and all are Ready.
   count=$1; shift; tries=0
-  until [ "$(kubectl get "$@" -o name | wc -l)" -ge "$count" ]; do
+  while :; do
+    found=$(kubectl get "$@" -o name) || return
+    [ "$(echo "$found" | wc -w)" -lt "$count" ] || break
     [ $((tries += 1)) -le 900 ] || { echo "Fewer than $count match: $*" >&2; return 1; }
     sleep 2
   done
   kubectl wait --for=condition=Ready --timeout=30m "$@"
 }"""
-# The pod of a Job that finishes is not deleted. It only stops matching, so the wait is repeated.
+# The pod of a Job that finishes is not deleted. It only stops matching.
 _WAIT_GONE: Final = """\
 wait_gone() {  # Wait until pod $2 of namespace $1 has left node $3, or has finished.
-  until kubectl wait --for=delete pods -n "$1" --timeout=1m --field-selector \\
-    "metadata.name=$2,spec.nodeName=$3,status.phase!=Succeeded,status.phase!=Failed"
-  do sleep 2; done
+  tries=0
+  while :; do
+    found=$(kubectl get pods -n "$1" -o name --field-selector \\
+      "metadata.name=$2,spec.nodeName=$3,status.phase!=Succeeded,status.phase!=Failed") || return
+    [ -n "$found" ] || break
+    [ $((tries += 1)) -le 900 ] || { echo "Pod $1/$2 is still on node $3" >&2; return 1; }
+    sleep 2
+  done
 }"""
 
 
@@ -85,7 +95,7 @@ class Patch:
         # The lines break inside the quotes, where JSON allows that.
         first, *words = shlex.quote(json.dumps({"spec": self.patch["spec"]})).split(" ")
         patch = "\n".join(filled(f"kubectl patch {target} -p {first}", words))
-        waiting = [command("kubectl rollout status", target)] if self.waits else []
+        waiting = [command("kubectl rollout status", target, "--timeout=30m")] if self.waits else []
         return [patch, *waiting]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
@@ -112,7 +122,7 @@ class Drain:
     nodes: Sequence[str]
 
     def lines(self) -> list[str]:
-        return [command(DRAIN, *quoted(self.nodes))]
+        return [command(DRAIN, _SKIP_STUCK_PODS, *quoted(self.nodes))]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         cluster.cordon(self.nodes)
@@ -218,7 +228,7 @@ class MoveByHand:
 
     def lines(self) -> list[str]:
         waits = [command("wait_gone", *quoted([*pod.split("/", 1), node])) for pod, node in self.nodes.items()]
-        request = comment_lines("Move the pods below yourself, or let their Jobs finish. The script waits for that.")
+        request = comment_lines("Move the pods below yourself, or let their Jobs finish. Each has 30 minutes.")
         return [request, "\n".join([_WAIT_GONE, *waits])]
 
     def simulate(self, cluster: SimulatedCluster) -> None:

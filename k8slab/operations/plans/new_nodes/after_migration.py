@@ -11,7 +11,7 @@ from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.commands.rehearsal import Rehearsal
 from k8slab.operations.plans.commands.steps import Matching
-from k8slab.operations.plans.given_up import given_up_by_migration
+from k8slab.operations.plans.given_up import given_up_by_migration, risks
 from k8slab.operations.plans.settled import Settled, usage
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
@@ -24,7 +24,7 @@ def described(plan: CheapestNodesPlan, cluster: Settled, enlarged: Baseline, reh
     return replace(
         plan,
         disruptions=rehearsal.disruptions,
-        given_up=tuple(given_up_by_migration(cluster, after, rehearsal.end)),
+        given_up=(*risks(rehearsal.disruptions), *given_up_by_migration(cluster, after, rehearsal.end)),
         awaited=_awaited(cluster.baseline.dump, enlarged.dump),
         drained_usage=nodes[~nodes["node"].isin(plan.replaced)],
     )

@@ -38,7 +38,7 @@ def test_lines_have_at_most_100_characters():
 
 @pytest.mark.parametrize("shell", SHELLS)
 def test_commands_over_several_lines_keep_their_arguments(shell):
-    assert run([Drain(NODES)], 'echo "$@"', shell).stdout.split()[3:] == NODES
+    assert run([Drain(NODES)], 'echo "$@"', shell).stdout.split()[5:] == NODES
     assert json.loads(run([Patch(PATCH, waits=False)], 'echo "$6"', shell).stdout) == {"spec": SPEC}
 
 
@@ -56,13 +56,34 @@ def test_drain_does_not_start_if_the_new_nodes_do_not_become_ready():
 
 
 def test_drain_does_not_start_if_the_new_nodes_never_appear():
-    done = run([AwaitNodes([Matching(1, "zone=a")]), Drain("a")], '[ "$1" != get ] && echo "$1"', sleep="tries=900")
+    done = run([AwaitNodes([Matching(1, "zone=a")]), Drain("a")], '[ "$1" = get ] || echo "$1"', sleep="tries=900")
     assert (done.returncode, done.stdout, done.stderr) == (1, "", "Fewer than 1 match: nodes -l zone=a\n")
 
 
-def test_drain_waits_until_a_pod_was_moved_by_hand():
-    kubectl = 'calls=$((${calls:-0} + 1)); echo "$1"; [ $calls -ge 3 ]'
-    assert run([MoveByHand({POD: "a"}), Drain("a")], kubectl).stdout.split() == ["wait", "wait", "wait", "drain"]
+@pytest.mark.parametrize("shell", SHELLS)
+def test_drain_waits_until_a_pod_was_moved_by_hand(shell):
+    kubectl = 'if [ "$1" != get ] || [ "${slept:-0}" -lt 3 ]; then echo "$1" $slept; fi'
+    done = run([MoveByHand({POD: "a"}), Drain("a")], kubectl, shell, sleep="slept=$((${slept:-0} + 1))")
+    assert done.stdout == "drain 3\n"
+
+
+def test_wait_for_a_pod_that_is_never_moved_ends_with_its_name():
+    done = run([MoveByHand({POD: "a"}), Drain("a")], 'echo "$1"', sleep="tries=$((tries + 100))")
+    assert (done.returncode, done.stdout, POD in done.stderr) == (1, "", True)
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+@pytest.mark.parametrize("step", [MoveByHand({POD: "a"}), AwaitNodes([Matching(1)]), Patch(PATCH, waits=True)])
+def test_first_error_stops_the_script(step, shell):
+    done = run([step, Drain("a")], "echo Forbidden >&2; return 1", shell)
+    assert (done.returncode, done.stderr) == (1, "Forbidden\n")
+
+
+def test_each_kubectl_command_that_waits_has_a_timeout():
+    steps = [Patch(PATCH, waits=True), AwaitNodes([Matching(1)]), *move_steps([Evict(POD, "a")]), Drain("a")]
+    calls = [line.split() for line in run(steps, 'echo "$@"').stdout.splitlines()]
+    waits = [words for words in calls if words[0] in ("rollout", "wait", "drain")]
+    assert ["--timeout=30m" in words for words in waits] == [True] * 5
 
 
 def test_refused_eviction_ends_the_moves_and_removes_the_taint():

@@ -5,13 +5,12 @@ from dataclasses import replace
 import pytest
 
 from k8slab.analysis.what_if.text import sections
-from k8slab.operations.plans.commands.steps import DRAIN
 from k8slab.operations.plans.new_nodes import spare_nodes
 from k8slab.operations.plans.new_nodes.migration import Migration
 from k8slab.simulation import InstanceCatalogue
 from tests.support.kubernetes.cluster_objects import budget
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if
-from tests.support.kubernetes.plan_text import said
+from tests.support.kubernetes.plan_text import drained, said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 # Two medium nodes hold these pods only if both small ones share a node, but the scheduler spreads them.
@@ -56,7 +55,7 @@ def test_there_are_no_commands_if_the_catalog_allows_no_spare_node():
 @pytest.mark.long
 def test_node_with_the_largest_pod_is_drained_first():
     plan = cheapest(case_of("xxx", app("small", 2000, "aa"), app("large", 4000, "c")))
-    assert (plan.commands[-2], len(plan.spare), plan.replaced) == (f"{DRAIN} c a b", 0, ["a", "b", "c"])
+    assert (drained(plan), len(plan.spare), plan.replaced) == (["c", "a", "b"], 0, ["a", "b", "c"])
 
 
 @pytest.mark.long

@@ -97,7 +97,7 @@ def test_pod_usage_is_divided_into_whole_units_within_the_limits(baseline):
         {"name": "proxy", "resources": {"requests": {"cpu": "167m"}}},
     ]
     assert json.loads(body) == {"spec": {"template": {"spec": {"containers": containers}}}}
-    assert wait == "kubectl rollout status deployment/web -n shop"
+    assert wait == "kubectl rollout status deployment/web -n shop --timeout=30m"
 
 
 def test_sidecar_is_resized_and_an_init_container_is_not():
