@@ -9,6 +9,8 @@ A kind is an instance type in one zone and node pool (see `node_kinds`), and is 
 3. Each open node shrinks to the cheapest kind that still holds its pods.
 4. The scheduler's filters verify the placement, and further candidates open for the pods that they reject.
 
+If the result is far from its bound, steps 2 to 4 are repeated from the kinds of the current nodes.
+
 In every `Problem` here, the new nodes come first, and the existing nodes that stay follow them. See `plans.model` for
 the classes and masks of a problem.
 """
@@ -71,6 +73,8 @@ _SIZE_NOISE: Final = (0.0, 0.3, 0.6, 1.0)
 _MAX_REPAIRS: Final = 12
 # With topology spread, each zone starts with at least this fraction of an even share of the demand.
 _BALANCE: Final = 0.95
+# A result that exceeds its bound by a larger factor than this gets a second search.
+_NEAR_BOUND: Final = 1.03
 _IRREPLACEABLE: Final = "the node stays, because no new node has the size, labels, volume or devices for its pod"
 
 
@@ -122,7 +126,7 @@ class _Verified(NamedTuple):
     def rank(self) -> tuple[int, int, float]:
         """Return the same as `_Candidates.rank`."""
         price = self.candidates.fleet.cost[self.chosen].sum()
-        return int((self.verifier.node_of < 0).sum()), len(self.stranded), float(price)
+        return int((self.verifier.node_of < 0).sum()), len(self.stranded), round(float(price), 9)
 
     def node_of(self) -> Ints:
         """Return the candidate of each pod, or -1."""
@@ -185,7 +189,15 @@ class CheapestNodes:
 
     def plan(self) -> CheapestNodesPlan:
         """Search, and verify the result."""
-        candidates = self._first_solution(self._one_of_each)
+        found, bound = self._improved(self._first_solution(self._one_of_each))
+        if self._price[found.candidates.kinds[found.chosen]].sum() > _NEAR_BOUND * bound:
+            other, other_bound = self._improved(self._like_current_nodes())
+            if other.rank() < found.rank():
+                return self._answer(other, other_bound)
+        return self._answer(found, bound)
+
+    def _improved(self, candidates: _Candidates) -> tuple[_Verified, float]:
+        """Return the verified result of annealing a first placement, and a lower bound on its price."""
         problem = candidates.problem
         bound = self._bound(candidates, self._one_of_each)
         packing = candidates.packing
@@ -193,7 +205,7 @@ class CheapestNodes:
         first = candidates.spare[packing.is_open[candidates.spare]][::-1].copy()
         self._effort.improve(problem.model, packing, candidates.fleet, candidates.search, first, bound)
         packing = problem.packing(candidates.search.best_nodes, candidates.search.best_open, self._effort.seed)
-        return self._answer(self._shrunk_and_verified(candidates._replace(packing=packing)), bound)
+        return self._shrunk_and_verified(candidates._replace(packing=packing)), bound
 
     def with_type_limit(self, plan: CheapestNodesPlan, max_types: int, trial: Trial | None) -> CheapestNodesPlan:
         """Return the best plan with at most so many types in each node group, from the result of `with_migration`."""
@@ -334,6 +346,14 @@ class CheapestNodes:
         self._candidate_counts = counts
         return candidates
 
+    def _like_current_nodes(self) -> _Candidates:
+        """Place the pods on nodes like the current ones, and open the cheapest candidates where that fails."""
+        current = np.array([kind.in_use for kind in self._offers.kinds])
+        is_within_limit = np.bincount(self._type, current, len(self._limit)) <= self._limit
+        needed = current * is_within_limit[self._type]
+        kinds = np.repeat(np.arange(len(needed)), np.maximum(needed, self._candidate_counts))
+        return self._filled(kinds, needed, self._price)
+
     def _promising_kinds(self, one_of_each: Problem, economy: Floats) -> Mask:
         """Return the most economical and the cheapest kinds, which get candidates even if the cover has none."""
         model = one_of_each.model
@@ -358,14 +378,18 @@ class CheapestNodes:
         return is_promising
 
     def _economy(self, one_of_each: Problem, pods: Mask) -> Floats:
-        """Return what some pods would cost on nodes of each kind. Devices do not count, since most kinds have none."""
+        """Return by kind the price of enough nodes for those of some pods that may use it, per unit of their size.
+
+        A node that these pods cannot fill counts in full. Devices do not count, since most kinds have none.
+        """
         model = one_of_each.model
-        requested = model.request[model.class_of[pods]].sum(axis=0)
-        counted = [row for row in one_of_each.exact if requested[row] and not is_extended(one_of_each.resources[row])]
-        room = one_of_each.room * np.asarray(model.allowed.any(axis=0))[:, None]
-        # By kind, the share of the pods that one node holds, judged by its scarcest resource.
-        shares = (room[: len(self._price), counted] / requested[counted]).min(axis=1, initial=1)
-        return np.asarray(self._price / np.maximum(shares, TOLERANCE))
+        count = len(self._price)
+        counted = [row for row in one_of_each.exact if not is_extended(one_of_each.resources[row])]
+        # By kind and class, the number of pods that may use the kind.
+        usable = model.allowed[model.mask_of, :count].T * np.bincount(model.class_of[pods], minlength=len(model.size))
+        requested = usable @ model.request[:, counted].astype(np.float64)
+        nodes = (requested / np.maximum(one_of_each.room[:count, counted], 1)).max(axis=1, initial=1)
+        return np.asarray(self._price * nodes / np.maximum(usable @ model.size, TOLERANCE**2))
 
     def _even_shares(self, problem: Problem, totals: list[Demand]) -> list[Demand]:
         """Return demands that spread the first nodes over the zones. They are a guess, and no part of the bound."""
