@@ -55,8 +55,9 @@ def required_keys(pod_spec: Any) -> Iterator[KeyReference]:
 
 
 def hashed_keys(controller: Mapping[str, Any]) -> str:
-    """Return the value of REQUIRED_KEYS for a controller with its whole template."""
-    references = required_keys(_inside(controller, "spec", "template", "spec"))
+    """Return the value of REQUIRED_KEYS for a controller or a CronJob with its whole template."""
+    owner = _inside(controller, "spec", "jobTemplate") or controller
+    references = required_keys(_inside(owner, "spec", "template", "spec"))
     return " ".join(sorted({reference.hashed for reference in references}))
 
 

@@ -298,7 +298,11 @@ def redact(body: Body) -> dict[str, Any]:
     ReplicaSets.
     """
     pruned = prune(body)
-    if body.get("kind") in _CONTROLLER_KINDS and body["kind"] != "ReplicaSet" and (keys := hashed_keys(body)):
+    if (
+        body.get("kind") in (*_CONTROLLER_KINDS, "CronJob")
+        and body["kind"] != "ReplicaSet"
+        and (keys := hashed_keys(body))
+    ):
         pruned = _annotated(pruned, REQUIRED_KEYS, keys)
     redacted: dict[str, Any] = _filter_annotations(pruned)
     if "metadata" in pruned:

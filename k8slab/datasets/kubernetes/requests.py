@@ -137,6 +137,16 @@ def is_sidecar(container: Fields) -> bool:
     return container.text("restartPolicy") == "Always"
 
 
+def all_containers(spec: Fields) -> list[Fields]:
+    """Return the init containers of a pod spec, which include its sidecars, and then the other containers."""
+    return [*spec.items("initContainers"), *spec.items("containers")]
+
+
+def running_containers(spec: Fields) -> list[Fields]:
+    """Return the containers of a pod spec that run for as long as the pod does, with the sidecars last."""
+    return [*spec.items("containers"), *filter(is_sidecar, spec.items("initContainers"))]
+
+
 def resize_is_infeasible(pod: ApiObject) -> bool:
     """Return whether the kubelet reports the pod's resize as infeasible."""
     pending = pod.status.first_of_type("conditions", "PodResizePending")

@@ -16,6 +16,7 @@ from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.health.node_lifecycle import node_taints
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
@@ -260,7 +261,9 @@ class Comparison:
             return eviction_refusal(world, pod.row)
         if world.kubelets.down(np.flatnonzero(world.state.node_alive)).all():
             return Reason.of(Cause.ALL_NODES_UNREACHABLE)
-        return Reason.of(Cause.TOLERATES_UNREACHABLE)
+        taints = world.state.node_taints(self._node_row(pod))
+        is_evicting = any((taint.key, taint.effect) == (node_taints.UNREACHABLE, "NoExecute") for taint in taints)
+        return Reason.of(Cause.TOLERATES_UNREACHABLE if is_evicting else Cause.ZONE_UNHEALTHY)
 
     def _cause(self, pod: Pod) -> Cause:
         if pod.node in self._lost:

@@ -44,6 +44,8 @@ class Cause(Enum):
     EVICTION_REFUSED = auto()
     ADMISSION_REFUSED = auto()
     JOB_FAILED = auto()
+    # Pickles hold the numbers, so later causes go last.
+    ZONE_UNHEALTHY = auto()
 
 
 WORDING: Final = {
@@ -71,6 +73,7 @@ WORDING: Final = {
         "its node is unreachable, and kubectl drain waits until the kubelet has confirmed its deletion"
     ),
     Cause.ALL_NODES_UNREACHABLE: "Kubernetes evicts no pods when all nodes are unreachable",
+    Cause.ZONE_UNHEALTHY: "Kubernetes holds back evictions in a zone in which at least 55% of the nodes are unhealthy",
     Cause.TOLERATES_UNREACHABLE: "it tolerates the unreachable taint, so it is not evicted",
     Cause.AWAITS_ROLLOUT: "the Deployment waits for its rollout",
     Cause.AWAITS_LOWER_ORDINALS: "the StatefulSet waits until its pods with lower ordinals are ready",

@@ -10,7 +10,11 @@ import pandas as pd
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.template_form import canonical
-from k8slab.datasets.kubernetes.requests import effective_requests, pod_request
+from k8slab.datasets.kubernetes.requests import (
+    all_containers,
+    effective_requests,
+    pod_request,
+)
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.admission.resource_lists import exceeded
 from k8slab.domain.notices import Notice
@@ -91,4 +95,4 @@ def _is_stated(pod: ApiObject, quota_resource: str) -> bool:
         resources = holder.inside("resources")
         return resource in (resources.quantities("limits") if part == "limits" else effective_requests(resources))
 
-    return has_amount(pod.spec) or all(map(has_amount, pod.spec.items("containers")))
+    return has_amount(pod.spec) or all(map(has_amount, all_containers(pod.spec)))

@@ -237,3 +237,9 @@ def test_pending_replacement_of_a_victim_names_the_preemption(preempted, causes)
     found = comparison(_preempted=preempted, _pending_reasons={0: Reason("no room", (Cause.PENDING,))})
     outcome = found._outcome(old, new._replace(status="pending"))
     assert (outcome.outcome, outcome.replacement, outcome.reason.causes) == ("pending", "2", causes)
+
+
+def test_pods_of_a_mostly_unhealthy_zone_are_not_evicted():
+    objects = [*map(node, "abcd"), *running("Deployment", "web", "a")]
+    answer = k8slab.ClusterWhatIf(objects).change(lose_node=["a", "b", "c"])
+    assert outcomes(answer) == [("web", "unreachable", Cause.ZONE_UNHEALTHY)]

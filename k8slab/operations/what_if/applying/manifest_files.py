@@ -18,6 +18,7 @@ from k8slab.simulation.adoption.server_admission import ServerAdmission
 from k8slab.units import joined
 
 HOOKS: Final = ("helm.sh/hook", "argocd.argoproj.io/hook")
+NEXT_RUN: Final = "-next"
 
 
 class Remark(NamedTuple):

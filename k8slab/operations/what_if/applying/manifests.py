@@ -19,7 +19,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.operations.kueue.applied_jobs import source_title
 from k8slab.operations.kueue.gating import report_gated_manifests
 from k8slab.operations.what_if.applying import argo
-from k8slab.operations.what_if.applying.manifest_files import HOOKS, Manifest, Manifests, PodResult
+from k8slab.operations.what_if.applying.manifest_files import HOOKS, NEXT_RUN, Manifest, Manifests, PodResult
 from k8slab.operations.what_if.applying.scalers import changes_only_thresholds, enforce_autoscalers
 from k8slab.operations.what_if.checks.applied_objects import check_manifest, check_update
 from k8slab.operations.what_if.checks.components import check_components, check_reloads
@@ -208,7 +208,7 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     is_cron_job = is_batch and item.kind == "CronJob"
     is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, HOOKS))
     if (is_cron_job or is_hook) and dump.get("Job", f"{namespace}/{obj.metadata.get('name')}"):
-        content["metadata"]["name"] = f"{obj.name}-next"  # It runs again, as a new Job.
+        content["metadata"]["name"] = obj.name + NEXT_RUN  # It runs again, as a new Job.
     return _one_run(obj, content["metadata"], dump) if is_cron_job else item._replace(content=content)
 
 

@@ -21,6 +21,7 @@ from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS
 from k8slab.datasets.kubernetes.pod_groups import missing_group
 from k8slab.datasets.kubernetes.pods import owner_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.requests import running_containers
 from k8slab.datasets.kubernetes.selection import is_scheduled_by
 from k8slab.datasets.kubernetes.templates import same_pruned_annotations, same_template, template_pod, with_metadata
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
@@ -265,7 +266,7 @@ class AffectedPodChecks:
         # No pod runs, so any setting counts. The template is checked first, and then its namespace.
         if _NETWORKS_KEY in source.template.metadata.inside("annotations").content:
             return _NETWORKS_KEY
-        containers = {item.text("name") for item in source.template.spec.items("containers")}
+        containers = {item.text("name") for item in running_containers(source.template.spec)}
         is_injected = not _MESH_SIDECARS.isdisjoint(containers)
         if wanted and not is_injected:
             return wanted[0]

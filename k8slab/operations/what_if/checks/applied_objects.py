@@ -102,6 +102,11 @@ def is_open_label(key: str) -> bool:
     return not (key.startswith(_INERT_NAMESPACE_KEYS) or _BUILT_IN_READERS.search(key) or is_queue_name(key))
 
 
+def is_tool_key(key: str) -> bool:
+    """Return whether a label or an annotation may ask a controller or a webhook to act."""
+    return "inject" in key or ("/" in key and not key.startswith(_INERT_NAMESPACE_KEYS))
+
+
 def check_manifest(item: Item, obj: ApiObject, report: Report) -> None:
     """Check what is lost when a manifest is read: its API version, and the parts of a kind that becomes another."""
     if item.api_version in REMOVED_VERSIONS:
@@ -202,5 +207,5 @@ def _namespace_settings(old: ApiObject | None, new: ApiObject, before: Dump) -> 
             has_pods = any(pod.namespace == new.name for pod in before.of("Pod"))
             if has_pods and new.labels.get(key) not in (None, "privileged"):
                 yield key
-        elif "inject" in key or ("/" in key and not key.startswith(_INERT_NAMESPACE_KEYS)):
+        elif is_tool_key(key):
             yield key

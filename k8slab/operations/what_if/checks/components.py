@@ -12,6 +12,7 @@ from typing import Final
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
+from k8slab.datasets.kubernetes.requests import running_containers
 from k8slab.datasets.kubernetes.templates import same_template, template_pod
 from k8slab.operations.what_if.checks.affected_pods import is_queue_name
 
@@ -141,7 +142,7 @@ def _pod_of(obj: ApiObject) -> ApiObject:
 
 
 def _components(pod: ApiObject) -> Iterator[str]:
-    images = [container.text("image").partition("@")[0] for container in pod.spec.items("containers")]
+    images = [container.text("image").partition("@")[0] for container in running_containers(pod.spec)]
     repositories = [re.sub(r":[^/]*$", "", image) for image in images]
     for component, pattern in _IMAGE_PATTERNS.items():
         if any(map(pattern.search, repositories)):

@@ -7,6 +7,7 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import host_ports
+from k8slab.datasets.kubernetes.requests import all_containers
 
 ENFORCE_LABEL: Final = "pod-security.kubernetes.io/enforce"
 
@@ -58,10 +59,6 @@ def violations(pod: ApiObject, level: str, *, is_pruned: bool = False) -> list[s
     return list(dict.fromkeys(found))
 
 
-def _containers(pod: ApiObject) -> list[Fields]:
-    return [*pod.spec.items("initContainers"), *pod.spec.items("containers")]
-
-
 def _baseline_violations(pod: ApiObject) -> Iterator[str]:
     yield from (key for key in ("hostNetwork", "hostPID", "hostIPC") if pod.spec.flag(key))
     if any(volume.get("hostPath") is not None for volume in pod.spec.items("volumes")):
@@ -73,9 +70,9 @@ def _baseline_violations(pod: ApiObject) -> Iterator[str]:
         is_confined = value in ("", "runtime/default") or str(value).startswith("localhost/")
         if str(key).startswith(_APPARMOR_ANNOTATION) and not is_confined:
             yield "appArmorProfile"
-    for owner in (pod.spec, *_containers(pod)):
+    for owner in (pod.spec, *all_containers(pod.spec)):
         yield from _unconfined_settings(owner.inside("securityContext"))
-    if any(_calls_other_host(container) for container in _containers(pod)):
+    if any(_calls_other_host(container) for container in all_containers(pod.spec)):
         yield "the host of a probe or hook"
 
 
@@ -113,7 +110,7 @@ def _restricted_violations(pod: ApiObject) -> Iterator[str]:
     shared = pod.spec.inside("securityContext")
     # Windows has no capabilities, privilege escalation or seccomp.
     is_linux = pod.spec.inside("os").text("name") != "windows"
-    for container in _containers(pod):
+    for container in all_containers(pod.spec):
         own = container.inside("securityContext")
         non_root = {
             context.flag("runAsNonRoot") for context in (shared, own) if context.get("runAsNonRoot") is not None

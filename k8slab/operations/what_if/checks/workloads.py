@@ -16,6 +16,7 @@ from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, node_of
 from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.requests import all_containers
 from k8slab.datasets.kubernetes.selection import report_unmodeled
 from k8slab.datasets.kubernetes.templates import same_template, template_pod, with_metadata
 from k8slab.domain.admission.resource_lists import exceeded
@@ -134,7 +135,7 @@ def refusal(obj: ApiObject) -> str:
 
 def _invalid_resources(pod: Fields) -> str:
     """Return why the API server refuses the requests and limits in a pod spec, or ""."""
-    for container in (*pod.items("initContainers"), *pod.items("containers")):
+    for container in all_containers(pod):
         name = container.text("name")
         requests = container.inside("resources").quantities("requests")
         limits = container.inside("resources").quantities("limits")

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH
+from k8slab.datasets.kubernetes.requests import running_containers
 from k8slab.datasets.kubernetes.templates import same_template, template_pod
 from k8slab.operations.what_if.findings.simulated_change import Harm, Side, SimulatedChange
 from k8slab.operations.what_if.outcomes import DELETED, FAILURES, RUNNING, Pod, pods_of
@@ -66,11 +67,15 @@ def find(change: SimulatedChange) -> Iterator[Harm]:
         if old is service and not _selected(service, gone[service.namespace]):
             continue
         earlier = _selected(old, before[service.namespace])
-        if cause := _loss(old, earlier, service, _selected(service, after[service.namespace])):
+        cause = _loss(old, earlier, service, _selected(service, after[service.namespace]), "afterward")
+        # A Service changes at once, while the pods are still those from before the change.
+        at_once = _selected(service, before[service.namespace])
+        cause = cause or _loss(old, earlier, service, at_once, "until a new pod is ready")
+        if cause:
             yield Harm(f"Service {service.full_name}", len(earlier), Reason(cause))
 
 
-def _loss(old: ApiObject, earlier: Sequence[_Backend], new: ApiObject, later: Sequence[_Backend]) -> str:
+def _loss(old: ApiObject, earlier: Sequence[_Backend], new: ApiObject, later: Sequence[_Backend], when: str) -> str:
     """Return why a Service that selected the pods `earlier` loses endpoints with the pods `later`, or ""."""
     old_ports = old.spec.items("ports")
     served = [port for port in old_ports if any(pod.serves(port) for pod in earlier)]
@@ -79,7 +84,7 @@ def _loss(old: ApiObject, earlier: Sequence[_Backend], new: ApiObject, later: Se
     if not later:
         selector = ",".join(f"{key}={value}" for key, value in _selector(new).items())
         is_changed = _selector(old) != _selector(new)
-        return f"its {'new ' if is_changed else ''}selector {selector} matches no pod afterward"
+        return f"its {'new ' if is_changed else ''}selector {selector} matches no pod {when}"
     ports = new.spec.items("ports")
     # A port without endpoints is a loss if it had some or would have had some before, or if no port has any.
     dead = [port for port in ports if not any(pod.serves(port) for pod in later)]
@@ -87,7 +92,7 @@ def _loss(old: ApiObject, earlier: Sequence[_Backend], new: ApiObject, later: Se
         had_endpoints = any(_is_same_port(port, other) for other in served) or any(pod.serves(port) for pod in earlier)
         if had_endpoints or len(dead) == len(ports):
             target = f"{_protocol(port)} port named {port.get('targetPort')}"
-            return f"none of the pods that it selects has a {target}, the targetPort of its port {port.get('port')}"
+            return f"{when}, no pod that it selects has a {target}, the targetPort of its port {port.get('port')}"
     return ""
 
 
@@ -184,16 +189,11 @@ def _replacement(pod: ApiObject, earlier: ApiObject | None, template: ApiObject)
     """Return a pod of a new template. A webhook or an operator is assumed to add what it has added to the old pod."""
     own_labels = {TEMPLATE_HASH, REVISION_HASH, *(earlier or template).labels}
     labels = {key: value for key, value in pod.labels.items() if key not in own_labels} | template.labels
-    own_containers = [container.text("name") for container in _containers(earlier or template)]
+    own_containers = [container.text("name") for container in running_containers((earlier or template).spec)]
     return _Backend(frozenset(labels.items()), _targets(template) | _targets(pod, own_containers))
 
 
-def _containers(pod: ApiObject) -> list[Fields]:
-    sidecars = [item for item in pod.spec.items("initContainers") if item.text("restartPolicy") == "Always"]
-    return [*pod.spec.items("containers"), *sidecars]
-
-
 def _targets(pod: ApiObject, skipped_containers: Collection[str] = ()) -> frozenset[_Target]:
-    containers = [item for item in _containers(pod) if item.text("name") not in skipped_containers]
+    containers = [item for item in running_containers(pod.spec) if item.text("name") not in skipped_containers]
     ports = [port for container in containers for port in container.items("ports")]
     return frozenset(_Target(str(port.get("name")), _protocol(port)) for port in ports if port.get("name"))

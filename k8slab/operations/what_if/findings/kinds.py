@@ -84,7 +84,7 @@ ROWS: Final = (
         help="A Service, or one of its ports, loses all endpoints.",
         headline="A port of {names} has no endpoint left.",
         module="findings.endpoints",
-        advice="keep the Service's selector and targetPort in step with the labels and ports of its pods",
+        advice="roll out pods with both the old and the new labels and ports, and change the Service afterward",
     ),
     Kind(
         "never ready",

@@ -5,19 +5,20 @@ The kubelet starts no container of such a pod. A pod that already runs fails whe
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.key_references import REQUIRED_KEYS, KeyReference, required_keys, source_hash
 from k8slab.datasets.kubernetes.kinds.merging import last_applied
 from k8slab.datasets.kubernetes.kinds.reapplying import reapplied
-from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.object_store import Body
 from k8slab.operations.what_if.applying.manifest_files import Manifest
+from k8slab.operations.what_if.checks.applied_objects import is_tool_key
+from k8slab.operations.what_if.checks.components import changed_metadata_keys
+from k8slab.operations.what_if.findings.pod_templates import pod_spec_of, pod_templates
 from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedChange
-from k8slab.operations.what_if.outcomes import pods_of
 from k8slab.operations.what_if.reasons import Reason
 from k8slab.units import joined
 
@@ -32,7 +33,7 @@ class _Source(NamedTuple):
 
     before         : the key of each reference that the existing object serves; None if that object is unknown
     after          : the same after the change
-    is_placeholder : the manifest has no field for keys, and leaves those that a controller has written in place
+    is_placeholder : the manifest has no keys, and leaves those that a controller has written in place
     """
 
     title: str
@@ -57,23 +58,25 @@ def find(change: SimulatedChange) -> Iterator[Harm]:
     for entry in change.manifests:
         if entry.kind in _KEY_FIELDS and not entry.group and entry.obj.content.get("type") != _TOKEN_TYPE:
             source = _source(entry, entry.existing(change.before.dump))
+            # A label or an annotation may ask a controller to fill an empty object. Its keys are then unknown.
+            is_empty = not (source.before or source.after)
+            if is_empty and source.is_placeholder and any(map(is_tool_key, changed_metadata_keys(None, entry.obj))):
+                continue
             sources[entry.namespace][source_hash(entry.kind, entry.name)] = source
     if not sources:
         return
-    # The dump's version of an unchanged workload may be pruned.
-    unchanged = {
-        f"{item.kind} {item.namespace}/{item.name}": item.obj for item in change.manifests if item.is_unchanged
-    }
-    for name, reader, pods in _readers(change, list(sources)):
-        old = change.before.dump.get(reader.kind, reader.full_name)
-        references = _references(unchanged.get(reader.title, reader))
+    for name, pods, reader, old, manifest in pod_templates(change, sources):
+        # The dump's version of an unchanged workload may be pruned.
+        is_unchanged = manifest is not None and manifest.is_unchanged and manifest.kind == reader.kind
+        references = _references(manifest.obj if manifest and is_unchanged else reader)
         if causes := _causes(references, {} if old is None else _references(old), sources[reader.namespace]):
             yield Harm(name, pods, Reason("; ".join(causes)))
 
 
 def _source(entry: Manifest, live: ApiObject | None) -> _Source:
     title = f"{entry.kind} {entry.namespace}/{entry.name}"
-    is_placeholder = entry.obj.content.keys().isdisjoint(_KEY_FIELDS[entry.kind])
+    # An apply of `data: {}` keeps the existing keys, whereas `data: null` deletes them.
+    is_placeholder = all(entry.obj.content.get(field, {}) == {} for field in _KEY_FIELDS[entry.kind])
     after = _served(entry, entry.obj.content)
     if live is None:
         return _Source(title, None, after, is_placeholder)
@@ -98,25 +101,9 @@ def _served(entry: Manifest, content: Body) -> dict[str, str]:
     return served
 
 
-def _readers(change: SimulatedChange, namespaces: Sequence[str]) -> Iterator[tuple[str, ApiObject, int]]:
-    """Yield the name, the object and the number of pods of each workload with pods, or pod without a controller."""
-    workloads = change.after.adoption.workloads_by_name
-    counts: Counter[str] = Counter()
-    objects = {}
-    for pod in pods_of(change.after.steady, change.after.rows_in(namespaces)).values():
-        adopted = workloads.get(pod.workload)
-        obj = change.after.dump.get("Pod", pod.name) if adopted is None else adopted.controller
-        if obj is not None:
-            objects[pod.workload or pod.name] = obj
-            counts[pod.workload or pod.name] += 1
-    for name, obj in objects.items():
-        yield name, obj, counts[name]
-
-
 def _references(reader: ApiObject) -> dict[str, str]:
     """Return the key of each hashed reference of a controller or a pod. The key is "" if a snapshot has dropped it."""
-    pod = reader if reader.kind == "Pod" else template_pod(reader)
-    named = {reference.hashed: reference.key for reference in required_keys(pod.spec.content)}
+    named = {reference.hashed: reference.key for reference in required_keys(pod_spec_of(reader).content)}
     return named or dict.fromkeys(reader.metadata.inside("annotations").text(REQUIRED_KEYS).split(), "")
 
 

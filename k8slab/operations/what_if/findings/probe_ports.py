@@ -9,41 +9,44 @@ from collections.abc import Iterator
 from typing import Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
-from k8slab.datasets.kubernetes.templates import template_pod
+from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
+from k8slab.datasets.kubernetes.requests import is_sidecar, running_containers
+from k8slab.operations.what_if.findings.pod_templates import pod_spec_of, pod_templates
 from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedChange
-from k8slab.operations.what_if.outcomes import pods_of
 from k8slab.operations.what_if.reasons import Reason
 
 # A liveness probe that cannot run leaves its container alone.
 _PROBES: Final = ("startupProbe", "readinessProbe")
 _HANDLERS: Final = ("httpGet", "tcpSocket")
-_KINDS: Final = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
+_KINDS: Final = (*CONTROLLER_KINDS, "CronJob", "Pod", "Rollout")
 
 
 def find(change: SimulatedChange) -> Iterator[Harm]:
-    """Yield each such workload that has pods."""
-    workloads = {item.controller.title: item for item in change.after.adoption.workloads_by_name.values()}
-    for entry in change.manifests:
-        workload = workloads.get(f"{entry.kind} {entry.namespace}/{entry.name}")
-        if workload is None or entry.is_left_out or entry.kind not in _KINDS:
-            continue
-        # A pruned dump lacks the handlers of probes, and a manifest may omit ports that the live object keeps.
-        cause = _unknown_port(template_pod(entry.obj), merged=template_pod(workload.controller))
-        if not cause:
-            continue
-        pods = pods_of(change.after.steady, change.after.rows_in([entry.namespace])).values()
-        if count := sum(pod.workload == workload.part.name for pod in pods):
-            yield Harm(workload.part.name, count, Reason(cause))
+    """Yield each such workload."""
+    applied = [entry for entry in change.manifests if entry.kind in _KINDS and not entry.is_left_out]
+    # The walk reads every pod of a namespace, so first look at each manifest alone.
+    suspects = [entry for entry in applied if _unknown_port(entry.obj, merged=entry.obj)]
+    if not suspects:
+        return
+    for template in pod_templates(change, {entry.namespace for entry in suspects}):
+        entry = template.manifest
+        if entry in suspects and (cause := _unknown_port(entry.obj, merged=template.obj)):
+            yield Harm(template.name, template.pods, Reason(cause))
 
 
-def _unknown_port(pod: ApiObject, *, merged: ApiObject) -> str:
-    """Describe the first probe of `pod` whose port its container lacks, also in the `merged` pod, or return ""."""
-    for container in pod.spec.items("containers"):
+def _unknown_port(manifest: ApiObject, *, merged: ApiObject) -> str:
+    """Describe the first probe of a manifest whose port its container lacks, or return ""."""
+    spec = pod_spec_of(manifest)
+    is_batch = merged.kind == "Job" or spec.text("restartPolicy") in ("Never", "OnFailure")
+    for container in running_containers(spec):
         name = container.text("name")
-        versions = [container, *(item for item in merged.spec.items("containers") if item.text("name") == name)]
-        known = [port.get("name") for version in versions for port in version.items("ports")]
+        # A manifest may omit ports that the live object keeps.
+        live = [item for item in running_containers(pod_spec_of(merged)) if item.text("name") == name]
+        known = [port.get("name") for version in (container, *live) for port in version.items("ports")]
         for probe, port in _named_ports(container):
-            if port not in known:
+            # A batch pod need not be ready, but its other containers wait for the startup probe of a sidecar.
+            is_awaited = not is_batch or (is_sidecar(container) and probe == "startupProbe")
+            if is_awaited and port not in known:
                 return f"the {probe} of container {name} uses the port {port}, which the container lacks"
     return ""
 

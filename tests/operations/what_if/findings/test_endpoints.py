@@ -35,6 +35,9 @@ def application(existing=None, **pod_labels):
 @pytest.mark.parametrize(
     ("change", "cause"),
     [
+        ([web("back"), service({"tier": "back"})], "until a new pod"),
+        ([web(template=spec("web")), service(targets=["web"])], "until a new pod"),
+        ([service({"app": "next"}), manifest("Deployment", "next", spec())], "until a new pod"),
         ([service({"tier": "back"})], "new selector tier=back"),
         ([service(targets=["web"])], "TCP port named web"),
         ([web("back")], "its selector tier=front"),
@@ -54,13 +57,11 @@ def test_service_that_loses_its_endpoints_is_unsafe(change, cause):
 @pytest.mark.parametrize(
     ("existing", "change"),
     [
-        (None, [web("back"), service({"tier": "back"})]),
-        (None, [web(template=spec("web")), service(targets=["web"])]),
+        (None, [web("back"), service({"app": "web"})]),
         (None, [service(targets=[8080]), web(template=spec("web"))]),
         (None, [service(targets=["http", "metrics"])]),
         (None, [service({"tier": "back"}, type="ExternalName", externalName="example.com")]),
         (None, [web("back", paused=True)]),
-        (None, [service({"app": "next"}), manifest("Deployment", "next", spec())]),
         (None, [merged(service({"app": "later"}), {"metadata": {"name": "new"}})]),
         (named("Service", spec={"ports": [{"port": 80}]}), [web("back")]),
         (service({"tier": "none"}), [service({"tier": "other"})]),
@@ -118,7 +119,7 @@ def probed(port, probe):
     ],
 )
 def test_probe_that_keeps_the_old_name_of_a_port_is_unsafe(port, probe, verdict):
-    answer = cluster_of(*application()).apply([probed(port, probe), service(targets=[port])])
+    answer = cluster_of(*application()).apply([probed(port, probe), service(targets=[8080])])
     assert answer.verdict == verdict
     assert list(found(answer, "never ready")) == (["default/web"] if verdict == "unsafe" else [])
 

@@ -76,6 +76,9 @@ OLD = source(data="database relay")
         ([], [source(data="smtp"), web(env("smtp"))], False),
         ([], [source(data="relay")], False),
         ([], [source()], False),  # A controller fills in a Secret without data.
+        ([stored(OLD, source(data=""))], [source(data="")], False),
+        ([stored(OLD, OLD)], [source(data="")], True),
+        ([], [source() | {"data": None}], True),
         ([stored(OLD, OLD)], [source(data="database")], True),
         ([stored(OLD, source(data="database"))], [source(data="other")], False),  # kubectl keeps what others have set.
         ([stored(source(data="database"))], [source(data="other")], False),  # The key was missing before.
@@ -89,3 +92,14 @@ def test_running_pod_needs_the_keys_that_a_change_removes(prune, existing, chang
 def test_snapshot_has_only_hashes_of_the_references():
     text = json.dumps(redact(web(env("relay"))))
     assert ("required-keys" in text, "relay" in text, "settings" in text) == (True, False, False)
+
+
+def test_empty_data_keeps_the_keys_that_a_controller_has_written():
+    cluster = cluster_of(*running("Deployment", "web", ["a"], volume("ca", "configMap")))
+    assert cluster.apply(source("ConfigMap", data="")).verdict == "safe"
+
+
+@pytest.mark.parametrize(("label", "is_missing"), [("example.test/fill", False), ("app.kubernetes.io/name", True)])
+def test_new_pod_may_read_an_empty_object_that_is_marked_for_a_controller(label, is_missing):
+    empty = merged(source(data=""), {"metadata": {"labels": {label: "true"}}})
+    assert bool(found(cluster_of().apply([empty, web(env("ca"))]), "missing key")) == is_missing
