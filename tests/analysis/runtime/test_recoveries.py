@@ -9,6 +9,7 @@ from matplotlib.figure import Figure
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.analysis.runtime.recovery_frames import Cause, Loss, _Kind, _Tracker
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.errors import InputError
@@ -268,3 +269,14 @@ def test_recoveries_match_a_real_control_plane(name):
         np.testing.assert_allclose(rows["detected_s"] - offset_s, drops_s, atol=tolerance_s)
         np.testing.assert_allclose(rows["recovered_s"].dropna() - offset_s, returns_s, atol=tolerance_s)
         assert rows["min_ready"].min() == steps["ready"].min()
+
+
+def test_recovery_ends_when_the_replacement_serves_although_a_scale_up_is_under_way():
+    """Pod 0 is lost at 10 and replaced by pod 7, which serves at 30. The fourth replica is new, and not lost."""
+    tracker = _Tracker([Loss(10, 0, Cause.TAINT, 10, 10)])
+    for kind, subject in [(_Kind.LOST, 0), (_Kind.REPLACEABLE, 0), (_Kind.BOUND, 7)]:
+        tracker.handle(kind, subject)
+    tracker.end_instant(10, 30, desired=3, serving=2)
+    tracker.handle(_Kind.SERVING, 7)
+    tracker.end_instant(30, 50, desired=4, serving=3)
+    assert [(item.recovered_ns, item.lost_replica_ns) for item in tracker.recoveries] == [(30, 20)]

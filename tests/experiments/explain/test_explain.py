@@ -10,6 +10,7 @@ from typer.testing import CliRunner
 import k8slab
 from k8slab import simulation as sim
 from k8slab.cli import app
+from k8slab.cli.output.replay_output import explain_jobs
 from k8slab.errors import InputError, UnknownName
 from tests.support.simulation.small_inputs import nodes, pods
 
@@ -171,3 +172,10 @@ def test_command_line_explains_a_job_without_kueue(tmp_path):
     result = CliRunner().invoke(app, ["replay", *options])
     (text,) = json.loads(result.stdout)["explanations"]
     assert text.startswith("fcfs: Job 100 ")
+
+
+def test_queue_without_kueue_explains_a_job_unless_only_kueue_is_asked(tmp_path):
+    (tmp_path / "jobs.csv").write_text("job,submit,duration,cpu\na,0,100,4\nb,10,50,4\n")
+    comparison = k8slab.replay(tmp_path / "jobs.csv", cluster=nodes(1), queues=["fcfs"], progress=False)
+    assert explain_jobs(comparison, ["b"], only_kueue=False) == [f"fcfs: {comparison.runs['fcfs'].explain_job('b')}"]
+    assert explain_jobs(comparison, ["b"], only_kueue=True) == []

@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 from k8slab.cli import app as command
 from k8slab.errors import InputError
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.stranded import already_stranded
+from k8slab.operations.plans.stranded import _matches, already_stranded
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, objects_of, what_if
 
 # The warnings are the notices about what a dump lacks.
@@ -59,3 +59,13 @@ def test_command_passes_accepted_pods(tmp_path, options, status):
     question = ["what-if", str(dump), "--consolidate", "--survive", "zone", "--effort", "0.1", "--no-report", "--json"]
     result = CliRunner().invoke(command, [*question, *options])
     assert (result.exit_code, json.loads(result.stdout)["already_stranded"]) == (status, list(BOTH))
+
+
+def test_accept_matches_the_kind_the_namespace_and_the_name():
+    cluster = Settled(what_if(CASE)._baseline())
+
+    def matching(entry):
+        return [pod.name for pod in cluster.pods.values() if _matches(entry, pod, cluster)]
+
+    assert matching("ReplicaSet/db") == matching("ReplicaSet/default/db") == ["default/db-0"]
+    assert matching("ReplicaSet/other/db") == matching("StatefulSet/db") == []

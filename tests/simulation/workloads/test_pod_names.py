@@ -52,6 +52,7 @@ def generated(prefix):
         ("backup-29450100-x7k2p", "backup-29450100"),
         ("backup-29440000-x7k2p", "backup-29450160"),
         (generated(f"{LONG[:50]}-7d4b9c8f65-"), LONG[:50]),
+        (generated(f"{LONG[:50]}-worker-7d4b9c8f65-"), None),
         (generated(f"b{LONG}-and-more-"), f"b{LONG}-and-more"),
         (generated(f"c{LONG}-one-7d4b9c8f65-"), None),
         (generated(f"d{LONG[:50]}-29310000-"), f"d{LONG[:50]}-29450100"),

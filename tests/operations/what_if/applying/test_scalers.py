@@ -55,6 +55,8 @@ def test_lower_target_scales_for_the_measured_load(target, replicas):
         (stored(scaled_object()), scaled_object(query="down"), False),
         (stored(scaled_object()), scaled_object(minReplicaCount=0), False),
         (OF_KEDA, scaled_object("50"), True),
+        (OF_KEDA, scaled_object(maxReplicaCount=2), True),
+        (OF_KEDA, scaled_object(maxReplicaCount=1), False),
         (OF_KEDA, scaled_object(minReplicaCount=0), False),
         (
             OF_KEDA,
@@ -68,3 +70,20 @@ def test_only_the_thresholds_of_keda_are_evaluated(existing, new, expected):
     dump = dump_of(*WEB, existing)
     (entry,) = Change(apply=new).manifests(dump).entries
     assert changes_only_thresholds(entry, dump) == expected
+
+
+def test_metric_that_exceeds_its_target_the_most_decides():
+    """CPU is at 3 times its new target and memory at 1.5 times, so 2 replicas become 6."""
+
+    def metrics(field, **percents):
+        amounts = [
+            {"name": name, field: {"type": "Utilization", "averageUtilization": percent}}
+            for name, percent in percents.items()
+        ]
+        return [{"type": "Resource", "resource": amount} for amount in amounts]
+
+    status = {"currentReplicas": 2, "currentMetrics": metrics("current", cpu=75, memory=75)}
+    new = autoscaler()
+    new["spec"]["metrics"] = metrics("target", cpu=25, memory=50)
+    edited = Change(apply=new).edited(dump_of(*WEB, {**stored(autoscaler()), "status": status}), ())
+    assert edited.get("Deployment", "default/web").spec.get("replicas") == 6
