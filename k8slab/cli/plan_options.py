@@ -6,6 +6,7 @@ named here like the arguments of the `ClusterWhatIf` method of that question.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, fields
 from pathlib import Path
@@ -15,6 +16,7 @@ import typer
 
 from k8slab.cli.usage_option import read_usage_option
 from k8slab.errors import InputError
+from k8slab.files.text import read_text
 from k8slab.units import joined
 
 if TYPE_CHECKING:
@@ -22,15 +24,18 @@ if TYPE_CHECKING:
     from k8slab.operations.what_if.questions import ClusterWhatIf
 
 # The options that turn usage into requests.
-_SIZING: Final = ("percentile", "margin", "floor")
+_SIZING: Final = ("percentile", "margin", "floor", "exclude")
+# The options for the URL of Prometheus.
+_SERVER: Final = ("history", "selector", "header", "token_file")
+_TOKEN: Final = "K8SLAB_PROMETHEUS_TOKEN"
 _RESERVES: Final = ("headroom", "survive", "accept")
 # How far back usage is read from Prometheus.
 _HISTORY: Final = "7d"
 _RESOURCES: Final = ("cpu", "memory")
 # By question: the options that it takes.
 _SETTINGS: Final = {
-    "consolidate": ("catalogue", "requests", "move_local_data", "effort", *_RESERVES, "allow", *_SIZING),
-    "cheapest_nodes": (*_RESERVES, "requests", "effort", "allow", "max_types", *_SIZING),
+    "consolidate": ("catalogue", "requests", "move_local_data", "effort", *_RESERVES, "allow", *_SIZING, *_SERVER),
+    "cheapest_nodes": (*_RESERVES, "requests", "effort", "allow", "max_types", *_SIZING, *_SERVER),
     "make_room": ("namespace", "move_local_data", "effort", "allow"),
 }
 
@@ -57,7 +62,7 @@ RequestsOption = Annotated[
     list[str] | None,
     _option(
         "--requests",
-        "Plan with other requests: the VPAs' recommendations, or usage from a file or from the last 7 days at the URL "
+        "Plan with other requests: the VPAs' recommendations, or usage from a file or from the URL "
         "of Prometheus. Or, once for each resource, a saved range query as in cpu=FILE. Usage over time is replayed.",
         "vpa|SOURCE",
     ),
@@ -71,6 +76,14 @@ MarginOption = Annotated[
 FloorOption = Annotated[
     str | None, _option("--floor", "Request at least this for a container, as in cpu=10m,memory=64Mi.", "AMOUNTS")
 ]
+ExcludeOption = Annotated[
+    list[str] | None, _option("--exclude", "Keep the requests of these workloads, as in shop/web,ml/*.", "NAMES")
+]
+HistoryOption = Annotated[str | None, _option("--history", "Query this period, or START/END. Default: 7d.", "PERIOD")]
+SelectorOption = Annotated[str | None, _option("--selector", 'Query these series, as in cluster="prod".', "LABELS")]
+HeaderOption = Annotated[list[str] | None, _option("--header", "Send this header to Prometheus.", "NAME:VALUE")]
+TokenOption = Annotated[Path | None, _option("--token-file", f"The token for Prometheus. Default: ${_TOKEN}.", "FILE")]
+ScriptOption = Annotated[Path | None, _option("--script", "Write the commands of a verified plan here.", "FILE")]
 MaxTypesOption = Annotated[
     int | None, _option("--max-types", "Choose at most this many instance types for each node group.", "N")
 ]
@@ -106,6 +119,11 @@ class PlanOptions:
     floor: str | None = None
     max_types: int | None = None
     accept: list[str] | None = None
+    exclude: list[str] | None = None
+    history: str | None = None
+    selector: str | None = None
+    header: list[str] | None = None
+    token_file: Path | None = None
 
     @property
     def question(self) -> str | None:
@@ -131,23 +149,35 @@ class PlanOptions:
             raise InputError("with a plan, --accept requires --survive")
         if self.headroom is not None:
             _share(self.headroom)
-        for name in _SIZING:
-            if name in given and self.requests is None:
+        for name in given:
+            if name in _SIZING and self.requests is None:
                 raise InputError(f"{_flag(name)} requires --requests, the usage that it applies to")
+            if name in _SERVER and not _is_url(self.requests or []):
+                raise InputError(f"{_flag(name)} requires --requests with the URL of Prometheus")
         self._sizing()
 
     def ask(self, cluster: ClusterWhatIf) -> Plan:
         """Return the plan."""
-        settings = {name: value for name, value in self._given().items() if name != self.question}
+        settings = {name: value for name, value in self._given().items() if name not in (self.question, *_SERVER)}
         if self.make_room is not None:
             return cluster.make_room(self.make_room, **settings)
         settings["headroom"] = _share(self.headroom or "0")
         settings |= self._sizing()
         if self.requests:
-            settings["requests"] = _read_requests(self.requests)
+            settings["requests"] = self._fetch(*self.requests) if _is_url(self.requests) else _read_requests(self.requests)
         if self.cheapest_nodes is None:
             return cluster.consolidate(**settings)
         return cluster.cheapest_nodes(self.cheapest_nodes, **settings)
+
+    def _fetch(self, url: str) -> Any:
+        """Return the usage that a Prometheus server has."""
+        from k8slab.infrastructure.prometheus.source import PrometheusSource
+
+        token = read_text(self.token_file, "a token") if self.token_file else os.environ.get(_TOKEN) or None
+        pairs = [text.partition(":") for text in self.header or ()]
+        source = PrometheusSource(url, token=token, headers={name: value.strip() for name, _, value in pairs})
+        start, _, end = (self.history or _HISTORY).partition("/")
+        return source.usage(start, end or None, selector=self.selector or "")
 
     def _sizing(self) -> dict[str, Any]:
         """Return the arguments percentile, margin and floor, as far as they are given."""
@@ -170,12 +200,12 @@ def _flag(name: str) -> str:
     return f"--{name.replace('_', '-')}"
 
 
+def _is_url(texts: list[str]) -> bool:
+    return len(texts) == 1 and texts[0].startswith(("http://", "https://"))
+
+
 def _read_requests(texts: list[str]) -> Any:
     """Return the argument `requests`. A single file stays a path, because a plan also reads tables without times."""
-    if len(texts) == 1 and texts[0].startswith(("http://", "https://")):
-        from k8slab.infrastructure.prometheus.source import PrometheusSource
-
-        return PrometheusSource(texts[0]).usage(_HISTORY)
     if len(texts) == 1 and (Path(texts[0]).exists() or not _has_usage_syntax(texts[0])):
         return texts[0]  # a path, or a word such as "vpa" that the plan itself understands
     return read_usage_option(texts, option="--requests")

@@ -24,7 +24,7 @@ from k8slab.cli.loading import importing
 from k8slab.cli.options import JsonOption, NoReportOption, PolicyOption, out_option, seed_option
 from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
-from k8slab.files.output import check_output_file
+from k8slab.files.output import check_output_file, write_text
 from k8slab.operations.what_if.findings.kinds import ROWS
 from k8slab.units import counted, joined
 
@@ -210,6 +210,12 @@ def what_if_command(
     margin: plans.MarginOption = None,
     floor: plans.FloorOption = None,
     max_types: plans.MaxTypesOption = None,
+    exclude: plans.ExcludeOption = None,
+    history: plans.HistoryOption = None,
+    selector: plans.SelectorOption = None,
+    header: plans.HeaderOption = None,
+    token_file: plans.TokenOption = None,
+    script: plans.ScriptOption = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
@@ -287,6 +293,11 @@ def what_if_command(
         floor=floor,
         max_types=max_types,
         accept=accept,
+        exclude=exclude,
+        history=history,
+        selector=selector,
+        header=header,
+        token_file=token_file,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])
@@ -296,6 +307,10 @@ def what_if_command(
         raise InputError("--namespace applies only to --apply, --restart, --more-replicas and --make-room")
     if Path("-") in dump and Path("-") in (apply or ()):
         raise InputError("the dump and --apply are both stdin. Save one of them to a file")
+    if script is not None:
+        if plan.question is None:
+            raise InputError("--script requires --consolidate, --cheapest-nodes or --make-room")
+        check_output_file(script)
     report = _report_path(out, no_report=no_report)
     with importing():
         from k8slab.operations.what_if.findings.table import failing_kinds
@@ -313,6 +328,10 @@ def what_if_command(
         answer: Answer
         if plan.question is not None:
             answer = plan.ask(cluster)
+            if script is not None:
+                # The file is always replaced, so that the script of an earlier plan is not run by mistake.
+                commands = answer.commands if answer.ok else ["echo 'The plan is not confirmed.' >&2", "exit 1"]
+                write_text(script, "\n".join(["#!/usr/bin/env bash", *commands, ""]))
         elif removable:
             answer = cluster.removable_nodes(fail_on=failing)
         else:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats
-from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
@@ -40,6 +40,12 @@ class LabeledSeries(NamedTuple):
     labels: Mapping[str, Any]
     seconds: Floats
     values: Floats
+
+
+class _ListedSeries(list[Mapping[str, Any]]):
+    """The series of several responses, with the server's warnings, which each reader of the series repeats."""
+
+    warnings: tuple[str, ...] = ()
 
 
 def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
@@ -111,7 +117,10 @@ def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]
 
 def listed_series(responses: Iterable[Any], origin: str) -> list[Mapping[str, Any]]:
     """Return the series of several responses as one response. Raises InputError if there are none."""
-    listed = [series for response in responses for series in _result_of(response, origin)]
+    listed = _ListedSeries()
+    for response in responses:
+        listed.extend(_result_of(response, origin))
+        listed.warnings += _warnings_of(response)
     if not listed:
         raise InputError(f"{origin}: {_EMPTY}")
     return listed
@@ -211,15 +220,21 @@ def _series(samples: list[Any], origin: str) -> pd.Series[float]:
     return pd.Series(values, index=index)
 
 
+def _warnings_of(response: Any) -> tuple[str, ...]:
+    found = response.get("warnings") if isinstance(response, Mapping) else getattr(response, "warnings", ())
+    return tuple(dict.fromkeys(map(str, found))) if isinstance(found, list | tuple) else ()
+
+
 def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
     """Return the series of a response, which is the server's whole answer or already a list of series."""
+    for text in _warnings_of(response):
+        warn_of_input(f"{origin}: Prometheus warns: {text}")
     if isinstance(response, Mapping):
         if (status := response.get("status", "success")) != "success":
             reason = response.get("error", f"its status is {status!r} instead of 'success'")
             raise InputError(f"{origin}: the query failed: {reason}")
-        warnings = response.get("warnings")
-        if isinstance(warnings, list):
-            emit_warnings(Notice("prometheus-warning", f"{origin}: Prometheus warns: {text}") for text in warnings)
+        if response.get("isPartial"):  # VictoriaMetrics
+            raise InputError(f"{origin}: the reply is incomplete (isPartial). Query again when all storage is up.")
         data = response.get("data", response)
         kind = data.get("resultType") if isinstance(data, Mapping) else None
         if kind in ("vector", "scalar", "string"):

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import ssl
+import time
 import urllib.error
 import urllib.request
 from base64 import b64encode
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date
 from http.client import HTTPException
@@ -38,6 +40,8 @@ POINTS_PER_REQUEST: Final = 11_000
 _POINTS_PER_USAGE_REQUEST: Final = 288
 MAX_POINTS: Final = 5_000_000
 _NS_PER_MS: Final = 1_000_000
+# The pause before each retry, unless the server asks for another.
+_PAUSES_S: Final = (0.5, 2.0, 4.0)
 
 
 class PrometheusSource:
@@ -52,7 +56,10 @@ class PrometheusSource:
     ca_file : str or Path, optional
         The certificates to trust for HTTPS. The default is those of the system.
     timeout_s : float, default 30.0
-        How long to wait for the server to connect or to send data, in seconds.
+        How long to wait for the server to connect or to send data, in seconds. HTTP 429 and 503 are retried three
+        times, each after a pause of at most this length.
+    headers : mapping, optional
+        Further HTTP headers, such as ``{"X-Scope-OrgID": "shop"}`` for a tenant of Mimir.
 
     Attributes
     ----------
@@ -77,11 +84,12 @@ class PrometheusSource:
         token: str | None = None,
         ca_file: str | os.PathLike[str] | None = None,
         timeout_s: float = 30.0,
+        headers: Mapping[str, str] | None = None,
     ) -> None:
         check_positive(timeout_s, "timeout_s")
         parts = _split_url(url)
         self.url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
-        self._authorization = _authorization(parts, token)
+        self._headers = _headers(headers or {}, _authorization(parts, token))
         self._timeout_s = timeout_s
         # A proxy cannot reach this machine's loopback interface.
         proxies = urllib.request.ProxyHandler({} if is_loopback(parts.hostname or "") else None)
@@ -223,10 +231,10 @@ class PrometheusSource:
     def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int, parse: _Parser) -> Any:
         times = {"start": f"{start_ms / 1000:.3f}", "end": f"{end_ms / 1000:.3f}", "step": f"{step_ms}ms"}
         request = urllib.request.Request(f"{self.url}/api/v1/query_range?{urlencode({'query': query, **times})}")
-        if self._authorization:
-            request.add_unredirected_header("Authorization", self._authorization)
+        for name, value in self._headers.items():
+            request.add_unredirected_header(name, value)
         try:
-            with self._opener.open(request, timeout=self._timeout_s) as response:
+            with self._open(request) as response:
                 return parse(response.read())
         except urllib.error.HTTPError as error:
             with error:
@@ -238,12 +246,26 @@ class PrometheusSource:
         except (ValueError, RecursionError):
             raise InputError(f"{self.url} did not answer with JSON. Check that it is the URL of Prometheus.") from None
 
+    def _open(self, request: urllib.request.Request) -> Any:
+        """Send a request, and repeat it while the server is overloaded."""
+        for pause_s in _PAUSES_S:
+            try:
+                return self._opener.open(request, timeout=self._timeout_s)
+            except urllib.error.HTTPError as error:
+                if error.code not in (429, 503):
+                    raise
+                error.close()
+                asked = error.headers.get("Retry-After", "")
+                time.sleep(min(int(asked) if asked.isdecimal() else pause_s, self._timeout_s))
+        return self._opener.open(request, timeout=self._timeout_s)
+
     def _explain(self, error: urllib.error.HTTPError, query: str) -> Exception:
         status = f"HTTP {error.code}"
         with suppress(OSError, HTTPException, ValueError, KeyError, TypeError):
             status += f": {json.load(error)['error']}"
         if error.code in (401, 403):
-            return AccessDenied(f"{self.url} denied access (HTTP {error.code}). Check the password or the token.")
+            remedy = "Check the password or the token. Mimir also needs the header X-Scope-OrgID."
+            return AccessDenied(f"{self.url} denied access (HTTP {error.code}). {remedy}")
         if error.code in (400, 422):
             return InputError(f"{self.url} rejected the query {query!r} with {status}")
         if error.code == 404:
@@ -262,6 +284,18 @@ def _split_url(url: str) -> SplitResult:
         'the Prometheus URL is invalid; expected one like "http://localhost:9090". '
         "Percent-encode any special characters in a password."
     )
+
+
+def _headers(given: Mapping[str, str], authorization: str) -> dict[str, str]:
+    """Return the headers of each request. An error quotes none, because they may be secret."""
+    if not isinstance(given, Mapping):
+        raise InputError("headers: expected a mapping of names to values")
+    for name, value in given.items():
+        if not (isinstance(value, str) and re.fullmatch(r"[A-Za-z][\w.-]*\n[ -~]+", f"{name}\n{value}", re.ASCII)):
+            raise InputError("headers: expected a name and one line of ASCII text, as in X-Scope-OrgID: shop")
+        if authorization and name.lower() == "authorization":
+            raise InputError("pass either the header Authorization, or a token or a user, not both")
+    return {**given, "Authorization": authorization} if authorization else dict(given)
 
 
 def _authorization(url: SplitResult, token: str | None) -> str:
