@@ -91,8 +91,8 @@ def read_autoscaler(
     the resources whose usage the workload models itself, and `missing` has the workload's `missing_requests`.
     """
     hpa = as_version_2(hpa)
-    metrics = [_metric(hpa, entry, pods, report, modeled) for entry in _metric_entries(hpa)]
-    for position, entry in enumerate(_metric_entries(hpa)):
+    metrics = [_metric(hpa, entry, pods, report, modeled) for entry in metric_entries(hpa)]
+    for position, entry in enumerate(metric_entries(hpa)):
         source = entry.inside(SOURCES[entry.text("type")])
         lacking = [container for container, resource in missing if resource == source.text("name")]
         if not lacking or source.inside("target").text("type") != "Utilization":
@@ -112,7 +112,7 @@ def read_autoscaler(
         raise InputError(f"{hpa}: {error}") from error
 
 
-def _metric_entries(hpa: ApiObject) -> list[Fields]:
+def metric_entries(hpa: ApiObject) -> list[Fields]:
     """Return the metrics of an autoscaler, or the default metric of Kubernetes if it lists none."""
     if entries := hpa.spec.items("metrics"):
         return entries
@@ -181,7 +181,7 @@ def _with_usage(part: Scalable, hpa: ApiObject, pods: PodCounts) -> Scalable:
 
     The CPU usage is a total that the pods share, so that adding pods lowers their utilization.
     """
-    for entry in _metric_entries(hpa):
+    for entry in metric_entries(hpa):
         kind = entry.text("type")
         source = entry.inside(SOURCES[kind])
         resource = source.text("name")

@@ -143,7 +143,8 @@ def _with_cron_jobs(owners: list[PodOwner]) -> list[PodOwner]:
     for owner in sorted(owners, key=lambda owner: owner.name):
         if owner.kind == "Job" and (run := _CRON_JOB_RUN.fullmatch(owner.name)):
             cron_jobs[owner.namespace, run[1]] = owner._replace(kind="CronJob", name=run[1])
-    return [*owners, *cron_jobs.values()]
+    given = {(owner.namespace, owner.name) for owner in owners if owner.kind == "CronJob"}
+    return [*owners, *(owner for key, owner in cron_jobs.items() if key not in given)]
 
 
 def _is_cut_prefix(prefix: str, owner: PodOwner) -> bool:

@@ -100,7 +100,9 @@ def _minute(seconds: float) -> str:
 def _read_file(path: str | PathLike[str], origin: str, resource: str) -> tuple[list[LabeledSeries], list[Notice]]:
     content = read_bytes(path, "a range query")
     if not is_range_query(content, origin):
-        exported, notices = read_export(content, origin, resource)
+        with collected_warnings() as warned:
+            exported, notices = read_export(content, origin, resource)
+        notices += [Notice("table-warning", message) for message in warned]
         return [LabeledSeries(*series) for series in exported], notices
     try:
         responses = [parse_compactly(content)]

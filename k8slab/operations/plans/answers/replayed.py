@@ -23,11 +23,13 @@ class Replayed:
     frame       : see `Plan.replay`
     duration_ns : the length of the history, or None for constant usage
     kept_nodes  : the number of nodes that the plan has only because the replay needs them
+    grown       : the workloads that have more pods in the history than in the dump
     """
 
     frame: pd.DataFrame
     duration_ns: int | None
     kept_nodes: int
+    grown: tuple[str, ...] = ()
 
     @property
     def harm(self) -> str:

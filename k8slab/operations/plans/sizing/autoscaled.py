@@ -12,7 +12,7 @@ import numpy as np
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series
-from k8slab.operations.plans.sizing.resizing import Targets, container_requests
+from k8slab.operations.plans.sizing.patches import Targets, container_requests
 from k8slab.simulation.adoption.horizontal import Scalable
 from k8slab.simulation.adoption.inputs import Adoption
 from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, HorizontalAutoscaler, Policy, ScalingBehavior
@@ -54,7 +54,7 @@ def with_absolute_usage(adoption: Adoption, current: Adoption, measured: Measure
     """
     scaled = {item.deployment for item in current.autoscalers}
     originals = {part.name: part for part in current.parts if isinstance(part, Scalable) and part.name in scaled}
-    series = measured.by_workload() if measured.history is None else {}
+    series = measured.by_workload if measured.history is None else {}
     parts = list(adoption.parts)
     for index, part in enumerate(parts):
         if isinstance(part, Scalable) and part.name in originals:

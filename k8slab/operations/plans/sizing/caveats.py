@@ -13,7 +13,7 @@ from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import MEMORY
 from k8slab.operations.plans.sizing.measurements import Measurements
-from k8slab.operations.plans.sizing.patches import resources_by_container
+from k8slab.operations.plans.sizing.patches import container_requests, resources_by_container
 from k8slab.operations.plans.sizing.rule import RESOURCES
 from k8slab.simulation.adoption.hpa_versions import as_version_2
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
@@ -21,12 +21,6 @@ from k8slab.units import counted
 
 # One sleeping container can use less, but not all containers of a cluster.
 _LEAST_PEAK_BYTES: Final = 2**20
-# By the code of a notice: its text, with a place for the number of workloads.
-SIDE_EFFECTS: Final = {
-    "lower-limits": "The patches also lower the limits of {}",
-    "qos-class": "The new requests turn the Guaranteed pods of {} into Burstable pods",
-    "pod-level-requests": "Pod-level requests prevail over those of containers, and stay as they are for {}",
-}
 
 
 def notice_about(code: str, text: str, noun: str, names: Sequence[str]) -> list[Notice]:
@@ -36,14 +30,15 @@ def notice_about(code: str, text: str, noun: str, names: Sequence[str]) -> list[
     return [Notice(code, f"{text.format(counted(len(names), noun))}, such as {names[0]}.", len(names))]
 
 
-def side_effects(pod: ApiObject, resized_pod: ApiObject) -> Iterator[str]:
-    """Yield the keys of `SIDE_EFFECTS` that apply to a change of a pod."""
-    if _lowers_limits(pod, resized_pod):
-        yield "lower-limits"
-    if _is_guaranteed(pod) and not _is_guaranteed(resized_pod):
-        yield "qos-class"
-    if pod.spec.inside("resources").quantities("requests"):
-        yield "pod-level-requests"
+def side_effects(workloads: Mapping[str, AdoptedWorkload], resized: Mapping[str, ApiObject]) -> list[Notice]:
+    """Return what else changes for the workloads, given a resized pod of each."""
+    old = {name: workloads[name].pods[0] for name in resized}
+    lowered = [name for name, pod in resized.items() if _lowers_limits(old[name], pod)]
+    burstable = [name for name, pod in resized.items() if _is_guaranteed(old[name]) and not _is_guaranteed(pod)]
+    return [
+        *notice_about("lower-limits", "The patches also lower the limits of {}", "workload", lowered),
+        *notice_about("qos-class", "Pods stop being Guaranteed in {}", "workload", burstable),
+    ]
 
 
 def _lowers_limits(pod: ApiObject, resized_pod: ApiObject) -> bool:
@@ -67,7 +62,7 @@ def _is_guaranteed(pod: ApiObject) -> bool:
 def partly_measured(measured: Measurements, workloads: Mapping[str, AdoptedWorkload]) -> list[Notice]:
     """Return a notice about the workloads that have more running pods than pods with samples."""
     names = []
-    for name, series in measured.by_workload().items():
+    for name, series in measured.by_workload.items():
         # A name in the source has several series, and may stand for several pods.
         pods_by_name = {item.pod: item.pods for item in series}
         sampled_pods = sum(pods_by_name.values())
@@ -85,19 +80,12 @@ def implausible_memory(measured: Measurements) -> list[Notice]:
     return [Notice("doubtful-usage", message)]
 
 
-def container_metrics(dump: Dump, workloads: Mapping[str, AdoptedWorkload], resized: Collection[str]) -> list[Notice]:
+def container_metrics(hpas: Mapping[str, ApiObject], resized: Mapping[str, ApiObject]) -> list[Notice]:
     """Return a notice about the HPAs that read one of several containers, since a replay reads the whole pod."""
-    targets = {(workloads[name].controller.kind, workloads[name].controller.full_name): name for name in resized}
     names = []
-    for hpa in map(as_version_2, dump.of("HorizontalPodAutoscaler")):
-        reference = hpa.spec.inside("scaleTargetRef")
-        name = targets.get((reference.text("kind"), f"{hpa.namespace}/{reference.text('name')}"))
+    for name, hpa in hpas.items():
         reads_container = any(metric.text("type") == "ContainerResource" for metric in hpa.spec.items("metrics"))
-        if name is not None and reads_container and _running_containers(workloads[name].pods[0]) > 1:
+        if name in resized and reads_container and len(container_requests(resized[name])) > 1:
             names.append(hpa.full_name)
     text = "The replicas were not predicted for {} with a ContainerResource metric"
     return notice_about("container-metric", text, "HPA", names)
-
-
-def _running_containers(pod: ApiObject) -> int:
-    return len(pod.spec.items("containers")) + sum(map(is_sidecar, pod.spec.items("initContainers")))

@@ -7,6 +7,7 @@ import warnings
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -29,9 +30,10 @@ from k8slab.simulation.workloads.random_usage import RandomUsage
 from k8slab.simulation.workloads.recorded_usage import RecordedUsage
 from k8slab.simulation.workloads.usage import Usage
 from k8slab.simulation.workloads.usage_input import TRACE, WORKLOADS, checked_usage
-from k8slab.simulation.workloads.usage_tracks import samples_of
+from k8slab.simulation.workloads.usage_tracks import SampleTimes, samples_of
 
 WHOLE_POD: Final = ""
+_MAX_TIMES: Final = 50_000
 # The times of a series that has a single sample without a time.
 _NO_TIME: Final = np.zeros(1, dtype=np.int64)
 
@@ -58,7 +60,7 @@ class Measurements:
     """The usage of a dump's workloads.
 
     unused      : the names in the source that belong to no container of a running workload
-    unevaluated : why a history cannot be replayed
+    unevaluated : why the usage cannot confirm a plan
     history     : the same usage for a replay, if it changes over time
     """
 
@@ -68,8 +70,23 @@ class Measurements:
     unevaluated: list[Notice] = field(default_factory=list)
     history: RecordedUsage | None = None
 
+    @cached_property
+    def sampling(self) -> dict[str, SampleTimes]:
+        """How each resource of the history was sampled."""
+        return {key: self.history._sampling(key) for key in self.history._tracks} if self.history else {}
+
+    @cached_property
+    def times_ns(self) -> Ints:
+        """The times from the first sample of the history to its last, one step apart."""
+        assert self.history is not None
+        first_ns = min(track.at_ns.min() for track in self.history._tracks.values())
+        last_ns = max(track.at_ns.max() for track in self.history._tracks.values())
+        step_ns = min(item.step_ns for item in self.sampling.values() if item.step_ns)
+        return np.arange(first_ns, last_ns + 1, max(step_ns, (last_ns - first_ns) // _MAX_TIMES))
+
+    @cached_property
     def by_workload(self) -> dict[str, list[Series]]:
-        """Return the series of each workload that has any."""
+        """The series of each workload that has any."""
         grouped = defaultdict(list)
         for item in self.series:
             grouped[item.workload].append(item)
@@ -201,6 +218,7 @@ def _from_recorded(baseline: Baseline, usage: RecordedUsage) -> Measurements:
     owners = _Owners(baseline, usage.names, are_pods=usage.subject == "pod")
     workloads = {name: item for name in usage.names if (item := owners.of(name, usage._origin)) is not None}
     found = Measurements(notices=list(usage.notices))
+    found.unevaluated += [notice for notice in usage.notices if notice.code == "prometheus-warning"]
     if workloads and any(track.is_fraction for track in usage._tracks.values()):
         usage = _with_amounts(usage, workloads)
     unused = [name for name in usage.names if name not in workloads]

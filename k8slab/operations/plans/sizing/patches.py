@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Container, Mapping
+from dataclasses import replace
+from fractions import Fraction
+from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
-from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
-from k8slab.datasets.kubernetes.requests import effective_requests
+from k8slab.datasets.kubernetes.kinds.merging import merged
+from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
 from k8slab.domain.resources import CPU
 from k8slab.operations.plans.commands.steps import Comment, Patch, Step
 from k8slab.operations.plans.sizing.rule import RESOURCES
@@ -17,68 +19,51 @@ from k8slab.units import amount, joined
 
 _BINARY_UNITS: Final = {"Gi": 2**30, "Mi": 2**20, "Ki": 2**10}
 
-
-class Patched(NamedTuple):
-    """The steps that give one workload its new requests, and whether a patch alone does so."""
-
-    steps: list[Step]
-    is_complete: bool
+# By container name: the amount of each resource.
+Targets = dict[str, dict[str, Fraction]]
+# By container name, and then by "requests" or "limits": the new quantity of each resource.
+Changes = dict[str, dict[str, dict[str, str]]]
 
 
-def patched(controller: ApiObject, pod: ApiObject, resized_pod: ApiObject) -> Patched:
-    """Return the steps after which a controller's pods are like `resized_pod`."""
-    changes = _changed_resources(pod, resized_pod)
-    if not changes:
-        return Patched([], True)
-    if obstacle := _obstacle(controller):
-        return Patched([Comment(f"Set the requests of {controller.title} yourself, because {obstacle}.")], False)
+def patch_of(controller: ApiObject, changes: Changes) -> Patch:
+    """Return the step that makes these changes to a controller's template."""
     template = controller.spec.inside("template", "spec")
     spec = {}
     for key in CONTAINER_LISTS:
         names = [item.text("name") for item in template.items(key) if item.text("name") in changes]
         if names:
-            spec[key] = [{"name": name, "resources": changes.pop(name)} for name in names]
-    steps: list[Step] = []
-    rolls_out = _rolls_out(controller)
-    if spec:
-        metadata = {"name": controller.name, "namespace": controller.namespace}
-        patch = {"apiVersion": "apps/v1", "kind": controller.kind, "metadata": metadata}
-        steps.append(Patch({**patch, "spec": {"template": {"spec": spec}}}, waits=rolls_out))
-        if not rolls_out:
-            steps.append(Comment(f"Replace the pods of {controller.title} yourself, because it does not update all."))
-    if changes:
-        # A patch would add such a container to the template, without an image.
-        steps.append(Comment(f"Set the requests of {joined(changes)} in {controller.title} where it is injected."))
-    return Patched(steps, rolls_out and not changes)
+            spec[key] = [{"name": name, "resources": changes[name]} for name in names]
+    metadata = {"name": controller.name, "namespace": controller.namespace}
+    patch = {"apiVersion": "apps/v1", "kind": controller.kind, "metadata": metadata}
+    return Patch({**patch, "spec": {"template": {"spec": spec}}}, waits=True)
 
 
-def _obstacle(controller: ApiObject) -> str:
-    """Return why a patch of a controller cannot change its requests, or ""."""
-    if source := controller.metadata.inside("annotations").text(EXPANDED_FROM):
-        return f"its template is in {source}"
-    for owner in controller.metadata.items("ownerReferences"):
-        if owner.flag("controller"):
-            return f"its template is in {owner.text('kind')}/{owner.text('name')}"
-    if controller.kind not in (*ROLLING_KINDS, "ReplicaSet"):
-        return f"kubectl cannot update the pods of a {controller.kind}"
-    return ""
+def patched_pod(pod: ApiObject, changes: Changes) -> ApiObject:
+    """Return a pod with these changes. The annotation of a VPA makes its simulated replacements follow it."""
+    spec = dict(pod.spec.content)
+    for key in CONTAINER_LISTS:
+        spec[key] = [merged(item.content, {"resources": changes.get(item.text("name"), {})}) for item in pod.spec.items(key)]
+    # The container statuses still report the old resources, so these fields are dropped.
+    reported = ("resources", "allocatedResources")
+    status = dict(pod.status.content)
+    for field in ("containerStatuses", "initContainerStatuses"):
+        status[field] = [
+            {key: value for key, value in item.content.items() if key not in reported}
+            for item in pod.status.items(field)
+        ]
+    metadata = merged(pod.metadata.content, {"annotations": {"vpaUpdates": "recommended requests"}})
+    return replace(pod, content={**pod.content, "metadata": metadata, "spec": spec, "status": status})
 
 
-def _rolls_out(controller: ApiObject) -> bool:
-    """Return whether a controller replaces all its pods after a change to its template."""
-    strategy = controller.spec.inside("updateStrategy")
-    is_held = controller.spec.flag("paused") or strategy.inside("rollingUpdate").get("partition")
-    return controller.kind in ROLLING_KINDS and strategy.text("type") != "OnDelete" and not is_held
-
-
-def _changed_resources(pod: ApiObject, resized_pod: ApiObject) -> dict[str, dict[str, dict[str, str]]]:
-    """Return by container the requests and limits that differ."""
+def changed_resources(pod: ApiObject, resized_pod: ApiObject, kept: Container[tuple[str, str]] = ()) -> Changes:
+    """Return the requests and limits that differ, except for the pairs of a container and a resource in `kept`."""
     before = resources_by_container(pod)
     changes = {}
     for name, after in resources_by_container(resized_pod).items():
+        resources = [resource for resource in RESOURCES if (name, resource) not in kept]
         differences = {
-            "requests": _differences(effective_requests(before[name]), effective_requests(after)),
-            "limits": _differences(before[name].quantities("limits"), after.quantities("limits")),
+            "requests": _differences(effective_requests(before[name]), effective_requests(after), resources),
+            "limits": _differences(before[name].quantities("limits"), after.quantities("limits"), resources),
         }
         if any(differences.values()):
             changes[name] = {kind: quantities for kind, quantities in differences.items() if quantities}
@@ -90,8 +75,14 @@ def resources_by_container(pod: ApiObject) -> dict[str, Fields]:
     return {item.text("name"): item.inside("resources") for key in CONTAINER_LISTS for item in pod.spec.items(key)}
 
 
-def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, str]:
-    changed = [resource for resource in RESOURCES if after.get(resource) != before.get(resource)]
+def container_requests(pod: ApiObject) -> Targets:
+    """Return the requests of the containers that run as long as a pod does, which includes sidecars."""
+    containers = [*pod.spec.items("containers"), *filter(is_sidecar, pod.spec.items("initContainers"))]
+    return {item.text("name"): effective_requests(item.inside("resources")) for item in containers}
+
+
+def _differences(before: Mapping[str, Any], after: Mapping[str, Any], resources: list[str]) -> dict[str, str]:
+    changed = [resource for resource in resources if after.get(resource) != before.get(resource)]
     return {resource: _quantity(resource, amount(resource, after[resource])) for resource in changed}
 
 

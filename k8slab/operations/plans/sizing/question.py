@@ -12,6 +12,7 @@ from k8slab.operations.plans.commands.disruptions import rollout_outages
 from k8slab.operations.plans.sizing.resizing import overcommitted, resized
 from k8slab.operations.plans.sizing.rule import SizingRule
 from k8slab.operations.plans.sizing.trial import Trial
+from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
 
 P = TypeVar("P", bound=Plan)
@@ -20,10 +21,10 @@ _OTHER_THAN_TEMPLATE: Final = ("resized", "resized-replacement")
 
 
 def plan_with_requests(
-    search: Callable[[Baseline, Trial | None], P], baseline: Baseline, requests: Any, rule: SizingRule
+    search: Callable[[Baseline, Trial | None], P], baseline: Baseline, requests: Any, rule: SizingRule, exclude: Names
 ) -> P:
     """Return the plan for the new requests. `search` keeps the nodes that a trial needs."""
-    other = resized(baseline, requests, rule)
+    other = resized(baseline, requests, rule, exclude)
     trial = Trial(baseline, other.measured)
     is_tested = trial.is_needed(other.frame["workload"])
     found = search(other.baseline, trial if is_tested else None)
@@ -37,7 +38,9 @@ def plan_with_requests(
         notices=tuple(notices),
         unevaluated=(*found.unevaluated, *overcommitted(found.usage), *other.measured.unevaluated),
         resized=other.frame,
+        left_alone=other.left_alone,
+        given_up=(*found.given_up, *(notice for notice in other.notices if notice.code == "qos-class")),
         resize_steps=other.steps,
-        disruptions=found.disruptions | Disruptions(outages=rollout_outages(baseline.steady_state(), other.rolling)),
+        disruptions=found.disruptions | Disruptions(outages=rollout_outages(baseline.steady_state(), set(other.frame["workload"]))),
         with_current_requests=None if current is None or current.interrupted else current,
     )

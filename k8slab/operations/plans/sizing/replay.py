@@ -6,11 +6,11 @@ time, so they sync only in some windows, and while a pod that they have created 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -56,10 +56,13 @@ class Window(NamedTuple):
     end_ns: int
 
 
-def adopt_for_replay(dump: Dump, loaded: Collection[str] = ()) -> Adoption:
+def adopt_for_replay(dump: Dump, loaded: Collection[str] = (), added: Sequence[Any] = ()) -> Adoption:
     """Convert a dump for a simulation in which its HPAs act, and no node autoscaler does. For `loaded`, see `adopt`."""
+    dump = dump.copy()
+    if added:
+        dump.add_source(list(added))
     return adopt(
-        dump.copy(), job_duration=_JOB_DURATION, node_pools=False, job_deadlines=False, delays=True, loaded=loaded
+        dump, job_duration=_JOB_DURATION, node_pools=False, job_deadlines=False, delays=True, loaded=loaded
     )
 
 
@@ -113,6 +116,25 @@ def remove_nodes(world: World, names: Sequence[str]) -> None:
             world.calendar.run_until(0)
 
 
+class Scaling(NamedTuple):
+    """A change in the number of pods that a workload has in the history."""
+
+    at_ns: int
+    workload: str
+    before: int
+    after: int
+
+
+def _follow(world: World, scaling: Scaling, in_dump: Ints) -> None:
+    """Give a workload at least the pods of the history, and take back those that only the history had added."""
+    owner = world.workloads.owner(scaling.workload)
+    replicas = world.workloads.replicas(owner)
+    if scaler := world.find_controller(HorizontalScaler):
+        scaler.keep_at_least(owner, scaling.after)
+    if replicas < scaling.after or replicas == scaling.before:
+        world.workloads.scale(owner, max(scaling.after, min(replicas, int(in_dump[owner]))))
+
+
 def run_windows(
     world: World,
     windows: Sequence[Window],
@@ -121,10 +143,21 @@ def run_windows(
     stops: Callable[[], bool],
     on_step: Callable[[int], None],
     shortage: CpuShortage,
+    history: Sequence[Scaling],
 ) -> None:
     """Run until `end_ns`, or until `stops`, which is called when a pod is Pending or has been evicted."""
     state = world.state
     scaler = world.find_controller(HorizontalScaler)
+    in_dump = world.workloads.all_replicas().copy()
+    due = deque(history)
+
+    def run_until(until_ns: int) -> None:
+        while due and due[0].at_ns < until_ns:
+            if due[0].at_ns > world.clock.now():
+                world.calendar.run_until(due[0].at_ns, on_step)
+            _follow(world, due.popleft(), in_dump)
+        world.calendar.run_until(until_ns, on_step)
+
     world.calendar.run_until(0)
     pending_at_first = len(state.pending_rows())
     # The "healing" events include the evictions and the preemptions.
@@ -139,11 +172,11 @@ def run_windows(
                 # because the replicas that the paused HPAs do not add would look like a shortage.
                 if scaler is not None:
                     scaler.pause_until(window.start_ns)
-                world.calendar.run_until(window.start_ns, on_step)
+                run_until(window.start_ns)
             else:
                 until_ns = min(now_ns + _STRIDE_NS, window.end_ns)
                 for sample_ns in [*range(now_ns + _SAMPLE_NS, until_ns, _SAMPLE_NS), until_ns]:
-                    world.calendar.run_until(sample_ns, on_step)
+                    run_until(sample_ns)
                     shortage.sample()
             has_news = len(state.pending_rows()) > 0 or world.sink.count("healing") > events
             events = world.sink.count("healing")

@@ -17,7 +17,7 @@ import pandas as pd
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
+from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar, pod_total
 from k8slab.domain.admission.limit_range import LimitRangeItem
 from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice
@@ -27,19 +27,26 @@ from k8slab.operations.plans.commands.steps import Patch, Step
 from k8slab.operations.plans.sizing import caveats
 from k8slab.operations.plans.sizing.caveats import notice_about
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series, measure, running_workloads
-from k8slab.operations.plans.sizing.patches import patched
+from k8slab.operations.plans.sizing.patches import Changes, Targets, changed_resources, container_requests, patch_of, patched_pod
+from k8slab.operations.plans.sizing.left_alone import excluded, holds_at_maximum, why_unknown, why_unreachable
+from k8slab.operations.plans.sizing.rollouts import ResizedInPlace, with_pods
+from k8slab.operations.plans.settled import Settled
+from k8slab.operations.removal.drain_blockers import BlockCause
+from k8slab.operations.what_if.change import Names
+from k8slab.simulation.adoption.hpa_versions import as_version_2
+from k8slab.simulation.workloads.usage_input import WORKLOADS
 from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
 from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, only_recommends, with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.units import amount, counted
 
-# By container name: the amount of each resource.
-Targets = dict[str, dict[str, Fraction]]
-
 VPA: Final = "vpa"
 _KIND: Final = "VerticalPodAutoscaler"
+_HPA: Final = "HorizontalPodAutoscaler"
 _COLUMNS: Final = ["workload", "container", "pods", "old_cpu_milli", "cpu_milli", "old_memory_bytes", "memory_bytes"]
+# A rollout could move a pod that no drain can evict to a node that the plan drains.
+_NO_EVICTION: Final = (BlockCause.BUDGET_EXHAUSTED, BlockCause.SEVERAL_BUDGETS)
 
 
 class Resized(NamedTuple):
@@ -50,7 +57,7 @@ class Resized(NamedTuple):
     notices  : what the input leaves open
     steps    : the commands that set the requests in the real cluster
     measured : the usage behind the requests, which is empty for the recommendations of a VPA
-    rolling  : the workloads whose pods the steps replace
+    left_alone : the frame of that name of a plan
     """
 
     baseline: Baseline
@@ -58,7 +65,7 @@ class Resized(NamedTuple):
     notices: list[Notice]
     steps: tuple[Step, ...]
     measured: Measurements
-    rolling: list[str]
+    left_alone: pd.DataFrame
 
 
 class _Recommended(NamedTuple):
@@ -69,52 +76,114 @@ class _Recommended(NamedTuple):
     measured: Measurements
 
 
-def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None) -> Resized:
-    """Return the cluster in which the pods have other requests. Raises InputError if no pod gets any."""
+class _Proposal(NamedTuple):
+    """A pod of a workload, the same pod as the source wants it, and by container and resource why a request stays."""
+
+    pod: ApiObject
+    wanted: ApiObject
+    kept: dict[tuple[str, str], str]
+
+    @property
+    def changes(self) -> Changes:
+        return changed_resources(self.pod, self.wanted, self.kept)
+
+    @property
+    def result(self) -> ApiObject:
+        return patched_pod(self.pod, self.changes)
+
+    def requests(self) -> list[tuple[str, str]]:
+        """Return the container and the resource of each request that still changes."""
+        return [(name, resource) for name, own in self.changes.items() for resource in own.get("requests", ())]
+
+    def keep(self, reason: str, resource: str | None = None) -> None:
+        """Give up the remaining changes, or those of one resource."""
+        self.kept.update({(name, own): reason for name, own in self.requests() if resource in (None, own)})
+
+    def grows(self, resource: str) -> bool:
+        """Return whether the changes raise a request that the pod has."""
+        return 0 < pod_total(self.pod).get(resource, 0) < pod_total(self.result).get(resource, 0)
+
+
+def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, exclude: Names = ()) -> Resized:
+    """Return the cluster in which the pods have other requests. Raises InputError if the source applies to no pod."""
     workloads = running_workloads(baseline)
     rule = rule or SizingRule.of()
     uses_vpa = isinstance(requests, str) and requests == VPA
     if uses_vpa and rule != SizingRule.of():
         raise InputError("percentile, margin and floor apply to usage, and not to the recommendations of a VPA")
+    kept = _kept_workloads(baseline, exclude)
     found = _from_vpa(baseline.dump, workloads) if uses_vpa else _from_usage(baseline, requests, rule)
-    dump = baseline.dump.copy()
-    admission = Admission(dump)
-    rows = []
-    steps: list[Step] = []
-    rejected = []
-    by_hand = []
-    rolling = []
-    affected: defaultdict[str, list[str]] = defaultdict(list)
+    hpas = {name: as_version_2(hpa) for hpa, name in _targeted(baseline.dump, workloads, _HPA) if name}
+    # Without measurements, the status of each HPA gives the load.
+    load = measure(baseline, WORKLOADS) if uses_vpa and hpas else found.measured
+    admission = Admission(baseline.dump.copy())
+    proposals = {}
     for name, autoscaler in found.autoscalers.items():
-        pods = workloads[name].pods
-        ranges = admission.limit_ranges(pods[0].namespace)
+        workload = workloads[name]
+        pod = workload.pods[0]
+        ranges = admission.limit_ranges(pod.namespace)
         if not uses_vpa:  # The limits stay as they are, so only the minimums bound a request.
             ranges = [replace(item, max={}) for item in ranges]
-        for pod in pods:
-            dump.put(_resized_pod(dump.get("Pod", pod.full_name) or pod, autoscaler, ranges))
-        example = _resized_pod(pods[0], autoscaler, ranges)
-        rows += [(name, container, len(pods), *amounts) for container, amounts in _changes(pods[0], example)]
-        if reason := admission.rejection(example):
-            rejected.append(f"{name} ({reason})")
-        patch = patched(workloads[name].controller, pods[0], example)
-        steps += patch.steps
-        if any(isinstance(step, Patch) and step.waits for step in patch.steps):
-            rolling.append(name)
-        if not patch.is_complete:
-            by_hand.append(name)
-        for code in caveats.side_effects(pods[0], example):
-            affected[code].append(name)
-    notices = [
-        *found.notices,
-        *notice_about("rejected-requests", "Admission rejects the new requests of {}", "workload", rejected),
-        *notice_about("requests-by-hand", "A patch alone does not change the requests of {}", "workload", by_hand),
-    ]
-    for code, names in affected.items():
-        notices += notice_about(code, caveats.SIDE_EFFECTS[code], "workload", names)
-    frame = pd.DataFrame(rows, columns=_COLUMNS)
-    found.measured.unevaluated += caveats.container_metrics(baseline.dump, workloads, set(frame["workload"]))
-    changed = replace(baseline, dump=dump, adoption=adopt_without_autoscalers(dump.copy()), steady_states={})
-    return Resized(changed, frame, notices, tuple(steps), found.measured, rolling)
+        proposal = proposals[name] = _Proposal(pod, _recommended_pod(pod, autoscaler, ranges), {})
+        for key in proposal.requests():
+            if reason := kept.get(name) or why_unreachable(workload, *key) or why_unknown(workload, *key, found.measured):
+                proposal.kept[key] = reason
+        for resource in (CPU, MEMORY):
+            is_read = name in hpas and not proposal.grows(resource)
+            if is_read and holds_at_maximum(hpas[name], proposal.result, resource, load.by_workload.get(name, [])):
+                proposal.keep("HPA at its maximum", resource)
+        if admission.rejection(proposal.result):
+            proposal.keep("rejected by admission")
+    changed = _with_finished_rollouts(baseline, proposals)
+    results = {name: proposals[name].result for name in changed.patched}
+    found.measured.unevaluated += caveats.container_metrics(hpas, results)
+    notices = [*found.notices, *caveats.side_effects(workloads, results)]
+    steps = tuple(patch_of(workloads[name].controller, proposals[name].changes) for name in results)
+    rows = [row for name, pod in results.items() for row in _rows(workloads[name], pod)]
+    return Resized(changed, pd.DataFrame(rows, columns=_COLUMNS), notices, steps, found.measured, _left(workloads, proposals))
+
+
+def _kept_workloads(baseline: Baseline, exclude: Names) -> dict[str, str]:
+    """Return the workloads that keep all their requests, each with the reason."""
+    workloads = baseline.adoption.workloads_by_name
+    cluster = Settled(baseline, move_local_data=True)
+    kept = {cluster.subject(item.pod): "disruption budget" for item in cluster.blockers if item.cause in _NO_EVICTION}
+    for autoscaler, name in _targeted(baseline.dump, workloads):
+        if name and not only_recommends(autoscaler):
+            kept[name] = "set by a VPA"
+    return kept | dict.fromkeys(excluded(exclude, workloads), "excluded")
+
+
+def _with_finished_rollouts(baseline: Baseline, proposals: Mapping[str, _Proposal]) -> ResizedInPlace:
+    """Return the resized cluster, after giving up the proposals whose rollout fails."""
+    workloads = running_workloads(baseline)
+    # Cuts come first, and a failed rollout gets a second attempt at the end, because the others may make room for it.
+    order = sorted(proposals, key=lambda name: proposals[name].grows(CPU) or proposals[name].grows(MEMORY))
+    retried = set()
+    while True:
+        changes = {name: own for name in order if (own := proposals[name].changes)}
+        old = {baseline.dump.get("Pod", pod.full_name) or pod: name for name in changes for pod in workloads[name].pods}
+        new = [patched_pod(pod, changes[name]) for pod, name in old.items()]
+        changed = ResizedInPlace(**with_pods(baseline, new), patched=list(changes), old_pods=list(old))
+        failed = changed.failed_rollouts()
+        if not failed:
+            return changed
+        for name in failed:
+            if name in retried:
+                proposals[name].keep("no room for the rollout")
+            retried.add(name)
+        order.sort(key=lambda name: name in retried)
+
+
+def _left(workloads: Mapping[str, AdoptedWorkload], proposals: Mapping[str, _Proposal]) -> pd.DataFrame:
+    """Return the changes that were given up, with a row for each container and reason."""
+    rows = []
+    for name, proposal in proposals.items():
+        for reason in dict.fromkeys(proposal.kept.values()):
+            others = [*proposal.requests(), *(key for key, own in proposal.kept.items() if own != reason)]
+            pod = patched_pod(proposal.pod, changed_resources(proposal.pod, proposal.wanted, others))
+            rows += [(*row, reason) for row in _rows(workloads[name], pod)]
+    return pd.DataFrame(rows, columns=[*_COLUMNS, "reason"])
 
 
 def _unused(noun: str, names: Sequence[str]) -> list[Notice]:
@@ -134,11 +203,11 @@ def overcommitted(usage: pd.DataFrame) -> list[Notice]:
     return [Notice("overcommitted", message, len(names))]
 
 
-def _targeted(dump: Dump, workloads: Mapping[str, AdoptedWorkload]) -> Iterator[tuple[ApiObject, str | None]]:
-    """Yield each VerticalPodAutoscaler with its workload."""
+def _targeted(dump: Dump, workloads: Mapping[str, AdoptedWorkload], kind: str = _KIND) -> Iterator[tuple[ApiObject, str | None]]:
+    """Yield each autoscaler of a kind with its workload."""
     names = {(item.controller.kind, item.controller.full_name): name for name, item in workloads.items()}
-    for autoscaler in dump.of(_KIND):
-        target = autoscaler.spec.inside("targetRef")
+    for autoscaler in dump.of(kind):
+        target = autoscaler.spec.inside("scaleTargetRef" if kind == _HPA else "targetRef")
         yield autoscaler, names.get((target.text("kind"), f"{autoscaler.namespace}/{target.text('name')}"))
 
 
@@ -166,21 +235,14 @@ def _from_usage(baseline: Baseline, source: Any, rule: SizingRule) -> _Recommend
         raise InputError(f"no row of the usage table names a workload of the dump, or a pod of one{example}")
     measured.unevaluated += caveats.implausible_memory(measured)
     found = {}
-    for name, series in measured.by_workload().items():
+    for name, series in measured.by_workload.items():
         pod = workloads[name].pods[0]
         found[name] = _as_autoscaler(pod, _targets(pod, series, rule))
-    overridden = [name for item, name in _targeted(baseline.dump, workloads) if name and not only_recommends(item)]
     notices = [
         Notice("usage-as-requests", rule.describe()),
         *measured.notices,
         *caveats.partly_measured(measured, workloads),
         *_unused("row" if measured.history is None else "name", measured.unused),
-        *notice_about(
-            "overridden-requests",
-            "A VerticalPodAutoscaler overrides the new requests of {}",
-            "workload",
-            [name for name in overridden if name in found],
-        ),
     ]
     return _Recommended(found, notices, measured)
 
@@ -227,14 +289,8 @@ def _as_autoscaler(pod: ApiObject, targets: Targets) -> ApiObject:
     return replace(pod, kind=_KIND, content=content, previous=None)
 
 
-def container_requests(pod: ApiObject) -> Targets:
-    """Return the requests of the containers that run as long as a pod does, which includes sidecars."""
-    containers = [*pod.spec.items("containers"), *filter(is_sidecar, pod.spec.items("initContainers"))]
-    return {item.text("name"): effective_requests(item.inside("resources")) for item in containers}
-
-
-def _recommended_spec(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitRangeItem]) -> dict[str, Any]:
-    """Return a pod's spec with an autoscaler's requests. Unlike in Kubernetes, they also apply to sidecars."""
+def _recommended_pod(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitRangeItem]) -> ApiObject:
+    """Return a pod with an autoscaler's requests. Unlike in Kubernetes, they also apply to sidecars."""
     sidecars = [item.content for item in pod.spec.items("initContainers") if is_sidecar(item)]
     containers = [item.content for item in pod.spec.items("containers")]
     flat = replace(pod, content={**pod.content, "spec": {"containers": [*containers, *sidecars]}})
@@ -242,28 +298,13 @@ def _recommended_spec(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitR
     by_name = {item.text("name"): item.content for item in changed}
     lists = {key: pod.spec.items(key) for key in CONTAINER_LISTS}
     resized_lists = {key: [by_name.get(item.text("name"), item.content) for item in lists[key]] for key in lists}
-    return {**pod.spec.content, **resized_lists}
+    return replace(pod, content={**pod.content, "spec": {**pod.spec.content, **resized_lists}})
 
 
-def _resized_pod(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitRangeItem]) -> ApiObject:
-    """Return a pod as the autoscaler's admission controller would have created it. Its replacements follow it."""
-    annotations = {**pod.metadata.inside("annotations").content, "vpaUpdates": "recommended requests"}
-    # The container statuses still report the old resources, so these fields are dropped.
-    reported = ("resources", "allocatedResources")
-    status = dict(pod.status.content)
-    for field in ("containerStatuses", "initContainerStatuses"):
-        status[field] = [
-            {key: value for key, value in item.content.items() if key not in reported}
-            for item in pod.status.items(field)
-        ]
-    metadata = {**pod.metadata.content, "annotations": annotations}
-    spec = _recommended_spec(pod, autoscaler, ranges)
-    return replace(pod, content={**pod.content, "metadata": metadata, "spec": spec, "status": status})
-
-
-def _changes(pod: ApiObject, resized_pod: ApiObject) -> Iterator[tuple[str, list[int]]]:
-    """Yield the containers whose requests change, with the old and the new CPU and memory."""
-    before = container_requests(pod)
+def _rows(workload: AdoptedWorkload, resized_pod: ApiObject) -> Iterator[tuple[Any, ...]]:
+    """Yield the `_COLUMNS` of the containers whose requests change."""
+    before = container_requests(workload.pods[0])
     for name, after in container_requests(resized_pod).items():
         if after != before[name]:
-            yield name, [amount(key, side.get(key, 0)) for key in (CPU, MEMORY) for side in (before[name], after)]
+            amounts = [amount(key, side.get(key, 0)) for key in (CPU, MEMORY) for side in (before[name], after)]
+            yield workload.part.name, name, len(workload.pods), *amounts

@@ -26,9 +26,11 @@ from k8slab.operations.plans.answers.replayed import HARMS, Replayed
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.autoscaled import with_absolute_usage, with_sync_period
 from k8slab.operations.plans.sizing.cpu_shortage import CpuShortage
+from k8slab.operations.plans.sizing.history import recorded_pods
 from k8slab.operations.plans.sizing.measurements import Measurements
 from k8slab.operations.plans.sizing.replay import (
     RepeatedStart,
+    Scaling,
     Window,
     adopt_for_replay,
     outcomes,
@@ -87,11 +89,21 @@ class Trial:
         self._current = current
         self._measured = measured
         has_cpu = {item.workload for item in measured.series if item.resource == CPU}
-        self._adoption = adopt_for_replay(current.dump, has_cpu)
+        replicas, self._stand_ins = recorded_pods(current, measured)
+        self._adoption = adopt_for_replay(current.dump, has_cpu, self._stand_ins)
+        in_dump = {item.part.name: len(item.pods) for item in self._adoption.workloads}
+        # The peak of each workload that has more pods in the history than in the dump.
+        self._grown = {name: int(pods.max()) for name, pods in replicas.items() if pods.max() > in_dump[name]}
+        self._history = sorted(
+            Scaling(int(measured.times_ns[step]), name, int(pods[step - 1]) if step else 0, int(pods[step]))
+            for name, pods in replicas.items()
+            for step in np.flatnonzero(np.diff(pods, prepend=0))
+        )
         self._max_replicas = {item.deployment: item.max_replicas for item in self._adoption.autoscalers}
         self._schedule = Schedule([_CONSTANT], _CONSTANT, 0, _CONSTANT.end_ns)
         if measured.history is not None:
-            self._schedule = schedule_of(measured.series, self._max_replicas)
+            crowded_ns = [measured.times_ns[replicas[name] == peak] for name, peak in self._grown.items()]
+            self._schedule = schedule_of(measured.series, self._max_replicas, crowded_ns)
         # The windows that a probe replays. A failed confirmation adds the times of its harm, for the later probes.
         self._probed = [self._schedule.busiest]
         # By dump, the cached inputs of its replays, and the run at time 0 from which its probes start.
@@ -162,13 +174,15 @@ class Trial:
             columns[name] = after[name].to_numpy()
         columns["max_replicas"] = pd.array([self._max_replicas.get(name) for name in after.index], dtype="Int64")
         duration_ns = None if self._measured.history is None else self._schedule.end_ns
-        return Replayed(pd.DataFrame(columns), duration_ns, kept_nodes)
+        return Replayed(pd.DataFrame(columns), duration_ns, kept_nodes, tuple(self._grown))
 
     def _replay_current(self) -> pd.DataFrame:
         """Return the outcomes with the current requests and all nodes."""
         simulation = self._inputs(self._adoption)
         world = assemble(simulation, self._schedule.end_ns)
         found = self._replay(world, self._schedule.windows, self._schedule.end_ns, stops_at_harm=False)
+        # These pods did run, perhaps on nodes that the dump lacks, so their waits do not excuse those of a plan.
+        found.loc[found.index.isin(self._grown), ["wait_s", "longest_wait_s"]] = 0
         notices = list(self._adoption.cluster.notices)
         if self._measured.history is not None:
             notices += UsageReporter().notices(Run(simulation, world, 0.0))
@@ -211,12 +225,15 @@ class Trial:
                 stops=lambda: stops_at_harm and bool(self._harmed(outcomes(world, shortage))),
                 on_step=lambda now_ns: bar.set_completed(_PERCENT * now_ns // end_ns),
                 shortage=shortage,
+                history=self._history,
             )
-        return outcomes(world, shortage)
+        found = outcomes(world, shortage)
+        found["peak_replicas"] = np.maximum(found["peak_replicas"], [self._grown.get(name, 0) for name in found.index])
+        return found
 
     def _simulation(self, dump: Dump) -> Simulation:
         if dump not in self._simulations:
-            self._simulations[dump] = self._inputs(adopt_for_replay(dump))
+            self._simulations[dump] = self._inputs(adopt_for_replay(dump, added=self._stand_ins))
         return self._simulations[dump]
 
     def _inputs(self, adoption: Adoption) -> Simulation:

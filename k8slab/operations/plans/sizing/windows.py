@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -36,12 +36,9 @@ class Schedule(NamedTuple):
     end_ns: int
 
 
-def schedule_of(series: Collection[Series], autoscaled: Collection[str]) -> Schedule:
-    """Return the schedule for a history."""
-    longest = max(series, key=lambda item: len(item.at_ns))
-    step_ns = int(np.median(np.diff(longest.at_ns))) if len(longest.at_ns) > 1 else _GRID_NS
-    end_ns = max(0, *(int(item.at_ns[-1]) for item in series)) + max(step_ns, _LAST_SAMPLE_NS)
-    grid_ns = np.arange(0, end_ns, max(min(step_ns, _GRID_NS), end_ns // _MAX_GRID_POINTS))
+def schedule_of(series: Collection[Series], autoscaled: Collection[str], crowded_ns: Sequence[Ints] = ()) -> Schedule:
+    """Return the schedule. `crowded_ns` has, for each workload that outgrows the dump, the times of its most pods."""
+    step_ns, end_ns, grid_ns = _grid(series, max((int(times_ns[-1]) for times_ns in crowded_ns), default=0))
     # By resource and workload, the usage of all its pods at each time of the grid.
     totals: defaultdict[tuple[str, str], Floats] = defaultdict(lambda: np.zeros(len(grid_ns)))
     for item in series:
@@ -54,7 +51,28 @@ def schedule_of(series: Collection[Series], autoscaled: Collection[str]) -> Sche
     busiest = around(int(grid_ns[scaled_load.argmax()]))
     windows = [_busiest_day(load, grid_ns), busiest, *_memory_peaks(series)]
     windows += [around(int(grid_ns[total.argmax()])) for total in (load, *scaled)]
+    windows += [around(int(at_ns[np.interp(at_ns, grid_ns, scaled_load).argmax()])) for at_ns in crowded_ns]
     return Schedule(merged(windows, end_ns), busiest, step_ns, end_ns)
+
+
+def _grid(series: Collection[Series], until_ns: int = 0) -> tuple[int, int, Ints]:
+    """Return the usual time between two samples, their end, and regular times up to that end."""
+    longest = max(series, key=lambda item: len(item.at_ns))
+    step_ns = int(np.median(np.diff(longest.at_ns))) if len(longest.at_ns) > 1 else _GRID_NS
+    end_ns = max(0, until_ns, *(int(item.at_ns[-1]) for item in series)) + max(step_ns, _LAST_SAMPLE_NS)
+    return step_ns, end_ns, np.arange(0, end_ns, max(min(step_ns, _GRID_NS), end_ns // _MAX_GRID_POINTS))
+
+
+def total_usage(series: Collection[Series]) -> tuple[Floats, Floats]:
+    """Return the usage of one resource by a workload over time, in total and by its average pod."""
+    step_ns, _, grid_ns = _grid(series)
+    by_pod: defaultdict[tuple[str, int], dict[str, Floats]] = defaultdict(dict)
+    for item in series:  # A table without times may have several rows for a container.
+        own = by_pod[item.pod, item.pods]
+        own[item.container] = np.maximum(own.get(item.container, 0), _on_grid(item, grid_ns, step_ns))
+    usage = np.array([sum(own.values()) for own in by_pod.values()])
+    pods = np.array([count for _, count in by_pod])
+    return pods @ usage, pods @ usage / np.maximum(pods @ (usage > 0), 1)
 
 
 def around(at_ns: int) -> Window:
@@ -82,7 +100,7 @@ def _on_grid(series: Series, grid_ns: Ints, step_ns: int) -> Floats:
     # The index of the latest sample at each time, or -1 before the first sample.
     samples = np.searchsorted(series.at_ns, grid_ns, side="right") - 1
     values = np.nan_to_num(series.values[np.maximum(samples, 0)])
-    if series.pods == 1 and len(series.at_ns) > 1:
+    if series.pods == 1 and (len(series.at_ns) > 1 or series.at_ns[0] > 0):
         values[(samples < 0) | (grid_ns >= series.at_ns[-1] + step_ns)] = 0
     return values
 

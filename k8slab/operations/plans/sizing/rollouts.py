@@ -1,0 +1,82 @@
+"""Simulate the rollouts that the patches of a plan start, one after another as in its script.
+
+The search for nodes resizes pods where they run, which is fast. But a rollout moves pods, and may not finish.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, fields, replace
+from functools import cached_property
+from typing import Any
+
+from k8slab.application.workloads.spec import WorkloadSpec
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.experiments.progress import progress_bar
+from k8slab.operations.what_if.change import Change
+from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
+from k8slab.operations.what_if.steady_state import SteadyState, settle_again
+from k8slab.simulation.adoption.inputs import Adoption
+
+
+@dataclass(frozen=True)
+class ResizedInPlace(Baseline):
+    """The cluster in which the pods of the workloads `patched` have new requests, unlike the `old_pods`."""
+
+    patched: Sequence[str]
+    old_pods: Sequence[ApiObject]
+
+    def for_commands(self, order: int) -> Baseline:
+        return replace(self._rolled_out, order=order, steady_states={}) if self.patched else self
+
+    def failed_rollouts(self) -> list[str]:
+        """Return the workloads whose rollout does not finish, or preempts a pod."""
+        return self._rolled_out.run()[1] if self.patched else []
+
+    @cached_property
+    def _rolled_out(self) -> _RolledOut:
+        workloads = self.steady_state().world.workloads
+        specs = [workloads.spec(workloads.owner(name)) for name in self.patched]
+        return _RolledOut(**with_pods(self, self.old_pods), specs=specs)
+
+
+@dataclass(frozen=True)
+class _RolledOut(Baseline):
+    """The cluster with the old pods, whose runs start with the rollouts of `specs`, in one order of placement."""
+
+    specs: Sequence[WorkloadSpec]
+    order: int = 0
+
+    def settle(
+        self, change: Change, dump: Dump, adoption: Adoption, order: int = 0, *, skip_blocked: bool = False
+    ) -> SteadyState:
+        assert change.is_empty
+        return self.run()[0]
+
+    def run(self) -> tuple[SteadyState, list[str]]:
+        """Return the end of the rollouts, and the workloads for which they fail. Those get their old template back."""
+        steady = super().settle(Change(), self.dump, self.adoption, self.order)
+        world = steady.world
+        failed = []
+        with progress_bar("simulating the rollouts", len(self.specs), show=self.progress, announce=False) as bar:
+            for spec in self.specs:
+                owner = world.workloads.owner(spec.name)
+                old = world.workloads.spec(owner)
+                preemptions = world.sink.count("healing")
+                world.workloads.update(owner, spec, world.clock.now(), restart=True)
+                steady = settle_again(steady, bar)
+                if world.workloads.unfinished_rollout(owner) or world.sink.count("healing") > preemptions:
+                    failed.append(spec.name)
+                    world.workloads.update(owner, old, world.clock.now())
+                bar.advance()
+        return steady, failed
+
+
+def with_pods(baseline: Baseline, pods: Sequence[ApiObject]) -> dict[str, Any]:
+    """Return the fields of a `Baseline` in which these pods replace the pods of their names."""
+    dump = baseline.dump.copy()
+    for pod in pods:
+        dump.put(pod)
+    changed = {"dump": dump, "adoption": adopt_without_autoscalers(dump.copy()), "steady_states": {}}
+    return {field.name: getattr(baseline, field.name) for field in fields(Baseline)} | changed
