@@ -164,7 +164,9 @@ class PlanOptions:
         settings["headroom"] = _share(self.headroom or "0")
         settings |= self._sizing()
         if self.requests:
-            settings["requests"] = self._fetch(*self.requests) if _is_url(self.requests) else _read_requests(self.requests)
+            settings["requests"] = (
+                self._fetch(*self.requests) if _is_url(self.requests) else _read_requests(self.requests)
+            )
         if self.cheapest_nodes is None:
             return cluster.consolidate(**settings)
         return cluster.cheapest_nodes(self.cheapest_nodes, **settings)

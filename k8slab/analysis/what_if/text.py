@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pandas as pd
 
-from k8slab.units import counted, format_bytes, format_cpu
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.operations.what_if.answers import Answer
@@ -179,7 +179,9 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
     if "replay" in tables:
         details.append(table_section("What the new requests change in the replay", _replay_changes(tables["replay"])))
     if "resized" in tables:
-        details.append(table_section("New requests", _new_requests(tables["resized"])))
+        found.append(table_section("New requests", _new_requests(tables["resized"])))
+    if "left_alone" in tables:
+        details.append(table_section("Further possible changes, left alone", _new_requests(tables["left_alone"])))
     limits = tables["limits"][["nodes", "example_node", "workload", "reason"]]
     details.append(table_section("What limits the plan", limits))
     if "placements" not in tables:
@@ -199,8 +201,10 @@ def _replay_changes(replay: pd.DataFrame) -> pd.DataFrame:
 
 
 def _new_requests(resized: pd.DataFrame) -> pd.DataFrame:
+    """Return the requests that change as "OLD -> NEW", with the largest cut in CPU first."""
+    resized = resized.iloc[(resized["pods"] * (resized["cpu_milli"] - resized["old_cpu_milli"])).argsort(kind="stable")]
     shown = resized[["workload", "container", "pods"]].copy()
-    for name, column, as_text in (("cpu", "cpu_milli", format_cpu), ("memory", "memory_bytes", format_bytes)):
-        shown[f"old_{name}"] = resized[f"old_{column}"].map(as_text)
-        shown[name] = resized[column].map(as_text)
-    return shown
+    for name, column, size, unit in (("cpu", "cpu_milli", 1, "m"), ("memory", "memory_bytes", 2**20, "Mi")):
+        pairs = zip(resized[f"old_{column}"] / size, resized[column] / size, strict=True)
+        shown[name] = [f"{old:.0f}{unit} -> {new:.0f}{unit}" if old != new else "" for old, new in pairs]
+    return shown.assign(reason=resized.get("reason", ""))

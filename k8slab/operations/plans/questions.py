@@ -67,6 +67,7 @@ class PlanQuestions(ABC):
         margin: ByResource = 0.0,
         floor: Floor | None = None,
         accept: Names = (),
+        exclude: Names = (),
     ) -> ConsolidationPlan:
         """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
 
@@ -111,6 +112,8 @@ class PlanQuestions(ABC):
             With `survive`, the pods that may be stranded, if a loss strands them without the plan too. Give
             "already-stranded" for all of them, or workloads or pods as NAMESPACE/NAME, KIND, KIND/NAME or
             KIND/NAMESPACE/NAME. A pod that only the plan strands is never accepted.
+        exclude : str or sequence of str, default ()
+            The workloads that keep their requests, as NAMESPACE/NAME or NAME. A ``*`` matches any text.
 
         Returns
         -------
@@ -138,7 +141,7 @@ class PlanQuestions(ABC):
             found = consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
             return with_accepted(found, cluster, accepted)
 
-        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
+        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor), exclude)
 
     def cheapest_nodes(
         self,
@@ -154,6 +157,7 @@ class PlanQuestions(ABC):
         floor: Floor | None = None,
         max_types: int | None = None,
         accept: Names = (),
+        exclude: Names = (),
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
@@ -195,6 +199,8 @@ class PlanQuestions(ABC):
             types, with a notice, only if no plan is found with fewer. The plan says what the limit costs.
         accept : str or sequence of str, default ()
             With `survive`, the pods that may be stranded; see `consolidate`.
+        exclude : str or sequence of str, default ()
+            The workloads that keep their requests; see `consolidate`.
 
         Returns
         -------
@@ -226,7 +232,7 @@ class PlanQuestions(ABC):
             found = plan_usual_types(cluster, types, headroom, lost, limits, trial, max_types)
             return with_accepted(found, cluster, accepted)
 
-        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
+        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor), exclude)
 
     def make_room(
         self,
@@ -287,12 +293,18 @@ class PlanQuestions(ABC):
         return Effort(factor, baseline.seed, progress=baseline.progress)
 
     def _with_requests(
-        self, plan: Callable[[Baseline, Trial | None], P], requests: Requests | None, rule: SizingRule
+        self,
+        plan: Callable[[Baseline, Trial | None], P],
+        requests: Requests | None,
+        rule: SizingRule,
+        exclude: Names = (),
     ) -> P:
         from k8slab.operations.plans.sizing.question import plan_with_requests
 
-        if requests is None and rule != SizingRule.of():
-            raise InputError("percentile, margin and floor require requests, the usage that they apply to")
+        if requests is None and (exclude or rule != SizingRule.of()):
+            raise InputError("exclude, percentile, margin and floor require requests, the usage that they apply to")
         baseline = self._baseline()
-        found = plan(baseline, None) if requests is None else plan_with_requests(plan, baseline, requests, rule)
+        found = (
+            plan(baseline, None) if requests is None else plan_with_requests(plan, baseline, requests, rule, exclude)
+        )
         return replace(found, group_names=_group_names(baseline.dump))

@@ -84,7 +84,7 @@ class ConsolidationPlan(Plan):
         return summary | self._replay_summary
 
     def _steps(self) -> list[Step]:
-        return [*self._resize_first(), *drain_steps(self.drainable)] if self.drainable else []
+        return [*self._resize_first(), *drain_steps(self.drainable)] if self.drainable else self._resize_first()
 
     @property
     def _node_count(self) -> int:

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from pathlib import Path
+from textwrap import shorten
 from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
@@ -31,9 +32,10 @@ if TYPE_CHECKING:
 
 _HOURS_PER_MONTH: Final = 730
 _MAX_NAMED: Final = 3
+_MAX_QUOTED: Final = 200
 # The notices about what can make the real commands fail although their simulation passes. The commands repeat them.
 _BEFORE_COMMANDS: Final = (
-    "drain-blocker", "new-accelerators", "new-architecture", "node-autoscaler", "other-pending", "rejected-requests",
+    "drain-blocker", "new-accelerators", "new-architecture", "node-autoscaler", "other-pending",
     "several-architectures", "stale-dump", "type-limit",
 )  # fmt: skip
 _WITHOUT_SCRIPT: Final = "See .notes and .caveats for bounds, alternatives and notices."
@@ -45,6 +47,7 @@ _LOSSES: Final = {
     "only-spot-nodes": "on-demand nodes",
     "moved-to-spot": "on-demand nodes",
     "no-room-for-rollouts": "room for rollouts",
+    "qos-class": "the Guaranteed class",
     "no-room-for-cron-jobs": "room for CronJobs",
 }
 
@@ -101,6 +104,8 @@ class Plan(Answer):
         What the commands give up although all pods run, such as zones, on-demand nodes and room for the next rollout.
     group_names : mapping, optional
         The node group of each existing node whose labels name one.
+    left_alone : pandas.DataFrame, optional
+        With other requests, the changes that the plan does not make: the columns of `resized`, and reason.
     """
 
     moves: pd.DataFrame
@@ -118,6 +123,7 @@ class Plan(Answer):
     disruptions: Disruptions = field(default=Disruptions(), kw_only=True)
     given_up: tuple[Notice, ...] = field(default=(), kw_only=True)
     group_names: Mapping[str, str] | None = field(default=None, kw_only=True)
+    left_alone: pd.DataFrame | None = field(default=None, kw_only=True)
 
     @property
     def outages(self) -> list[str]:
@@ -172,6 +178,8 @@ class Plan(Answer):
         sentences = self._explanations()
         if self.replayed is not None and self.replayed.harm:
             sentences.append("More nodes did not prevent that. Try a larger --margin or --percentile.")
+            if self.replayed.grown:
+                sentences.append(f"The history has more pods than the dump for {some(self.replayed.grown)}.")
         if self.harm:
             sentences += [notice.message for notice in self.notices if notice.code in _BEFORE_COMMANDS]
         return sentences
@@ -250,7 +258,8 @@ class Plan(Answer):
         tables = {"limits": self.limits, "moves": self.moves, "usage": self.usage}
         optional = {"resized": self.resized, "replay": self.replay}
         tables |= {name: frame for name, frame in optional.items() if frame is not None}
-        return tables | {"node_groups": self.node_groups}
+        tables["node_groups"] = self.node_groups
+        return tables if self.left_alone is None else tables | {"left_alone": self.left_alone}
 
     def to_dict(self) -> dict[str, Any]:
         """Return the plan as `k8slab what-if --json` prints it.
@@ -348,7 +357,9 @@ class Plan(Answer):
         else:
             lines = [self._result() if self.resized is None else f"With the new requests: {self._result()}"]
         lines += self._failures()
-        if self.unevaluated:
+        if warning := next((notice for notice in self.unevaluated if notice.code == "prometheus-warning"), None):
+            lines.append(f"The plan is not confirmed, because of {shorten(warning.message, _MAX_QUOTED)}")
+        elif self.unevaluated:
             lines.append("The plan is not confirmed, because a part of it was not evaluated.")
         return lines
 
@@ -357,6 +368,9 @@ class Plan(Answer):
         facts = [Fact(line) for line in self.headline_lines]
         if self.interrupted:
             facts.append(Fact("The search was interrupted, so a better plan may exist.", is_optional=True))
+        if self.left_alone is not None and len(self.left_alone):
+            reasons = self.left_alone.groupby("workload", sort=False)["reason"].unique()
+            facts.append(Fact("Requests left alone", [f"{name} ({joined(own)})" for name, own in reasons.items()]))
         if not self._has_commands:
             return facts
         facts += [*self._changes(), *self._new_requests()]
@@ -382,9 +396,7 @@ class Plan(Answer):
         if self.resized is None:
             return []
         count = self.resized["workload"].nunique()
-        patched = sum(isinstance(step, Patch) and step.waits for step in self.resize_steps)
-        manual = f"; you must roll out {count - patched:,} of them yourself" if patched < count else ""
-        facts = [Fact(f"The requests of {counted(count, 'workload')} change{manual}.")]
+        facts = [Fact(f"The requests of {counted(count, 'workload')} change.")]
         if self.replayed is not None:
             facts += [Fact(line, is_optional=True) for line in (*self.replayed.peaks, self.replayed.verdict)]
         return facts
@@ -480,9 +492,6 @@ class Plan(Answer):
 
     def _resize_first(self) -> list[Step]:
         """Return the steps that set the new requests. A subclass puts them at the start of `_steps`."""
-        if self.resized is None:
+        if not self.resize_steps:
             return []
-        return [
-            Comment("First set the new requests, and let the pods roll out."),
-            *self.resize_steps,
-        ]
+        return [Comment("First set the new requests, and let the pods roll out."), *self.resize_steps]

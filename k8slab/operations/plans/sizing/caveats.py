@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import numpy as np
 
-from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
+from k8slab.datasets.kubernetes.requests import effective_requests
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import MEMORY
 from k8slab.operations.plans.sizing.measurements import Measurements
 from k8slab.operations.plans.sizing.patches import container_requests, resources_by_container
 from k8slab.operations.plans.sizing.rule import RESOURCES
-from k8slab.simulation.adoption.hpa_versions import as_version_2
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.units import counted
 

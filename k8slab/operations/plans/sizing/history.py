@@ -95,5 +95,14 @@ def _stand_in(full_name: str, template: Mapping[str, Any]) -> dict[str, Any]:
     namespace, _, name = full_name.partition("/")
     labels = {**((template.get("metadata") or {}).get("labels") or {}), "k8slab.io/stand-in": "true"}
     pod = {**template.get("spec", {}), "restartPolicy": "Always", "terminationGracePeriodSeconds": 0}
-    spec = {"replicas": 0, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
-    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name, "namespace": namespace}, "spec": spec}
+    spec = {
+        "replicas": 0,
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": pod},
+    }
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": name, "namespace": namespace},
+        "spec": spec,
+    }

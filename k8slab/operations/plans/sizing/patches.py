@@ -11,11 +11,10 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
 from k8slab.domain.resources import CPU
-from k8slab.operations.plans.commands.steps import Comment, Patch, Step
+from k8slab.operations.plans.commands.steps import Patch
 from k8slab.operations.plans.sizing.rule import RESOURCES
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS
-from k8slab.simulation.adoption.revisions import ROLLING_KINDS
-from k8slab.units import amount, joined
+from k8slab.units import amount
 
 _BINARY_UNITS: Final = {"Gi": 2**30, "Mi": 2**20, "Ki": 2**10}
 
@@ -42,7 +41,9 @@ def patched_pod(pod: ApiObject, changes: Changes) -> ApiObject:
     """Return a pod with these changes. The annotation of a VPA makes its simulated replacements follow it."""
     spec = dict(pod.spec.content)
     for key in CONTAINER_LISTS:
-        spec[key] = [merged(item.content, {"resources": changes.get(item.text("name"), {})}) for item in pod.spec.items(key)]
+        spec[key] = [
+            merged(item.content, {"resources": changes.get(item.text("name"), {})}) for item in pod.spec.items(key)
+        ]
     # The container statuses still report the old resources, so these fields are dropped.
     reported = ("resources", "allocatedResources")
     status = dict(pod.status.content)

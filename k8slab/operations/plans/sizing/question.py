@@ -41,6 +41,7 @@ def plan_with_requests(
         left_alone=other.left_alone,
         given_up=(*found.given_up, *(notice for notice in other.notices if notice.code == "qos-class")),
         resize_steps=other.steps,
-        disruptions=found.disruptions | Disruptions(outages=rollout_outages(baseline.steady_state(), set(other.frame["workload"]))),
+        disruptions=found.disruptions
+        | Disruptions(outages=rollout_outages(baseline.steady_state(), set(other.frame["workload"]))),
         with_current_requests=None if current is None or current.interrupted else current,
     )

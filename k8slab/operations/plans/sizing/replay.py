@@ -61,9 +61,7 @@ def adopt_for_replay(dump: Dump, loaded: Collection[str] = (), added: Sequence[A
     dump = dump.copy()
     if added:
         dump.add_source(list(added))
-    return adopt(
-        dump, job_duration=_JOB_DURATION, node_pools=False, job_deadlines=False, delays=True, loaded=loaded
-    )
+    return adopt(dump, job_duration=_JOB_DURATION, node_pools=False, job_deadlines=False, delays=True, loaded=loaded)
 
 
 def replay_inputs(baseline: Baseline, adoption: Adoption, usage: GivenUsage | None) -> Simulation:

@@ -23,22 +23,29 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.operations.plans.commands.steps import Patch, Step
+from k8slab.operations.plans.commands.steps import Step
+from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing import caveats
 from k8slab.operations.plans.sizing.caveats import notice_about
-from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series, measure, running_workloads
-from k8slab.operations.plans.sizing.patches import Changes, Targets, changed_resources, container_requests, patch_of, patched_pod
 from k8slab.operations.plans.sizing.left_alone import excluded, holds_at_maximum, why_unknown, why_unreachable
+from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series, measure, running_workloads
+from k8slab.operations.plans.sizing.patches import (
+    Changes,
+    Targets,
+    changed_resources,
+    container_requests,
+    patch_of,
+    patched_pod,
+)
 from k8slab.operations.plans.sizing.rollouts import ResizedInPlace, with_pods
-from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
 from k8slab.operations.removal.drain_blockers import BlockCause
 from k8slab.operations.what_if.change import Names
+from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.adoption.hpa_versions import as_version_2
-from k8slab.simulation.workloads.usage_input import WORKLOADS
-from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
-from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, only_recommends, with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
+from k8slab.simulation.workloads.usage_input import WORKLOADS
 from k8slab.units import amount, counted
 
 VPA: Final = "vpa"
@@ -126,7 +133,11 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
             ranges = [replace(item, max={}) for item in ranges]
         proposal = proposals[name] = _Proposal(pod, _recommended_pod(pod, autoscaler, ranges), {})
         for key in proposal.requests():
-            if reason := kept.get(name) or why_unreachable(workload, *key) or why_unknown(workload, *key, found.measured):
+            if (
+                reason := kept.get(name)
+                or why_unreachable(workload, *key)
+                or why_unknown(workload, *key, found.measured)
+            ):
                 proposal.kept[key] = reason
         for resource in (CPU, MEMORY):
             is_read = name in hpas and not proposal.grows(resource)
@@ -140,7 +151,9 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
     notices = [*found.notices, *caveats.side_effects(workloads, results)]
     steps = tuple(patch_of(workloads[name].controller, proposals[name].changes) for name in results)
     rows = [row for name, pod in results.items() for row in _rows(workloads[name], pod)]
-    return Resized(changed, pd.DataFrame(rows, columns=_COLUMNS), notices, steps, found.measured, _left(workloads, proposals))
+    return Resized(
+        changed, pd.DataFrame(rows, columns=_COLUMNS), notices, steps, found.measured, _left(workloads, proposals)
+    )
 
 
 def _kept_workloads(baseline: Baseline, exclude: Names) -> dict[str, str]:
@@ -203,7 +216,9 @@ def overcommitted(usage: pd.DataFrame) -> list[Notice]:
     return [Notice("overcommitted", message, len(names))]
 
 
-def _targeted(dump: Dump, workloads: Mapping[str, AdoptedWorkload], kind: str = _KIND) -> Iterator[tuple[ApiObject, str | None]]:
+def _targeted(
+    dump: Dump, workloads: Mapping[str, AdoptedWorkload], kind: str = _KIND
+) -> Iterator[tuple[ApiObject, str | None]]:
     """Yield each autoscaler of a kind with its workload."""
     names = {(item.controller.kind, item.controller.full_name): name for name, item in workloads.items()}
     for autoscaler in dump.of(kind):
