@@ -148,7 +148,7 @@ class CheapestNodesPlan(Plan):
 
         The columns are nodes (their number), those of `nodes` that describe a kind, and total_per_hour.
         """
-        nodes = self._new_nodes if self._has_commands else self._new_nodes[:0]
+        nodes = self._new_nodes if self._has_commands and not self.keeps_current else self._new_nodes[:0]
         keys = [name for name in _KIND_COLUMNS if name in nodes]
         kinds = nodes.groupby(keys)["price_per_hour"].agg(nodes="size", total_per_hour="sum").reset_index()
         return kinds[["nodes", *keys, "total_per_hour"]]
@@ -161,16 +161,18 @@ class CheapestNodesPlan(Plan):
         return self.cost_per_hour + (0.0 if self.spare is None else float(self.spare["price_per_hour"].sum()))
 
     def _steps(self) -> list[Step]:
-        if self._left_behind or self.keeps_current:
+        if self.keeps_current:
+            return self._resize_first()
+        if self._left_behind:
             return []
         nodes = counted(len(self._new_nodes), "node")
         return [
-            *self._resize_first(),
             Comment(
                 f"Create the {nodes} of the table, each with the labels and taints of the node that it is like. "
                 "The script waits for them. Its counts include the existing nodes that match."
             ),
             AwaitNodes(self.awaited),
+            *self._resize_first(),
             *migration_steps(self.drain_order or self.replaced, self.nodes_of_manual_moves),
             REMOVE_DRAINED,
         ]
@@ -186,9 +188,13 @@ class CheapestNodesPlan(Plan):
         return pd.concat([self.nodes, self.spare], ignore_index=True) if self._spare_count else self.nodes
 
     def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
+        if self.keeps_current:
+            return before
         return pd.concat([before[~before["like"].isin(self.replaced)], self._new_nodes], ignore_index=True)
 
     def _changes(self) -> list[Fact]:
+        if self.keeps_current:
+            return []
         facts = [*(Fact(line, is_optional=True) for line in self._costs()), *super()._changes()]
         if not self.group_names:  # The groups are then the instance types.
             return facts
@@ -200,7 +206,7 @@ class CheapestNodesPlan(Plan):
 
     def _plotted_usage(self) -> pd.DataFrame:
         before = self.usage[self.usage["when"] == "before"]
-        if self.drained_usage is None or not self._has_commands:
+        if self.drained_usage is None or self.keeps_current or not self._has_commands:
             return before
         return pd.concat([before, self.drained_usage])
 

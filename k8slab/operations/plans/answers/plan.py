@@ -355,10 +355,10 @@ class Plan(Answer):
         elif self.replayed is not None and self.replayed.harm:
             lines = ["The plan is not confirmed, so there are no commands.", self.replayed.verdict]
         else:
-            lines = [self._result() if self.resized is None else f"With the new requests: {self._result()}"]
+            lines = [self._result() if self.resized is None or self.resized.empty else f"With the new requests: {self._result()}"]
         lines += self._failures()
         if warning := next((notice for notice in self.unevaluated if notice.code == "prometheus-warning"), None):
-            lines.append(f"The plan is not confirmed, because of {shorten(warning.message, _MAX_QUOTED)}")
+            lines.append(f"The plan is not confirmed ({shorten(warning.message, _MAX_QUOTED)}).")
         elif self.unevaluated:
             lines.append("The plan is not confirmed, because a part of it was not evaluated.")
         return lines
@@ -494,4 +494,4 @@ class Plan(Answer):
         """Return the steps that set the new requests. A subclass puts them at the start of `_steps`."""
         if not self.resize_steps:
             return []
-        return [Comment("First set the new requests, and let the pods roll out."), *self.resize_steps]
+        return [Comment("Set the new requests, and let the pods roll out."), *self.resize_steps]

@@ -9,6 +9,7 @@ import numpy as np
 
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.answers import CheapestNodesPlan
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.new_nodes.node_caveats import price_caveats
 from k8slab.operations.plans.reserves import Reserves
@@ -56,6 +57,7 @@ def or_current_nodes(
         drain_order=(),
         by_hand=(),
         given_up=(),
+        disruptions=Disruptions(),
         orders=0,
         harm="",
         replayed=replayed,

@@ -133,11 +133,8 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
             ranges = [replace(item, max={}) for item in ranges]
         proposal = proposals[name] = _Proposal(pod, _recommended_pod(pod, autoscaler, ranges), {})
         for key in proposal.requests():
-            if (
-                reason := kept.get(name)
-                or why_unreachable(workload, *key)
-                or why_unknown(workload, *key, found.measured)
-            ):
+            reason = kept.get(name) or why_unreachable(workload, *key) or why_unknown(workload, *key, found.measured)
+            if reason:
                 proposal.kept[key] = reason
         for resource in (CPU, MEMORY):
             is_read = name in hpas and not proposal.grows(resource)
@@ -172,7 +169,7 @@ def _with_finished_rollouts(baseline: Baseline, proposals: Mapping[str, _Proposa
     workloads = running_workloads(baseline)
     # Cuts come first, and a failed rollout gets a second attempt at the end, because the others may make room for it.
     order = sorted(proposals, key=lambda name: proposals[name].grows(CPU) or proposals[name].grows(MEMORY))
-    retried = set()
+    retried: set[str] = set()
     while True:
         changes = {name: own for name in order if (own := proposals[name].changes)}
         old = {baseline.dump.get("Pod", pod.full_name) or pod: name for name in changes for pod in workloads[name].pods}
@@ -181,10 +178,9 @@ def _with_finished_rollouts(baseline: Baseline, proposals: Mapping[str, _Proposa
         failed = changed.failed_rollouts()
         if not failed:
             return changed
-        for name in failed:
-            if name in retried:
-                proposals[name].keep("no room for the rollout")
-            retried.add(name)
+        for name in failed & retried:
+            proposals[name].keep("no room for the rollout")
+        retried |= failed
         order.sort(key=lambda name: name in retried)
 
 

@@ -30,9 +30,10 @@ class ResizedInPlace(Baseline):
     def for_commands(self, order: int) -> Baseline:
         return replace(self._rolled_out, order=order, steady_states={}) if self.patched else self
 
-    def failed_rollouts(self) -> list[str]:
-        """Return the workloads whose rollout does not finish, or preempts a pod."""
-        return self._rolled_out.run()[1] if self.patched else []
+    def failed_rollouts(self) -> set[str]:
+        """Return the workloads whose rollout does not finish, or preempts a pod, in any order of placement."""
+        orders = self.order_count(len(self.old_pods)) if self.patched else 0
+        return {name for order in range(orders) for name in replace(self._rolled_out, order=order).run()[1]}
 
     @cached_property
     def _rolled_out(self) -> _RolledOut:
@@ -63,10 +64,11 @@ class _RolledOut(Baseline):
             for spec in self.specs:
                 owner = world.workloads.owner(spec.name)
                 old = world.workloads.spec(owner)
-                preemptions = world.sink.count("healing")
+                version = world.state.version
                 world.workloads.update(owner, spec, world.clock.now(), restart=True)
                 steady = settle_again(steady, bar)
-                if world.workloads.unfinished_rollout(owner) or world.sink.count("healing") > preemptions:
+                preempts = any(change.event_type == "NOMINATED" for change in world.state.changes(version))
+                if preempts or world.workloads.unfinished_rollout(owner):
                     failed.append(spec.name)
                     world.workloads.update(owner, old, world.clock.now())
                 bar.advance()
