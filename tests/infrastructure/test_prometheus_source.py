@@ -14,16 +14,17 @@ from k8slab.infrastructure import PrometheusSource
 
 
 @contextmanager
-def answering(*answers):
+def answering(*answers, header="Authorization"):
     """Yield the URL of a server that gives these (status, body) answers, and the authorization of each request."""
     authorizations = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
             status, body = answers[len(authorizations)]
-            authorizations.append(self.headers["Authorization"])
+            authorizations.append(self.headers[header])
             self.send_response(status)
             self.send_header("Location", "/moved")
+            self.send_header("Retry-After", "0")
             self.end_headers()
             self.wfile.write(body.encode())
 
@@ -50,6 +51,19 @@ def test_token_is_sent_but_does_not_follow_redirects():
     assert authorizations == ["Bearer hunter2", None]
 
 
+def test_overloaded_server_is_asked_again_with_the_same_headers():
+    with answering((429, ""), (503, ""), (302, ""), matrix([0, "1"]), header="X-Scope-OrgID") as (url, tenants):
+        assert PrometheusSource(url, headers={"X-Scope-OrgID": "shop"}).query_range("up", 0, 0).tolist() == [1]
+    assert tenants == ["shop", "shop", "shop", None]
+
+
+@pytest.mark.parametrize("headers", [{"A": "hunter2\nB: c"}, {"hunter2": ""}, {"authorization": "hunter2"}, "hunter2"])
+def test_invalid_header_is_not_quoted(headers):
+    with pytest.raises(InputError, match="header") as error:
+        PrometheusSource("http://localhost", token="secret", headers=headers)
+    assert "hunter2" not in str(error.value)
+
+
 def test_times_that_a_proxy_aligned_to_the_step_are_accepted():
     with answering(matrix([0, "1"], [120, "3"])) as (url, _):
         assert PrometheusSource(url).query_range("up", 10, 130).fillna(-1).tolist() == [1, -1, 3]
@@ -60,11 +74,12 @@ def test_times_that_a_proxy_aligned_to_the_step_are_accepted():
     [
         ((200, "<html>"), InputError, "did not answer with JSON"),
         ((503, '{"error": "query timed out"}'), StoreUnavailable, "failed with HTTP 503: query timed out"),
+        ((200, '{"isPartial": true}'), InputError, "incomplete"),
         ((502, "<html>"), StoreUnavailable, "failed with HTTP 502"),
     ],
 )
 def test_unusable_answer_is_explained(answer, error, message):
-    with answering(answer) as (url, _), pytest.raises(error, match=message):
+    with answering(*[answer] * 4) as (url, _), pytest.raises(error, match=message):
         PrometheusSource(url).query_range("up", "1h")
 
 

@@ -8,15 +8,19 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+import pandas as pd
 import pytest
 
 import k8slab
 from k8slab.simulation import InstanceCatalogue, InstanceType
+from tests.support.kubernetes.cluster_objects import manifest, pod_spec
 from tests.support.kubernetes.mixed_pools import PRIORITY_CLASSES, controller, pod_count, pool_objects, template
 from tests.support.kubernetes.random_changes import ZONE, node
 from tests.support.servers.control_plane import ControlPlane
 from tests.support.servers.kubelets import Kubelets
 from tests.support.servers.processes import program, wait_until
+from tests.support.servers.webhook import Webhook
+from tests.support.simulation import measured_usage
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::UserWarning")]
 POOLS = {"pool0": 30, "pool1": 34, "pool2": 38, "pool3": 44, "pool4": 50}
@@ -202,3 +206,41 @@ def test_order_of_the_nodes_decides_whether_a_drain_succeeds(tmp_path):
         kubelets.settle(1)
         assert sorted(running_nodes(kubelets)) == ["pool0-n3", "pool1-n2", "pool1-n3", "pool2-n2", "pool2-n3"]
         assert preempted_namespaces(server) == {"pool2"}
+
+
+def test_script_with_new_requests_an_operator_and_an_injected_sidecar_leaves_no_pod_pending(tmp_path):
+    """The database keeps its 3 times 3 cores, and the sidecars their 4 times 500m, so 13.5 cores need 4 nodes."""
+    workloads = {"db": ("StatefulSet", 3, "3"), "web": ("Deployment", 4, "2"), "bare": ("ReplicaSet", 2, "1")}
+    objects = [
+        manifest(kind, name, pod_spec(cpu), replicas=count) | {"apiVersion": "apps/v1"}
+        for name, (kind, count, cpu) in workloads.items()
+    ]
+    nodes = [measured_usage.node(f"node-{number}", "4") for number in range(8)]
+    proxy = measured_usage.container("proxy", {"cpu": "500m"})
+    with (
+        ControlPlane(tmp_path) as server,
+        Webhook(server, lambda _: [{"op": "add", "path": "/spec/containers/-", "value": proxy}]) as injector,
+    ):
+        kubelets = Kubelets(server)
+        rule = {"apiGroups": [""], "resources": ["pods"], "operations": ["CREATE"]}
+        server.create(injector.configuration("mesh", rule, objectSelector={"matchLabels": {"app": "web"}}))
+        probe = ["run", "probe", "--image=app", "--labels=app=web", "--dry-run=server", "-o", "json"]
+        wait_until(lambda: "proxy" in server.kubectl(*probe), "the webhook")
+        # A ConfigMap stands for the operator's custom resource.
+        owner = server.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "db"}})
+        reference = {"apiVersion": "v1", "kind": "ConfigMap", "name": "db", "uid": owner["metadata"]["uid"]}
+        objects[0]["metadata"]["ownerReferences"] = [reference | {"controller": True}]
+        create(server, *nodes, *objects)
+        wait_for_pods(kubelets, 9)
+        rows = [("db", "main", "300m"), ("web", "main", "500m"), ("web", "proxy", "10m"), ("bare", "main", "250m")]
+        usage = pd.DataFrame(rows, columns=["workload", "container", "cpu"])
+        plan = k8slab.ClusterWhatIf(dump_of(server), progress=False).consolidate(requests=usage)
+        assert plan.ok
+        assert len(plan.with_current_requests.drainable) < len(plan.drainable) <= 4
+        carry_out(plan, server)
+        wait_for_pods(kubelets, 9)
+        pods = server.list("Pod")
+        assert {pod["status"]["phase"] for pod in pods} == {"Running"}
+        assert set(running_nodes(kubelets)).isdisjoint(plan.drainable)
+        requests = [[item["resources"]["requests"]["cpu"] for item in pod["spec"]["containers"]] for pod in pods]
+        assert sorted(requests) == [["250m"]] * 2 + [["3"]] * 3 + [["500m", "500m"]] * 4

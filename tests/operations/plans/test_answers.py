@@ -68,10 +68,9 @@ def test_plan_with_an_unevaluated_part_is_not_confirmed():
     assert all("Unknown." in view for view in (str(plan), plan._repr_html_()))
 
 
-def test_new_requests_come_first_in_the_headline_and_the_commands():
+def test_new_requests_come_first_in_the_headline():
     plan = cheapest(resized=MOVES, with_current_requests=cheapest(nodes=NODES, cost_per_hour=2.0))
     assert plan.headline.startswith("With the new requests: Replacing")
-    assert plan.commands[0].startswith("# First set the new requests")
     assert plan.notes[-1] == f"With the current requests, the pods need 3 nodes for {money(2)}."
     assert list(plan.tables) == ["nodes", "unplaced", "limits", "moves", "usage", "resized", "node_groups", "to_create"]
     assert plan.to_dict()["with_current_requests"]["nodes"] == 3

@@ -274,10 +274,10 @@ def test_decimal_comma_or_unknown_usage_is_an_error(tmp_path, row, message):
 
 
 @pytest.mark.long
-def test_requests_that_outgrow_their_nodes_are_not_ok():
+def test_requests_that_outgrow_their_nodes_are_left_alone():
     plan = what_if(HALF_EMPTY).consolidate(requests=pd.DataFrame({"workload": ["web"], "cpu": [5]}))
-    assert not plan.ok
-    assert "exceed the capacity of 4 nodes" in said(plan)
+    assert (plan.patches, len(plan.drainable)) == ([], 2)
+    assert plan.left_alone[["cpu_milli", "reason"]].to_numpy().tolist() == [[5000, "no room for the rollout"]]
 
 
 @pytest.mark.mostly_long

@@ -5,11 +5,11 @@ import pytest
 
 import k8slab
 from k8slab.operations.plans.answers.overview import Fact, overview, paragraph
-from k8slab.operations.plans.commands.disruptions import rollout_outages
 from k8slab.operations.plans.commands.rehearsal import rehearse
 from k8slab.operations.plans.commands.steps import Drain
 from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.sizing.resizing import resized
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import budget, live_pod, node, pod_spec, running
 from tests.support.kubernetes.packed import job
@@ -128,15 +128,16 @@ DOWN = ["default/one", "default/recreate", "default/tight"]
 
 
 def test_rollout_has_an_outage_if_all_pods_may_be_unavailable():
-    steady = what_if(node("a"), node("b"), *ROLLOUTS)._baseline().steady_state()
-    assert sorted(rollout_outages(steady, ROLLED)) == DOWN
+    baseline = what_if(node("a"), node("b"), *ROLLOUTS)._baseline()
+    assert sorted(resized(baseline, pd.DataFrame({"workload": ROLLED, "cpu": "50m"})).baseline.outages()) == DOWN
 
 
 @pytest.mark.long
 def test_new_requests_state_the_outages_of_a_simulated_rollout(one_order):
     cluster = what_if(node("a"), node("b"), node("c"), live_pod("x", "a"), live_pod("y", "b"), *ROLLOUTS)
     plan = cluster.consolidate(requests=pd.DataFrame({"workload": ROLLED, "cpu": "50m"}))
-    assert (plan.drainable, plan.outages) == (["c"], DOWN)
+    # The rollout moves the only pod of surge to the empty node, which is then drained.
+    assert (plan.drainable, plan.outages) == (["c"], sorted([*DOWN, "default/surge"]))
     assert cluster.change(restart=ROLLED).outages == DOWN
 
 

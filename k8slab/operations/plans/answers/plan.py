@@ -355,7 +355,11 @@ class Plan(Answer):
         elif self.replayed is not None and self.replayed.harm:
             lines = ["The plan is not confirmed, so there are no commands.", self.replayed.verdict]
         else:
-            lines = [self._result() if self.resized is None or self.resized.empty else f"With the new requests: {self._result()}"]
+            lines = [
+                self._result()
+                if self.resized is None or self.resized.empty
+                else f"With the new requests: {self._result()}"
+            ]
         lines += self._failures()
         if warning := next((notice for notice in self.unevaluated if notice.code == "prometheus-warning"), None):
             lines.append(f"The plan is not confirmed ({shorten(warning.message, _MAX_QUOTED)}).")
@@ -393,7 +397,7 @@ class Plan(Answer):
 
     def _new_requests(self) -> list[Fact]:
         """Return the facts about the workloads that get other requests, if there are any."""
-        if self.resized is None:
+        if self.resized is None or self.resized.empty:
             return []
         count = self.resized["workload"].nunique()
         facts = [Fact(f"The requests of {counted(count, 'workload')} change.")]

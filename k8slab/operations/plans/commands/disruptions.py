@@ -80,21 +80,3 @@ def _unguarded(before: SteadyState, pods: Sequence[Pod], drained: Collection[str
 
     emptied = [name for name, members in ready.items() if all(pod.node in drained for pod in members)]
     return frozenset(name for name in emptied if not is_guarded(ready[name]))
-
-
-def rollout_outages(steady: SteadyState, names: Iterable[str]) -> frozenset[str]:
-    """Return those of some workloads whose rollout stops all their pods before a new one is ready."""
-    workloads = steady.world.workloads
-    state = steady.world.state
-    owners = state.pod_owner[(state.pod_node >= 0) & (state.pod_owner >= 0)]
-    running = np.bincount(owners, minlength=len(workloads.names))
-    found = []
-    for owner in workloads.find_all(names):
-        spec = workloads.spec(owner)
-        desired = int(running[owner]) if spec.kind == "DaemonSet" else workloads.replicas(owner)
-        _, unavailable = spec.strategy.limits(spec.kind, desired)
-        if spec.kind == "StatefulSet":
-            unavailable = max(unavailable, 1)  # It never surges.
-        if running[owner] and (spec.strategy.type == "Recreate" or unavailable >= desired):
-            found.append(spec.name)
-    return frozenset(found)

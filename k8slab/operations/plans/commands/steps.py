@@ -99,7 +99,7 @@ class Patch:
         return [patch, *waiting]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
-        """The simulated cluster has the new requests from the start."""
+        """The simulated cluster starts after the rollouts; see `Baseline.for_commands`."""
 
 
 @dataclass(frozen=True)

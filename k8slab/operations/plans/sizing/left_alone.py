@@ -49,7 +49,7 @@ def why_unreachable(workload: AdoptedWorkload, container: str, resource: str) ->
         return "owned by a controller"
     strategy = controller.spec.inside("updateStrategy")
     is_held = controller.spec.flag("paused") or strategy.inside("rollingUpdate").get("partition")
-    if controller.kind not in ROLLING_KINDS or strategy.text("type") == "OnDelete" or is_held:
+    if controller.kind not in (*ROLLING_KINDS, "ReplicaSet") or strategy.text("type") == "OnDelete" or is_held:
         return "no automatic rollout"
     template = resources_by_container(template_pod(controller))
     if container not in template:

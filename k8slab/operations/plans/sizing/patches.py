@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Any, Final
 
@@ -11,6 +11,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
 from k8slab.domain.resources import CPU
+from k8slab.operations.plans.commands.shell import command, quoted
 from k8slab.operations.plans.commands.steps import Patch
 from k8slab.operations.plans.sizing.rule import RESOURCES
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS
@@ -24,7 +25,23 @@ Targets = dict[str, dict[str, Fraction]]
 Changes = dict[str, dict[str, dict[str, str]]]
 
 
-def patch_of(controller: ApiObject, changes: Changes) -> Patch:
+@dataclass(frozen=True)
+class ReplicaSetPatch(Patch):
+    """A ReplicaSet has no rollouts, so the script replaces its pods one at a time."""
+
+    pods: tuple[str, ...]
+
+    def lines(self) -> list[str]:
+        metadata = self.patch["metadata"]
+        options = quoted(["-n", metadata["namespace"], "--timeout=30m"])
+        ready = quoted([f"replicaset/{metadata['name']}", f"--for=jsonpath={{.status.readyReplicas}}={len(self.pods)}"])
+        lines = super().lines()
+        for pod in quoted(self.pods):
+            lines += [command("kubectl delete pod", pod, *options), command("kubectl wait", *ready, *options)]
+        return lines
+
+
+def patch_of(controller: ApiObject, pods: list[ApiObject], changes: Changes) -> Patch:
     """Return the step that makes these changes to a controller's template."""
     template = controller.spec.inside("template", "spec")
     spec = {}
@@ -33,8 +50,12 @@ def patch_of(controller: ApiObject, changes: Changes) -> Patch:
         if names:
             spec[key] = [{"name": name, "resources": changes[name]} for name in names]
     metadata = {"name": controller.name, "namespace": controller.namespace}
-    patch = {"apiVersion": "apps/v1", "kind": controller.kind, "metadata": metadata}
-    return Patch({**patch, "spec": {"template": {"spec": spec}}}, waits=True)
+    patch: dict[str, Any] = {"apiVersion": "apps/v1", "kind": controller.kind, "metadata": metadata}
+    patch["spec"] = {"template": {"spec": spec}}
+    if controller.kind == "ReplicaSet":
+        active = tuple(pod.name for pod in pods if not pod.metadata.get("deletionTimestamp"))
+        return ReplicaSetPatch(patch, waits=False, pods=active)
+    return Patch(patch, waits=True)
 
 
 def patched_pod(pod: ApiObject, changes: Changes) -> ApiObject:

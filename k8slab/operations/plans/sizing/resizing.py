@@ -67,7 +67,7 @@ class Resized(NamedTuple):
     left_alone : the frame of that name of a plan
     """
 
-    baseline: Baseline
+    baseline: ResizedInPlace
     frame: pd.DataFrame
     notices: list[Notice]
     steps: tuple[Step, ...]
@@ -118,7 +118,7 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
     uses_vpa = isinstance(requests, str) and requests == VPA
     if uses_vpa and rule != SizingRule.of():
         raise InputError("percentile, margin and floor apply to usage, and not to the recommendations of a VPA")
-    kept = _kept_workloads(baseline, exclude)
+    kept = _kept_workloads(baseline, exclude, uses_vpa=uses_vpa)
     found = _from_vpa(baseline.dump, workloads) if uses_vpa else _from_usage(baseline, requests, rule)
     hpas = {name: as_version_2(hpa) for hpa, name in _targeted(baseline.dump, workloads, _HPA) if name}
     # Without measurements, the status of each HPA gives the load.
@@ -146,20 +146,22 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
     results = {name: proposals[name].result for name in changed.patched}
     found.measured.unevaluated += caveats.container_metrics(hpas, results)
     notices = [*found.notices, *caveats.side_effects(workloads, results)]
-    steps = tuple(patch_of(workloads[name].controller, proposals[name].changes) for name in results)
+    steps = tuple(
+        patch_of(workloads[name].controller, workloads[name].pods, proposals[name].changes) for name in results
+    )
     rows = [row for name, pod in results.items() for row in _rows(workloads[name], pod)]
     return Resized(
         changed, pd.DataFrame(rows, columns=_COLUMNS), notices, steps, found.measured, _left(workloads, proposals)
     )
 
 
-def _kept_workloads(baseline: Baseline, exclude: Names) -> dict[str, str]:
+def _kept_workloads(baseline: Baseline, exclude: Names, *, uses_vpa: bool) -> dict[str, str]:
     """Return the workloads that keep all their requests, each with the reason."""
     workloads = baseline.adoption.workloads_by_name
     cluster = Settled(baseline, move_local_data=True)
     kept = {cluster.subject(item.pod): "disruption budget" for item in cluster.blockers if item.cause in _NO_EVICTION}
     for autoscaler, name in _targeted(baseline.dump, workloads):
-        if name and not only_recommends(autoscaler):
+        if name and not uses_vpa and not only_recommends(autoscaler):
             kept[name] = "set by a VPA"
     return kept | dict.fromkeys(excluded(exclude, workloads), "excluded")
 

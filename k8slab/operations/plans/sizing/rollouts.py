@@ -35,10 +35,25 @@ class ResizedInPlace(Baseline):
         orders = self.order_count(len(self.old_pods)) if self.patched else 0
         return {name for order in range(orders) for name in replace(self._rolled_out, order=order).run()[1]}
 
+    def outages(self) -> frozenset[str]:
+        """Return the workloads that have no ready pod at some time of their rollout."""
+        world = self.for_commands(0).steady_state().world
+        statuses = {
+            name: world.workloads.status(world.workloads.owner(name), world.clock.now()) for name in self.patched
+        }
+        return frozenset(name for name, status in statuses.items() if not status.min_ready)
+
     @cached_property
     def _rolled_out(self) -> _RolledOut:
         workloads = self.steady_state().world.workloads
-        specs = [workloads.spec(workloads.owner(name)) for name in self.patched]
+        specs = []
+        for name in self.patched:
+            spec = workloads.spec(workloads.owner(name))
+            if self.adoption.workloads_by_name[name].controller.kind == "ReplicaSet":  # See `ReplicaSetPatch`.
+                spec = replace(
+                    spec, strategy=replace(spec.strategy, type="RollingUpdate", max_surge=0, max_unavailable=1)
+                )
+            specs.append(spec)
         return _RolledOut(**with_pods(self, self.old_pods), specs=specs)
 
 

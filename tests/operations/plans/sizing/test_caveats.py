@@ -33,12 +33,6 @@ def test_limits_that_a_vpa_lowers_are_named():
     assert codes([*deployment("web", containers=[container(limits=WHOLE)]), vpa], "vpa") == ({"lower-limits"}, set())
 
 
-def test_requests_of_a_whole_pod_are_named():
-    objects = deployment("web")
-    objects[-1]["spec"]["resources"] = {"requests": WHOLE}
-    assert codes(objects, HALF) == ({"pod-level-requests"}, set())
-
-
 def test_partial_reply_is_named():
     partial = reply(series([0.1, 0.2], pod=POD)) | {"warnings": ["partial response"]}
     assert codes(deployment("web", ["ash", "ash"]), {"cpu": partial})[0] == {"partial-usage", "prometheus-warning"}

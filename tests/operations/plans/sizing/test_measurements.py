@@ -118,9 +118,9 @@ def test_what_no_patch_changes_is_left_to_the_operator():
     usage = pd.DataFrame({"workload": ["web", "db", "report"], "cpu": "200m"})
     result = resized(baseline_of(*web, *held, *running("Job", "report", ["ash"])), usage)
     lines = script(result.steps)[1:]
-    assert [line.split()[1] for line in lines] == ["patch", "rollout", "Set", "patch", "Replace", "Set"]
+    assert [line.split()[1] for line in lines] == ["patch", "rollout"]
     assert "istio-proxy" not in lines[0]
-    assert result.notices[-1].message.startswith("A patch alone does not change the requests of 3 workloads")
+    assert result.left_alone["reason"].tolist() == ["injected container", *["no automatic rollout"] * 2]
 
 
 def test_rule_does_not_apply_to_a_vpa_or_without_requests(baseline):

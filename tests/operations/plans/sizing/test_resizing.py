@@ -74,13 +74,14 @@ def test_units_of_headings_apply_and_skipped_columns_and_empty_rows_are_named(ba
 def test_new_requests_meet_limit_ranges(source, limits, cpu_milli, is_rejected):
     status = {"recommendation": {"containerRecommendations": [{"containerName": "main", "target": {"cpu": "3"}}]}}
     autoscaler = api_object("VerticalPodAutoscaler", status=status, targetRef={"kind": "StatefulSet", "name": "db"})
+    autoscaler.content["spec"]["updatePolicy"] = {"updateMode": "Auto" if source == "vpa" else "Off"}
     limit_range = api_object("LimitRange", limits=[{"type": "Container", **limits}])
     pod = pod_spec("2", {"cpu": "8"}) if source == "vpa" else pod_spec("1", {"cpu": "4"})
     objects = [node("a"), *running("StatefulSet", "db", "a", pod), autoscaler.content, limit_range.content]
     requests = source if source == "vpa" else pd.DataFrame({"workload": ["db"], "cpu": [source]})
     result = resized(k8slab.ClusterWhatIf(objects, progress=False)._baseline(), requests)
-    assert result.frame["cpu_milli"].tolist() == [cpu_milli]
-    assert any(notice.code == "rejected-requests" for notice in result.notices) == is_rejected
+    assert (result.left_alone if is_rejected else result.frame)["cpu_milli"].tolist() == [cpu_milli]
+    assert result.left_alone["reason"].tolist() == ["rejected by admission"] * is_rejected
 
 
 def test_node_is_overcommitted_only_beyond_its_capacity_after_the_plan():

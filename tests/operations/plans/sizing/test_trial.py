@@ -67,11 +67,11 @@ def test_recommendation_of_a_vpa_is_tested_with_the_load_in_the_status_of_the_hp
     assert (len(kept), replay.summary["peak_replicas"]) == (1, 12)
 
 
-def test_cut_in_memory_raises_the_utilization_of_an_hpa_for_memory():
+def test_hpa_for_memory_keeps_its_replicas_because_memory_is_not_cut():
     scaler = autoscaler("cart", 6, 9, target=80, current=None)
     scaler["spec"]["metrics"][0]["resource"]["name"] = "memory"
     _, replay = tried(shop(scaler), ONE_CORE.assign(memory="1Gi"), [])
-    assert (replay.summary["old_peak_replicas"], replay.summary["peak_replicas"]) == (6, 9)
+    assert (replay.summary["old_peak_replicas"], replay.summary["peak_replicas"]) == (6, 6)
 
 
 def test_memory_peak_outside_the_busiest_day_keeps_its_nodes():
@@ -110,6 +110,7 @@ def test_command_does_not_confirm_a_cut_that_waits_even_with_all_nodes(tmp_path,
     """The HPA wants 6 pods, and their 8Gi of memory leave room for 4."""
     monkeypatch.chdir(tmp_path)
     objects = shop(autoscaler("cart", 2, 20, target=35), hosts=HOSTS[:2])
+    objects[2]["spec"]["strategy"] = {"rollingUpdate": {"maxUnavailable": 1}}
     cpu = reply(*(series([0.1, 1, 1, 0.1, 0.1], pod=f"cart-5c8d7-bcdf{number}") for number in (4, 5)))
     (tmp_path / "dump.json").write_text(json.dumps({"kind": "List", "items": objects}))
     (tmp_path / "cpu.json").write_text(json.dumps(cpu))
