@@ -223,7 +223,7 @@ def test_script_with_new_requests_an_operator_and_an_injected_sidecar_leaves_no_
     ):
         kubelets = Kubelets(server)
         rule = {"apiGroups": [""], "resources": ["pods"], "operations": ["CREATE"]}
-        server.create(injector.configuration("mesh", rule, objectSelector={"matchLabels": {"app": "web"}}))
+        create(server, injector.configuration("mesh", rule, objectSelector={"matchLabels": {"app": "web"}}))
         probe = ["run", "probe", "--image=app", "--labels=app=web", "--dry-run=server", "-o", "json"]
         wait_until(lambda: "proxy" in server.kubectl(*probe), "the webhook")
         # A ConfigMap stands for the operator's custom resource.

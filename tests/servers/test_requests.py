@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::UserWarni
 def test_one_command_goes_from_prometheus_to_tested_requests(tmp_path):
     hosts = ["ash", "elm"]
     objects = [*(node(name, "1") for name in hosts), *deployment("cart", hosts)]
+    objects[2]["spec"]["strategy"] = {"rollingUpdate": {"maxUnavailable": 1}}  # The nodes have no room for a surge.
     (tmp_path / "dump.json").write_text(json.dumps({"kind": "List", "items": objects}))
     times_s = int(time.time()) + np.arange(-8 * 86_400, 0, 60)
     with Prometheus(tmp_path) as server:

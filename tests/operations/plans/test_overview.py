@@ -129,7 +129,10 @@ DOWN = ["default/one", "default/recreate", "default/tight"]
 
 def test_rollout_has_an_outage_if_all_pods_may_be_unavailable():
     baseline = what_if(node("a"), node("b"), *ROLLOUTS)._baseline()
-    assert sorted(resized(baseline, pd.DataFrame({"workload": ROLLED, "cpu": "50m"})).baseline.outages()) == DOWN
+    assert (
+        sorted(resized(baseline, pd.DataFrame({"workload": ROLLED, "cpu": "50m"})).baseline.disruptions().outages)
+        == DOWN
+    )
 
 
 @pytest.mark.long

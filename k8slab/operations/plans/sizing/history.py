@@ -37,7 +37,7 @@ def measured_share(series: Sequence[Series], measured: Measurements) -> float:
 
 
 def _running(pods: Sequence[Ints], resource: str, measured: Measurements, *, ends: bool) -> Ints:
-    """Return how many pods run at each of `measured.times_ns`, from their sample times. `ends` stops each at its last."""
+    """Count the pods that run at each of `measured.times_ns`, from their samples. `ends` stops each at its last."""
     counts = np.zeros(len(measured.times_ns), dtype=np.int64)
     for at_ns in filter(len, pods):
         expiry_ns = measured.sampling[resource].expiry_ns(at_ns, is_replaced=ends)

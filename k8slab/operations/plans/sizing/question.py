@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 from k8slab.operations.plans.answers import Plan
-from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.sizing.resizing import overcommitted, resized
 from k8slab.operations.plans.sizing.rule import SizingRule
 from k8slab.operations.plans.sizing.trial import Trial
@@ -40,6 +39,6 @@ def plan_with_requests(
         left_alone=other.left_alone,
         given_up=(*found.given_up, *(notice for notice in other.notices if notice.code == "qos-class")),
         resize_steps=other.steps,
-        disruptions=found.disruptions | Disruptions(outages=other.baseline.outages()),
+        disruptions=found.disruptions | other.baseline.disruptions(),
         with_current_requests=None if current is None or current.interrupted else current,
     )

@@ -14,6 +14,7 @@ from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.experiments.progress import progress_bar
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.operations.what_if.steady_state import SteadyState, settle_again
@@ -35,13 +36,16 @@ class ResizedInPlace(Baseline):
         orders = self.order_count(len(self.old_pods)) if self.patched else 0
         return {name for order in range(orders) for name in replace(self._rolled_out, order=order).run()[1]}
 
-    def outages(self) -> frozenset[str]:
-        """Return the workloads that have no ready pod at some time of their rollout."""
+    def disruptions(self) -> Disruptions:
+        """Return the workloads that have no ready pod at some time of their rollout, and those that lose data."""
         world = self.for_commands(0).steady_state().world
-        statuses = {
-            name: world.workloads.status(world.workloads.owner(name), world.clock.now()) for name in self.patched
-        }
-        return frozenset(name for name, status in statuses.items() if not status.min_ready)
+        workloads = world.workloads
+        down = [
+            name for name in self.patched if not workloads.status(workloads.owner(name), world.clock.now()).min_ready
+        ]
+        volumes = {name: self.adoption.workloads_by_name[name].pods[0].spec.items("volumes") for name in self.patched}
+        emptied = [name for name, own in volumes.items() if any("emptyDir" in item.content for item in own)]
+        return Disruptions(outages=frozenset(down), local_data=frozenset(emptied))
 
     @cached_property
     def _rolled_out(self) -> _RolledOut:

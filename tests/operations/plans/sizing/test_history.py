@@ -55,7 +55,9 @@ def test_replacement_does_not_count_beside_the_pod_that_it_replaces():
 
 def test_stand_ins_add_only_the_pods_that_the_dump_lacks():
     job = running("Job", "report-29833445", "c", namespace="shop")
-    job[0]["metadata"]["ownerReferences"] = [{"kind": "CronJob", "name": "report", "controller": True}]
+    job[0]["metadata"]["ownerReferences"] = [
+        {"apiVersion": "batch/v1", "kind": "CronJob", "name": "report", "controller": True}
+    ]
     job[1]["metadata"]["name"] = "report-29833445-bcdf4"
     runs = [series([1], 1, pod=RUN), series([1, 1], 1, pod=RUN[:-1] + "q"), series([1], 7, pod="report-29833445-bcdf4")]
     found = counts([REPORT, *job], [*STEADY, *runs, series([0.3], 3, pod="runner")])

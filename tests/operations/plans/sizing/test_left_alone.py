@@ -76,9 +76,12 @@ def test_rollout_comes_after_the_cut_that_makes_room_for_it():
 
 
 def test_pods_of_a_replica_set_are_replaced_by_the_script():
-    result = result_of(running("ReplicaSet", "db", ["ash"], replicas=1))
+    result = result_of(
+        running("ReplicaSet", "db", ["ash"], pod_spec(volumes=[{"name": "tmp", "emptyDir": {}}]), replicas=1)
+    )
     assert [line.split()[1] for line in result.steps[0].lines()] == ["patch", "delete", "wait"]
-    assert result.baseline.outages() == {"default/db"}
+    disruptions = result.baseline.disruptions()
+    assert disruptions.outages == disruptions.local_data == {"default/db"}
 
 
 @pytest.mark.parametrize(("steps", "is_short"), [([18, 19], True), ([0], True), ([0, 1, 19], True), (range(4), False)])
