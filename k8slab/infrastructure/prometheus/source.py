@@ -6,7 +6,6 @@ import json
 import os
 import re
 import ssl
-import time
 import urllib.error
 import urllib.request
 from base64 import b64encode
@@ -248,6 +247,7 @@ class PrometheusSource:
 
     def _open(self, request: urllib.request.Request) -> Any:
         """Send a request, and repeat it while the server is overloaded."""
+        clock = WallClock()
         for pause_s in _PAUSES_S:
             try:
                 return self._opener.open(request, timeout=self._timeout_s)
@@ -256,7 +256,8 @@ class PrometheusSource:
                     raise
                 error.close()
                 asked = error.headers.get("Retry-After", "")
-                time.sleep(min(int(asked) if asked.isdecimal() else pause_s, self._timeout_s))
+                wait_s = min(int(asked) if asked.isdecimal() else pause_s, self._timeout_s)
+                clock.sleep_until(clock.now() + duration_ns(wait_s))
         return self._opener.open(request, timeout=self._timeout_s)
 
     def _explain(self, error: urllib.error.HTTPError, query: str) -> Exception:
