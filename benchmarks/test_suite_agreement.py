@@ -16,7 +16,8 @@ from scipy.stats import kendalltau
 
 import k8slab
 from benchmarks.measuring import data_path, report
-from benchmarks.sizes import check_answer, sized
+from benchmarks.sizes import assert_full_size, check_answer, sized
+from k8slab.analysis.suites.text import AGREEMENT
 from k8slab.datasets.suites.families import OpenbShapes
 from k8slab.experiments.suites.queues import SUITE_QUEUES
 
@@ -80,6 +81,8 @@ def test_queue_suites_against_logs() -> None:
             report(f"{name}, {len(queues)} queues", f"tau {tau(values[queues], real):.2f}; by log {each}")
         pairs = sorted(tau(logs[first][queues], logs[second]) for first, second in combinations(logs, 2))
         report(f"Two logs, {len(queues)} queues", ", ".join(f"{value:.2f}" for value in pairs))
+    for name, values in scores.items():
+        assert_full_size(round(tau(values[list(SUITE_QUEUES)], real), 2) == AGREEMENT[name][1])
 
 
 def without_gpus(cluster: k8slab.Cluster, workload: k8slab.Workload) -> tuple[k8slab.Cluster, k8slab.Workload]:
@@ -108,3 +111,4 @@ def test_placement_suite_against_openb(name: str) -> None:
     report(name, ranking(scores, higher_is_better=True))
     report("openb", ranking(real, higher_is_better=True))
     report(f"{name}, {len(scores)} policies", f"tau {tau(scores, real):.2f}")
+    assert_full_size(round(tau(scores, real), 2) == AGREEMENT[name][1])

@@ -94,7 +94,7 @@ def test_order_needs_a_small_p_value_and_a_smaller_one_with_drift(shift, p_value
     ("waits", "drifts", "expected"),
     [
         ([1, 9] * 10, False, None),
-        ([1, 9] * 10, True, "spread"),
+        ([1, 9] * 10, True, None),
         ([1, 9] * 9, False, "spread"),
         ([1.1, 9] * 10, False, "spread"),
         ([1, 8] * 9 + [1, 10], False, "spread"),
@@ -192,3 +192,31 @@ def test_median_of_zero_is_not_recommended():
     assert result.summary["wait_p50"].tolist() == [0, 0]
     assert result.caution().startswith("Unreliable intervals")
     assert "median" not in result.caution()
+
+
+@pytest.mark.long
+def test_unanimous_order_stands_although_a_job_array_looks_like_a_drift():
+    random = np.random.default_rng(0)
+    submit = (np.sort(np.append(random.random(400) * 30, np.full(150, 22.5))) * DAY).round()
+    jobs = pd.DataFrame({"submit": submit, "duration": random.lognormal(7, 1.1, 550).round() + 1, "processors": 1})
+    with warnings.catch_warnings(action="ignore"):
+        result = k8slab.replay(load_trace(jobs), queues=["fcfs", "sjf"], processors=1, resample=20, workers=1)
+    assert "drift" in result.doubts("wait_p95").values()
+    assert result.ranking()[["lower", "doubt"]].to_numpy().tolist() == [[20, ""]]
+
+
+@pytest.mark.long
+def test_samples_do_not_repeat_a_notice_of_the_trace():
+    jobs = pd.DataFrame({"job": list("abcdefghijkl"), "submit": np.arange(12) * DAY / 2, "duration": 100})
+    trace = load_trace(jobs.assign(processors=[9, 1, 1, 1] * 3))
+    with pytest.warns(k8slab.errors.InputWarning) as caught:
+        result = k8slab.replay(trace, queues=["fcfs", "easy"], processors=8, resample=4, workers=1)
+    (notice,) = [notice for notice in result.notices if notice.code == "too-large"]
+    assert notice.message.endswith("a, e, i.")
+    assert [str(warning.message) for warning in caught if "too small" in str(warning.message)] == [notice.message]
+    assert result.to_latex().count("too small") == 1
+
+
+@pytest.mark.parametrize("metric", ["cpu_utilization", "nvidia.com/gpu_utilization", "useful_work_percent"])
+def test_interval_of_a_share_ends_at_100_percent(metric):
+    assert compared({"a": WAITS}, **{metric: 90 + 9 * NOISE}).trials.intervals(metric)["high"].tolist() == [100]

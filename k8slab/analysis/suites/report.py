@@ -20,11 +20,12 @@ def render(result: SuiteComparison, contestants: str, lead: tuple[Draw, str]) ->
     means = embed_plot(plots.iqm, 1.4 + 0.3 * len(result.policies), "The interquartile mean of each policy")
     leads = embed_plot(partial(plots.leads, subject), 1.8 + 0.22 * len(result.inputs), "The lead on each input")
     table, note = result._summary_table()
+    tie = "zero" if result._exact.all() else "zero or not significant"
     sections = [
         section("Results", note, figures=[means], table=table),
         section(
             f"{subject} on each input",
-            "A tie is a difference that is zero or not significant. The worst input is first in the table.",
+            f"A tie is a difference that is {tie}. The worst input is first in the table.",
             figures=[leads],
             table=text.input_table(result, subject),
         ),

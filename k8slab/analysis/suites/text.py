@@ -20,7 +20,20 @@ _MAX_WORDS: Final = 80
 _FAILED_RUNS: Final = (
     "A run that left out more pods or jobs than another policy, or had no finite value, counted as the worst."
 )
+_TESTED: Final = (
+    "It won or lost if the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave p ≤ 0.05, "
+    "for a loss after Bonferroni's correction for the number of other policies. There was no correction across inputs."
+)
+_UNTESTED: Final = "Differences that the seed does not affect were not tested, and won or lost whatever their size."
 _PARTS: Final = {"report": "the reporting part of ", "tune": "the tuning part of ", "all": "both parts of "}
+# The real data of each suite, and Kendall's tau of the two rankings. benchmarks/test_suite_agreement.py checks them.
+AGREEMENT: Final = {
+    "gpu-v1": ("openb", 0.18),
+    "packing-v1": ("openb", 0.78),
+    "queues-v1": ("real logs", -0.07),
+    "queues-v2": ("real logs", 0.87),
+}
+_SIMILAR_TAU: Final = 0.7
 
 
 def number(value: float, *, signed: bool = False) -> str:
@@ -128,10 +141,25 @@ def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) 
         extras = []
     if not cautions:
         extras.append(_worst_sentence(result))
+    cautions.insert(0, _realism_sentence(result))
     for sentence in extras:
         if len(paragraph(wins, *figures, sentence, *cautions).split()) <= _MAX_WORDS:
             figures.append(sentence)
     return paragraph(wins, *figures, *cautions)
+
+
+def _realism_sentence(result: SuiteComparison) -> str:
+    """Give the utilization of windows, or the agreement of a built-in suite with real data on its own metric."""
+    rows = result.by_input(result.subject)
+    if "busy_percent" in rows and rows["busy_percent"].notna().any():
+        ends = dict.fromkeys(f"{percent:.0f}" for percent in rows["busy_percent"].agg(["min", "max"]))
+        return f"Under {result.subject}, utilization was {' to '.join(ends)} %."
+    suite = result.manifest()["suite"]
+    if not suite["generated"] or suite.get("other_metric") or suite["name"] not in AGREEMENT:
+        return ""
+    data, tau = AGREEMENT[suite["name"]]
+    agreement = "well" if tau >= _SIMILAR_TAU else "poorly"
+    return f"The suite agrees {agreement} with {data} (Kendall's tau {number(tau)})."
 
 
 def _ratio_sentence(heading: str, own: Any, others: Sequence[Any]) -> str:
@@ -222,7 +250,10 @@ def input_table(result: SuiteComparison, policy: str) -> TextTable:
         ]
         for row in _worst_first(result, policy)
     ]
-    return TextTable(rows, columns=["input", "mean", "best other policy", "its mean", "lead (95 % CI)", "outcome"])
+    table = TextTable(rows, columns=["input", "mean", "best other policy", "its mean", "lead (95 % CI)", "outcome"])
+    if "busy_percent" in result.by_input():
+        table["utilization (%)"] = [f"{row.busy_percent:.0f}" for row in _worst_first(result, policy)]
+    return table
 
 
 def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Sequence[str] = ()) -> str:
@@ -250,11 +281,11 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
         "best mean.",
         "Where a mean was 0, all means on that input were first increased by 1." if has_zero else "",
         f"No job waited in {joined(result.inputs_without_waits)}." if result.inputs_without_waits else "",
-        "On each input, a policy was paired by seed with the other policy that had the best mean. It won or lost if "
-        "the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave p ≤ 0.05, for a loss "
-        "after Bonferroni's correction for the number of other policies. There was no correction across inputs.",
-        "Differences that the seed does not affect were not tested." if result.frame["exact"].any() else "",
+        "On each input, a policy was paired by seed with the other policy that had the best mean.",
+        _TESTED if len(result.seeds) > 1 and not result._exact.all() else "",
+        _UNTESTED if result._exact.any() else "",
         _FAILED_RUNS if result.frame["failed"].any() else "",
+        _realism_sentence(result),
         checksum_sentence(manifest),
         data_sentences(sources),
     )

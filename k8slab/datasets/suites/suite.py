@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal, Protocol
@@ -45,6 +46,8 @@ class SuiteInput:
     options : further arguments of `compare` or `replay`
     notices : the warnings from reading the input's files
     log     : the name of the log, if the input is one of its windows
+    speedup : the factor by which the submit times of such a window were divided
+    max_warmup_s : the longest warm-up that leaves two windows of the log
     """
 
     part: str
@@ -52,6 +55,8 @@ class SuiteInput:
     options: Mapping[str, Any] = field(default_factory=dict)
     notices: Sequence[Notice] = ()
     log: str | None = None
+    speedup: float = 1.0
+    max_warmup_s: float = math.inf
 
     @property
     def is_generated(self) -> bool:

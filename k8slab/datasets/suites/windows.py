@@ -71,7 +71,9 @@ def window_suite(
     part : str, default "report"
         "report", "tune", "all", or the name of one log or window.
     warmup : str or float, default 0
-        The jobs of this period before each window fill the machine, and are left out of the metrics.
+        The jobs of this period before each window fill the machine, and are left out of the metrics. They count
+        toward `load`. Without them, a window starts on an empty machine. `replay` warns if a log's windows reach less
+        than 80 % of their load, and proposes a warm-up.
     cluster : Cluster, optional
         The nodes for all logs. By default, all windows of a log run on that log's pool; see `Trace.pool`.
     processors, gpus : int, optional
@@ -227,11 +229,14 @@ class Windowing:
         # All windows share one description, so that the methods paragraph gives it once.
         changes = (*log.trace.card.changes, *self._changes(log, list(windows.values()), capacity, tuning_count))
         card = replace(log.trace.card, notices=(), changes=changes)
+        max_warmup_s = float(np.ptp(log.trace.jobs["submit_s"])) - 2 * self.length_ns / SECOND_NS
         inputs = {}
         for position, (number, trace) in enumerate(windows.items()):
             part = log.part or (TUNE if position < tuning_count else REPORT)
             source = log.cluster, replace(trace, card=card)
-            inputs[f"{log.name}{SEPARATOR}{number}"] = SuiteInput(part, source, options, list(notices), log.name)
+            inputs[f"{log.name}{SEPARATOR}{number}"] = SuiteInput(
+                part, source, options, list(notices), log.name, trace.load_factor / log.trace.load_factor, max_warmup_s
+            )
         return inputs
 
     def _windows(self, log: SourceLog, capacity: Mapping[str, float]) -> tuple[dict[int, Trace], list[int]]:

@@ -43,6 +43,8 @@ _MAX_PLAUSIBLE_KIB: Final = 256 * 2**20
 _PARTIAL_STATUSES: Final = (2, 3, 4)
 _HEADER_FIELD: Final = re.compile(r"\s*;\s*(\w+)\s*:\s*(\S.*)")
 _REMEDY: Final = 'Correct the line, or start it with ";" to skip it. For other columns, use --format table.'
+# The name, the address or the maintainer of the archive. Anyone can write a log in its format.
+_ARCHIVE: Final = re.compile(r"parallel workloads? archive|cs\.huji\.ac\.il/labs/parallel/workload(?!/swf)|feit@cs")
 _CITATION: Final = (
     "Feitelson, Tsafrir, Krakov: Experience with using the Parallel Workloads Archive. "
     "Journal of Parallel and Distributed Computing, 2014."
@@ -101,7 +103,7 @@ def swf_usage(content: bytes, file: str) -> pd.DataFrame:
 class _Log(NamedTuple):
     """A parsed log.
 
-    header      : the header fields by lowercase name
+    header      : the header fields by lowercase name, and "archive citation" if a comment names the archive
     fields      : float64[rows, 18]  the fields of each job
     rows        : the line of each job, and the notices so far
     is_standard : False if the log has a row of headings or further fields
@@ -134,8 +136,11 @@ def _parse(content: bytes, file: str) -> _Log:
         if data.strip():
             texts.append(data)
             lines.append(number)
-        elif match := _HEADER_FIELD.match(line):
+            continue
+        if match := _HEADER_FIELD.match(line):
             header.setdefault(match[1].lower(), match[2].strip())
+        if _ARCHIVE.search(line.lower()):
+            header["archive citation"] = _CITATION
     heading_line = 0
     if texts and _is_heading_row(texts[0]):
         heading_line = lines.pop(0)
@@ -212,4 +217,4 @@ def _credit(header: dict[str, str]) -> tuple[str, str]:
     """Return the source and the citation that the header implies."""
     source = "; ".join(header[key] for key in ("installation", "computer", "information") if key in header)
     thanks = f" Acknowledge {header['acknowledge']}, who provided the log." if "acknowledge" in header else ""
-    return source or "not stated in the header", _CITATION + thanks
+    return source or "not stated in the header", (header.get("archive citation", "") + thanks).strip()

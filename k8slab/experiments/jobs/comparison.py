@@ -110,7 +110,7 @@ class QueueComparison(TrialResult):
     frame : pandas.DataFrame
         One row per queue policy and seed, with one column per metric. It has the seeds that all queues finished.
     notices : tuple of Notice
-        The notices of all runs, each listed once.
+        The notices of all runs, each listed once. Of the samples, only the first with a kind of notice is listed.
     """
 
     _resampling: Resampling | None = None
@@ -140,7 +140,7 @@ class QueueComparison(TrialResult):
         self.notices = tuple(dict.fromkeys(notice for *_, notices in all_runs for notice in notices))
         if resampling is not None:
             self._resampling = resampling
-            self.notices += resampling.notices
+            self.notices = resampling.distinct_notices(notices for *_, notices in all_runs) + resampling.notices
 
     @cached_property
     def trials(self) -> Trials:

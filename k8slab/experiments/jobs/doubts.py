@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.notices import Notice
 from k8slab.experiments.statistics import Interval
 
 MEDIAN_WAIT: Final = "wait_p50"
@@ -76,10 +77,11 @@ _REASONS: Final = {
 
 
 class OwnRun(NamedTuple):
-    """The metrics of a queue's run on the trace itself, and the doubts that the trace and its waits raise."""
+    """The metrics of a queue's run on the trace itself, the doubts that it raises, and its final notices."""
 
     metrics: Mapping[str, float]
     doubts: Collection[Doubt]
+    notices: tuple[Notice, ...] = ()
 
 
 class _Backlogs(NamedTuple):

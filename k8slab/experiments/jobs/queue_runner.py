@@ -96,8 +96,9 @@ class QueueRunner:
         except Interrupted as error:
             finished = QueueComparison(runs, self._warmup, error.partial, self._resampling)
             raise Interrupted(f"{error} of further seeds", partial=finished) from None
-        _warn_once(runs.values(), repeats)
+        notices_by_run = [*(run.end_notices for run in runs.values()), *(repeat.notices for repeat in repeats)]
         if self._resampling is None:
+            emit_warnings(dict.fromkeys(notice for notices in notices_by_run for notice in notices))
             return QueueComparison(runs, self._warmup, repeats)
 
         # The intervals from the samples are judged against a run of each queue on the trace itself.
@@ -108,6 +109,7 @@ class QueueRunner:
             finished = QueueComparison(runs, self._warmup, repeats, self._resampling)
             raise Interrupted(f"{error} of the trace itself", partial=finished) from None
         resampling = self._resampling._replace(own=dict(zip(runs, own, strict=True)))
+        emit_warnings(resampling.distinct_notices(notices_by_run))
         result = QueueComparison(runs, self._warmup, repeats, resampling)
         self._add_interval_notices(result)
         return result
@@ -131,10 +133,11 @@ class QueueRunner:
         run = self._simulate(queue, seed, sampled=False)
         metrics = replay_metrics(run, self._warmup)
         warmup_ns = duration_ns(self._warmup)
-        return samples.own_run(metrics, run.frames.jobs, warmup_ns, self._block_s, drifts=self._load_drifts)
+        own = samples.own_run(metrics, run.frames.jobs, warmup_ns, self._block_s, drifts=self._load_drifts)
+        return own._replace(notices=run.end_notices)
 
     def _simulate(self, queue: QueuePolicy, seed: int, *, progress: bool = False, sampled: bool = True) -> Run:
-        with collected_warnings():  # `_warn_once` issues them for all runs together.
+        with collected_warnings():  # `compare` issues them for all runs together.
             simulation = self._base
             if self._blocks is not None and sampled:
                 # A sample runs on the pool of the whole trace, even if it lacks the largest job.
@@ -150,10 +153,3 @@ class QueueRunner:
             notices = (Notice(samples.UNRELIABLE_INTERVAL, caution), *notices)
         emit_warnings(notices)
         result.notices += notices
-
-
-def _warn_once(runs: Iterable[Run], repeats: Iterable[Repeat]) -> None:
-    """Issue each notice about the end of a run once, however many runs have it."""
-    notices = [notice for run in runs for notice in run.end_notices]
-    notices += [notice for repeat in repeats for notice in repeat.notices]
-    emit_warnings(dict.fromkeys(notices))

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 _LEVEL: Final = 0.015
 # Samples of a drifting load vary too little.
 _LEVEL_WITH_DRIFT: Final = 0.005
-# A lead of this factor needs no test if it is a lead in each of at least this many samples.
+# A lead of this factor needs no test if it is a lead in each of at least this many samples. Samples repeat the
+# luck of their trace: without the factor, up to a fifth of the benchmark's traces put two equal queues in an order.
 _LARGE_FACTOR: Final = 2
 _UNANIMOUS_SAMPLES: Final = 20
 # Each of these times contains the previous time.
@@ -80,7 +81,7 @@ def _samples_agree(pair: Floats, blocks: int, drifts: bool) -> bool:
     gaps = _gaps(pair)
     smaller, larger = np.sort(np.abs(pair).mean(axis=1))
     is_unanimous = len(gaps) >= _UNANIMOUS_SAMPLES and bool((gaps < 0).all() or (gaps > 0).all())
-    if is_unanimous and larger >= _LARGE_FACTOR * smaller and not drifts:
+    if is_unanimous and larger >= _LARGE_FACTOR * smaller:
         return True
     # Each sample's difference, as a share of the sum of its two values.
     relative = np.divide(gaps, np.abs(pair).sum(axis=0), out=np.zeros(len(gaps)), where=gaps != 0)

@@ -52,6 +52,18 @@ class Resampling(NamedTuple):
         }
         return {"blocks": self.blocks, "own": own}
 
+    def distinct_notices(self, of_samples: Iterable[Iterable[Notice]]) -> tuple[Notice, ...]:
+        """Return the notices of the trace itself, and each other kind from the first run of a sample that has it.
+
+        Samples rename and repeat jobs, so one finding has another message in each sample.
+        """
+        kept = [notice for run in (self.own or {}).values() for notice in run.notices]
+        for notices in of_samples:
+            # The messages of users' reporters share one code, whatever they are about.
+            known = {notice.code for notice in kept} - {"reporter"}
+            kept += [notice for notice in notices if notice.code not in known]
+        return tuple(dict.fromkeys(kept))
+
 
 def sample_seeds(resample: int | bool, seeds: Iterable[int] | int) -> Iterable[int] | int:
     """Return the seeds of a replay, or their number. With `resample`, each seed draws one sample."""

@@ -16,6 +16,7 @@ from k8slab.datasets import Trace, Workload
 from k8slab.datasets.suites.suite import Suite
 from k8slab.domain.notices import Notice, collected_warnings
 from k8slab.errors import Interrupted
+from k8slab.experiments.suites.filling import filling_of
 from k8slab.experiments.suites.runs import Contestant, Runs
 
 # The built-in queues that run in the compiled loop. The others take much longer.
@@ -59,6 +60,7 @@ class QueueRuns:
             heading=result.heading(metric) if metric in result.trials.metrics else metric,
             input_sentences=replay_sentences(result.runs),
             longest_waits_s=[_longest_wait_s(run.frames.jobs, result.warmup_ns) for run in result.runs.values()],
+            fillings=[filling_of(run, result.warmup_ns) for run in result.runs.values() if self.suite.inputs[name].log],
         )
 
 

@@ -22,7 +22,7 @@ from k8slab.errors import UnknownName
 from k8slab.experiments import statistics
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import ResultReader, ResultWriter
-from k8slab.experiments.suites import aggregates, waits
+from k8slab.experiments.suites import aggregates, filling, waits
 from k8slab.experiments.trials import Trials
 from k8slab.units import counted
 
@@ -32,9 +32,6 @@ if TYPE_CHECKING:
     from k8slab.files.output import OutputFolder
 
 _NOT_METRICS: Final = ("input", "policy", "seed", "pods", "failed", "exact")
-_BY_INPUT_COLUMNS: Final = (
-    "input", "policy", "mean", "ratio", "best_other", "best_other_mean", "lead", "low", "high", "outcome",
-)  # fmt: skip
 
 
 class SuiteComparison(TrialResult):
@@ -56,6 +53,8 @@ class SuiteComparison(TrialResult):
         What `methods` says about the inputs and the policies.
     longest_waits_s : sequence of float, optional
         For each row of `frame`, the longest total wait of a job. By default its `wait_max`, if it has one.
+    busy_percent : mapping, optional
+        For each window of a log, the utilization under each policy.
 
     Attributes
     ----------
@@ -94,6 +93,7 @@ class SuiteComparison(TrialResult):
     # Pickles of earlier releases lack these attributes.
     _input_sentences: tuple[str, ...] = ()
     _longest_waits_s: tuple[float, ...] = ()
+    _busy_percent: Mapping[str, Sequence[float]] | None = None
 
     def __init__(
         self,
@@ -104,6 +104,7 @@ class SuiteComparison(TrialResult):
         input_notices: Sequence[Notice],
         input_sentences: Sequence[str] = (),
         longest_waits_s: Sequence[float] = (),
+        busy_percent: Mapping[str, Sequence[float]] | None = None,
     ) -> None:
         self.frame = frame
         self.metric: str = plan["suite"]["metric"]
@@ -117,6 +118,7 @@ class SuiteComparison(TrialResult):
         self._input_notices = tuple(input_notices)
         self._input_sentences = tuple(input_sentences)
         self._longest_waits_s = tuple(longest_waits_s)
+        self._busy_percent = busy_percent
 
     # --- statistics
 
@@ -148,6 +150,8 @@ class SuiteComparison(TrialResult):
             One row per input and policy. `mean` is over the seeds, and `ratio` is the factor by which it is worse than
             the best mean. `lead` is the paired difference from `best_other`, signed so that positive is better, with
             the 95 % interval `low` to `high`. `outcome` is "win" or "loss" if that is significant, and else "tie".
+            Windows of logs also have `busy_percent`: the first seed's utilization from the end of the warm-up to the
+            last submission. Unlike `cpu_utilization` in `frame`, it leaves out the time in which the machine drains.
         """
         if policy is None:
             return self._by_input.copy()
@@ -239,7 +243,7 @@ class SuiteComparison(TrialResult):
     @cached_property
     def notices(self) -> tuple[Notice, ...]:
         """What limits the conclusions, followed by the notices of the inputs."""
-        return (*self.cautions, *self._input_notices)
+        return tuple(dict.fromkeys([*self.cautions, *self._input_notices]))
 
     @cached_property
     def cautions(self) -> tuple[Notice, ...]:
@@ -247,7 +251,7 @@ class SuiteComparison(TrialResult):
         return self._common_cautions()
 
     def _common_cautions(self) -> tuple[Notice, ...]:
-        found = []
+        found = [notice for notice in self._input_notices if notice.code == filling.LOW_UTILIZATION]
         seeds = counted(len(self.seeds), "seed")
         needed = statistics.seeds_needed(len(self.policies) - 1)
         if len(self.seeds) < needed and not self._exact.all():
@@ -345,7 +349,7 @@ class SuiteComparison(TrialResult):
 
     @cached_property
     def _by_input(self) -> pd.DataFrame:
-        """The table of `by_input`, with one row of _BY_INPUT_COLUMNS for each input and policy."""
+        """The table of `by_input`, with one row for each input and policy."""
         sign = 1.0 if self.higher_is_better else -1.0
         rows = []
         for column, name in enumerate(self.inputs):
@@ -366,8 +370,10 @@ class SuiteComparison(TrialResult):
                     "high": duel.lead.high,
                     "outcome": duel.outcome,
                 }
+                if self._busy_percent and name in self._busy_percent:
+                    row["busy_percent"] = self._busy_percent[name][number]
                 rows.append(row)
-        return pd.DataFrame(rows, columns=list(_BY_INPUT_COLUMNS))
+        return pd.DataFrame(rows)
 
     @cached_property
     def _summary(self) -> pd.DataFrame:
@@ -392,6 +398,7 @@ class SuiteComparison(TrialResult):
         str
             The wins, ties and losses of `subject`, its geometric mean ratio if the inputs differ in scale, and any
             `cautions`. As far as 80 words allow, also its interquartile mean and, without cautions, its worst input.
+            Windows give their utilization, and a built-in suite gives its measured agreement with real data.
         """
         is_unclear = self._normalized_leader != self.ranked()[0]
         return text.answer(self, differ_in_scale=aggregates.differ_in_scale(self._means), is_unclear=is_unclear)
@@ -496,6 +503,7 @@ class SuiteComparison(TrialResult):
             input_sentences=self._input_sentences,
             notices=list(map(asdict, self._input_notices)),
             longest_waits_s=self._longest_waits_s,
+            busy_percent=self._busy_percent,
         )
 
     @classmethod
@@ -506,7 +514,8 @@ class SuiteComparison(TrialResult):
         notices = [Notice(**notice) for notice in saved["notices"]]
         sentences = saved.get("input_sentences", ())
         waits_s = saved.get("longest_waits_s", ())
-        return cls(reader.frame("runs"), plan, saved["heading"], saved["sources"], notices, sentences, waits_s)
+        busy = saved.get("busy_percent")
+        return cls(reader.frame("runs"), plan, saved["heading"], saved["sources"], notices, sentences, waits_s, busy)
 
     def __repr__(self) -> str:
         return f"<SuiteComparison of {len(self.policies)} policies: {self.answer()}>"

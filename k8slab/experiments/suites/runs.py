@@ -27,6 +27,7 @@ from k8slab.experiments import manifest as manifests
 from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.suites.filling import Filling, low_utilization_notices
 from k8slab.experiments.suites.result import SuiteComparison
 from k8slab.experiments.suites.waits import STARVATION
 from k8slab.policies.absent_resources import ABSENT_RESOURCE
@@ -67,6 +68,7 @@ class Runs(NamedTuple):
     heading   : the display name of the suite's metric
     input_sentences : what the methods paragraph says about the input and the policies
     longest_waits_s : for each queue policy, the longest total wait of a job
+    fillings  : for each queue policy, how busy the machine was, if the input is a window
     """
 
     rows: Sequence[Row]
@@ -77,6 +79,7 @@ class Runs(NamedTuple):
     heading: str
     input_sentences: Sequence[str] = ()
     longest_waits_s: Sequence[float] = ()
+    fillings: Sequence[Filling] = ()
 
 
 def checked_suite(
@@ -246,7 +249,9 @@ def _result(
         return None
     kept = {(name, seed): finished[name, seed] for name in suite.inputs for seed in seeds}
     rows = [row for (name, _), runs in kept.items() for row in _rows(suite, name, runs)]
-    run_notices = _run_notices(kept)
+    fillings = {name: kept[name, seeds[0]].fillings for name in suite.inputs}
+    busy_percent = {name: [run.busy_percent for run in runs] for name, runs in fillings.items() if runs}
+    run_notices = [*low_utilization_notices(suite, fillings), *_run_notices(kept)]
     notices = {notice.message: notice for notice in [*_reading_notices(suite), *run_notices]}
     sources = dict.fromkeys(short_source(source) for runs in kept.values() for source in runs.sources)
     heading = next(iter(kept.values())).heading
@@ -254,7 +259,7 @@ def _result(
     sentences = _merged_by_log(suite, by_input)
     waits_s = [wait_s for runs in kept.values() for wait_s in runs.longest_waits_s]
     frame = pd.DataFrame(rows)
-    return result_type(frame, plan, heading, list(sources), list(notices.values()), sentences, waits_s)
+    return result_type(frame, plan, heading, list(sources), list(notices.values()), sentences, waits_s, busy_percent)
 
 
 def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[str]:

@@ -95,3 +95,18 @@ def test_pickle_of_an_earlier_release_gains_the_ratios():
     result._summary = result.summary().drop(columns="geomean_ratio")
     del result._longest_waits_s
     assert pickle.loads(pickle.dumps(result)).summary()["geomean_ratio"].tolist() == pytest.approx([1, 4])
+
+
+@pytest.mark.parametrize(
+    ("entries", "agreement"),
+    [
+        ({"name": "gpu-v1"}, "poorly with openb (Kendall's tau 0.18)."),
+        ({"name": "queues-v2"}, "well with real logs (Kendall's tau 0.87)."),
+        ({"name": "queues-v2", "other_metric": True}, ""),
+        ({"name": "queues-v2", "generated": False}, ""),
+        ({"name": "services-v1"}, ""),
+    ],
+)
+def test_answer_gives_the_agreement_with_real_data_only_if_it_was_measured(entries, agreement):
+    text = result_of({"a": [1, 1], "b": [2, 2]}, **{"generated": True, **entries}).text
+    assert text.partition("The suite agrees ")[2] == agreement
