@@ -12,11 +12,14 @@ import io
 import json
 import re
 import shutil
+import sys
 from importlib import import_module
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 import pandas as pd
+from docutils import nodes
 from PIL import Image
 from sphinx.application import Sphinx
 
@@ -47,22 +50,59 @@ RESULT_CLASSES = (
     "k8slab.operations.what_if.answers.ChangeAnswer",
     "k8slab.operations.what_if.answers.ReplicasAnswer",
     "k8slab.operations.what_if.answers.RemovalAnswer",
+    "k8slab.operations.what_if.losses.LossAnswer",
+    "k8slab.operations.plans.answers.consolidation.ConsolidationPlan",
+    "k8slab.operations.plans.answers.cheapest.CheapestNodesPlan",
+    "k8slab.operations.plans.answers.room.RoomPlan",
+    "k8slab.analysis.runtime.record.RunFrames",
+    "k8slab.analysis.runtime.plots.run_plots.RunPlots",
+    "k8slab.analysis.plots.PlacementPlots",
+    "k8slab.analysis.plots.ComparisonPlots",
+    "k8slab.analysis.jobs.report.ReplayPlots",
+    "k8slab.analysis.node_autoscaling.backtest_plots.BacktestPlots",
+    "k8slab.analysis.sweeps.plots.SweepPlots",
+    "k8slab.analysis.suites.plots.SuitePlots",
+    "k8slab.analysis.suites.scaling_plots.SuiteBacktestPlots",
+    "k8slab.analysis.trials.plots.TrialPlots",
+    "k8slab.analysis.raft.plots.LabPlots",
+    "k8slab.analysis.raft.plots.DistributionPlots",
+    "k8slab.analysis.orchestrator_plot.OrchestratorPlots",
+    "k8slab.coordination.views.OrchestratorFrames",
 )
+# Members that only the package itself uses, by the start of the module that defines their class. The site omits them.
+INTERNAL_MEMBERS = {
+    "k8slab.experiments": ("from_saved", "of", "trials", "write_tables"),
+    "k8slab.experiments.runtime.run": (
+        "built_in_metrics", "custom_metrics", "custom_sections", "deliveries", "diagnosis", "end_notices",
+        "failed_work", "input_sentences", "input_summary", "journal_entries", "kueue_outcomes", "nodes_text",
+        "reporter_sentences", "reports_jobs", "usage_sentences", "wait_checks", "wait_evidence", "wait_tables",
+        "waiting_kind",
+    ),
+    "k8slab.experiments.runtime.simulation": ("continues_dump", "manual_actions", "with_manual_actions"),
+    "k8slab.operations": ("tables", "untested_findings"),
+    "k8slab.policies.policy": ("checks_fit", "for_nodes", "for_pod", "for_pods", "map_profiles", "profile_indices"),
+    "k8slab.simulation": (
+        "build", "drain_classifier", "hpa", "limit_amounts", "ns", "ns_range", "pod_labels", "pod_spec", "reader",
+        "rule", "rules", "sized",
+    ),
+    "k8slab.simulation.health": ("check", "draw"),
+}  # fmt: skip
 # The members that classes inherit from these are documented elsewhere.
 UNDOCUMENTED_BASES = (
-    "BaseException", "tuple", "str", "int", "dict", "Env", "VectorEnv",
+    "BaseException", "tuple", "str", "int", "dict", "Mapping", "Env", "VectorEnv",
     *(base.__name__ for base in pd.DataFrame.__mro__),
 )  # fmt: skip
 
 project = "k8slab"
 release = k8slab.__version__
-extensions = ["sphinx.ext.autodoc", "sphinx.ext.autosummary", "numpydoc", "myst_nb", "sphinx_copybutton"]
+sys.path.append(str(DOCS))  # for api_links
+extensions = ["sphinx.ext.autodoc", "sphinx.ext.autosummary", "numpydoc", "myst_nb", "sphinx_copybutton", "api_links"]
 default_role = "literal"
 myst_heading_anchors = 4
 nb_execution_mode = "off"  # the notebooks are committed executed, and the tests run them
 autosummary_generate = False
 autodoc_typehints = "none"
-autodoc_member_order = "bysource"
+autodoc_member_order = "alphabetical"
 toc_object_entries_show_parents = "hide"
 numpydoc_show_class_members = False
 # Printed output gets no copy button, and prompts are not copied.
@@ -116,6 +156,9 @@ def write_reference(title: str, page: str, paths: list[str], seen: set[int]) -> 
             continue
         seen.add(id(value))
         members = f"\n   :members:\n   :inherited-members: {', '.join(UNDOCUMENTED_BASES)}"
+        internal = [names for start, names in INTERNAL_MEMBERS.items() if value.__module__.startswith(start)]
+        if internal:
+            members += f"\n   :exclude-members: {', '.join(chain(*internal))}"
         directive = f"autoclass:: {path}{members}" if inspect.isclass(value) else f"autofunction:: {path}"
         # Names that differ only in case would be one file on Windows and macOS.
         children.append(f"{path}-class" if inspect.isclass(value) else path)
@@ -159,6 +202,16 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     source[0] = text
 
 
+def wrap_answers(app: Sphinx, tree: nodes.document, page: str) -> None:
+    """Mark the printed output that consists of sentences. Tables must keep their lines."""
+    for block in tree.findall(nodes.literal_block):
+        is_output = block.get("language") == "text" or "output" in block["classes"]
+        longest = max(block.astext().splitlines(), key=len, default="")
+        if is_output and "  " not in longest.strip():
+            block["classes"].append("sentences")
+
+
 def setup(app: Sphinx) -> None:
+    app.connect("doctree-resolved", wrap_answers)
     app.connect("builder-inited", generate)
     app.connect("source-read", add_navigation)

@@ -75,6 +75,13 @@ class Policy:
         Whether each run takes that release from its cluster, if the cluster comes from a dump or a server.
     later_plugins : LaterPlugins, optional
         The plugins that the policy gains in releases after 1.34. By default none.
+
+    Examples
+    --------
+    >>> import k8slab
+    >>> fullest = k8slab.node_score(lambda node, pod: -node.free_cpu_milli, name="fullest")
+    >>> k8slab.policy("kube-default").with_score(fullest).name
+    'kube-default+fullest'
     """
 
     name: str

@@ -165,6 +165,13 @@ def backtest(
     start, such as those of a cluster dump, are then pending until there are nodes for them.
     This counts as pending time, so give the groups enough `initial` nodes. DaemonSets that ran on most of the cluster's
     nodes run on all new nodes. Other DaemonSet pods and static pods are omitted.
+
+    Examples
+    --------
+    >>> from k8slab import Cluster, Deployment, HorizontalAutoscaler, Load, Simulation
+    >>> simulation = Simulation(Cluster.synthetic(2), Deployment("web", {"cpu": 1}, replicas=4, load=Load(cpu=4)))
+    >>> variants = {f"{target} %": HorizontalAutoscaler("web", 1, 10, target=target) for target in (50, 80)}
+    >>> result = backtest(simulation, variants, until="5m", seeds=[0])
     """
     if suite is not None:
         from k8slab.experiments.suites.runs import checked_suite

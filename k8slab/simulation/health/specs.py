@@ -172,6 +172,11 @@ class Health:
     ------
     InputError
         If a value is invalid.
+
+    Examples
+    --------
+    >>> from k8slab.simulation import FixedTimeout
+    >>> health = Health(detector=FixedTimeout("20s"))
     """
 
     detector: FailureDetector = field(default_factory=LeaseMonitor)

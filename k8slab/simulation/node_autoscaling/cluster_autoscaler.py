@@ -199,6 +199,11 @@ class ClusterAutoscaler:
     groups are widened to their present sizes. New nodes get the labels and lasting taints that the group's nodes share,
     and static pods reduce their allocatable resources. The age of a pod counts from its creation. If the image tag is
     before 1.33, the default expander is "random", and kube-system pods block their node at any age.
+
+    Examples
+    --------
+    >>> group = {"name": "general", "instance_type": "general-16", "min_size": 1, "max_size": 20}
+    >>> autoscalers = [ClusterAutoscaler(groups=[group], unneeded_time="2m")]
     """
 
     groups: Sequence[NodeGroup | Mapping[str, Any]] = field(kw_only=False)

@@ -474,6 +474,10 @@ class Karpenter:
 
     Runs with preferences take longer, up to four times as long if a pool has a PreferNoSchedule taint.
     ``preference_policy="Ignore"`` avoids this cost, except for required terms and taints.
+
+    Examples
+    --------
+    >>> autoscalers = [Karpenter(node_pools=[NodePool(name="default", limits={"cpu": 64}, consolidate_after="5m")])]
     """
 
     node_pools: Sequence[NodePool | Mapping[str, Any]] = field(default_factory=lambda: (NodePool(),))

@@ -330,6 +330,10 @@ class HorizontalAutoscaler:
     ------
     InputError
         If an argument is invalid. The message names the autoscaler.
+
+    Examples
+    --------
+    >>> autoscalers = [HorizontalAutoscaler("web", min_replicas=2, max_replicas=20, target=60)]
     """
 
     deployment: str

@@ -242,6 +242,10 @@ class Deployment(_Template):
     ------
     InputError
         If an argument is invalid. The message names the workload, the key and the value.
+
+    Examples
+    --------
+    >>> web = Deployment("web", {"cpu": "500m", "memory": "1Gi"}, replicas=3, startup="30s", load=Load(cpu=1.2))
     """
 
     replicas: int = 1
