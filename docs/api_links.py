@@ -17,7 +17,8 @@ NAME = re.compile(r"@?([\w.]+)(\(.*\))?", re.DOTALL)
 CLASS_NAME = re.compile(r"(?<![\w.\"'])([A-Z]\w+)")
 # These functions are also the names of arguments or columns, so only a call or a qualified name is linked.
 COMMON_WORDS = {
-    "array", "describe", "kernel", "label", "load", "policy", "pack", "stranded", "swf", "taint", "utilization",
+    "array", "describe", "duration_ns", "kernel", "label", "load", "pack", "packing", "policy", "request", "stranded",
+    "swf", "taint", "utilization",
 }  # fmt: skip
 # The manual's usual names for instances.
 VARIABLES = {"run": "Run", "placement": "Placement", "comparison": "Comparison", "actions": "ClusterActions"}
