@@ -326,7 +326,7 @@ def replay_command(
       k8slab replay
       k8slab replay log.swf.gz --queue easy --queue fcfs --out results
       k8slab replay log.swf --cluster nodes.csv --policy best-fit -q easy
-      k8slab replay --suite queues -q mine.py:queue -q easy -q sjf
+      k8slab replay --suite queues-v2 -q mine.py:queue -q easy -q sjf
       k8slab replay log.swf -q fcfs --remedies
       k8slab replay log.swf -q drf --weight user-3=2 --load-factor 1.5
       k8slab replay sacct.txt --gpus 64 --resample 20 --block 7d

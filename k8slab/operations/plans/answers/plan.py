@@ -195,7 +195,7 @@ class Plan(Answer):
 
         The columns are workload, peak_replicas, wait_s (of all its pods together), evictions, oom_kills, rejections (by
         a quota), longest_wait_s, cpu_shortage_percent (the most that a full node withheld from one pod) and the HPA's
-        max_replicas. Those that begin with old_ are from the same replay with the current requests and all nodes.
+        max_replicas. Those that begin with `old_` are from the same replay with the current requests and all nodes.
         """
         return None if self.replayed is None else self.replayed.frame
 
