@@ -18,7 +18,7 @@ CLASS_NAME = re.compile(r"(?<![\w.\"'])([A-Z]\w+)")
 # These functions are also the names of arguments or columns, so only a call or a qualified name is linked.
 COMMON_WORDS = {
     "array", "describe", "duration_ns", "kernel", "label", "load", "pack", "packing", "policy", "request", "stranded",
-    "swf", "taint", "utilization",
+    "swf", "taint", "timeline", "total", "utilization",
 }  # fmt: skip
 # The manual's usual names for instances.
 VARIABLES = {"run": "Run", "placement": "Placement", "comparison": "Comparison", "actions": "ClusterActions"}
