@@ -5,9 +5,9 @@ The search for nodes resizes pods where they run, which is fast. But a rollout m
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any
 
 from k8slab.application.workloads.spec import WorkloadSpec
@@ -29,12 +29,12 @@ class ResizedInPlace(Baseline):
     old_pods: Sequence[ApiObject]
 
     def for_commands(self, order: int) -> Baseline:
-        return replace(self._rolled_out, order=order, steady_states={}) if self.patched else self
+        return self._rolled_out(order) if self.patched else self
 
     def failed_rollouts(self) -> set[str]:
         """Return the workloads whose rollout does not finish, or preempts a pod, in any order of placement."""
         orders = self.order_count(len(self.old_pods)) if self.patched else 0
-        return {name for order in range(orders) for name in replace(self._rolled_out, order=order).run()[1]}
+        return {name for order in range(orders) for name in self._rolled_out(order).first_run[1]}
 
     def disruptions(self) -> Disruptions:
         """Return the workloads that have no ready pod at some time of their rollout, and those that lose data."""
@@ -48,7 +48,8 @@ class ResizedInPlace(Baseline):
         return Disruptions(outages=frozenset(down), local_data=frozenset(emptied))
 
     @cached_property
-    def _rolled_out(self) -> _RolledOut:
+    def _rolled_out(self) -> Callable[[int], _RolledOut]:
+        """By order of placement, the cluster after the rollouts."""
         workloads = self.steady_state().world.workloads
         specs = []
         for name in self.patched:
@@ -58,7 +59,8 @@ class ResizedInPlace(Baseline):
                     spec, strategy=replace(spec.strategy, type="RollingUpdate", max_surge=0, max_unavailable=1)
                 )
             specs.append(spec)
-        return _RolledOut(**with_pods(self, self.old_pods), specs=specs)
+        start = with_pods(self, self.old_pods)
+        return cache(lambda order: _RolledOut(**start, specs=specs, order=order))
 
 
 @dataclass(frozen=True)
@@ -66,7 +68,15 @@ class _RolledOut(Baseline):
     """The cluster with the old pods, whose runs start with the rollouts of `specs`, in one order of placement."""
 
     specs: Sequence[WorkloadSpec]
-    order: int = 0
+    order: int
+
+    @cached_property
+    def first_run(self) -> tuple[SteadyState, list[str]]:
+        """A result of `run` that is only read."""
+        return self.run()
+
+    def steady_state(self, order: int = 0) -> SteadyState:
+        return self.first_run[0]
 
     def settle(
         self, change: Change, dump: Dump, adoption: Adoption, order: int = 0, *, skip_blocked: bool = False
