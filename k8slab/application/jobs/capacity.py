@@ -409,14 +409,17 @@ class CapacityModel:
         if len(domains.bounds) > 2:
             domain = max(kernels.capacity.first_domain(future, self.needs, waiting.pods, waiting.needed, domains, 0), 0)
         nodes = domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]
-        found = np.zeros(len(free.resources), dtype=np.int64)
-        count, is_restricted = kernels.capacity.spare_nodes(
-            free, future, self.needs, waiting.pods, waiting.needed, nodes, pod, found
+        all_nodes = np.arange(len(free.resources))
+        found = np.zeros_like(all_nodes)
+        count = kernels.capacity.reserved_nodes(
+            free, future, self.needs, waiting.pods, waiting.needed, nodes, pod, all_nodes, found
         )
-        if not is_restricted:
+        if not count:
             return None
+        reserved = found[:count].copy()
         is_spare = np.zeros(len(found), dtype=np.bool_)
-        is_spare[found[:count]] = True
+        is_spare[found[: kernels.capacity.fitting_nodes(free, self.needs, pod, all_nodes, found)]] = True
+        is_spare[reserved] = False
         return is_spare
 
     def is_exact(self, waiting: WaitingJob) -> bool:

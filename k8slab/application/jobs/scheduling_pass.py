@@ -422,6 +422,7 @@ class SchedulingPass:
             model.domains(head, waiting),
             model.running(parts.expected_ends(self._inputs)),
             self._inputs.now_ns,
+            False,
         )
         has_spare = is_exact and all(parts.state.plain(waiting.pods).tolist())
         return _Reservation(shadow_ns, future, has_spare)

@@ -143,6 +143,38 @@ def _is_identical(needs: PodNeeds, pod: int, other: int) -> bool:
 
 
 @no_refcount_kernel
+def _next_fitting(free: FreeCapacity, needs: PodNeeds, pod: int, nodes: Ints, start: int) -> int:
+    """Return the first position in `nodes` from `start` on whose node fits a pod, or else the number of nodes."""
+    # The scarcest resource rejects nearly all nodes that do not fit. Testing it first makes the branch predictable,
+    # and a long scan several times as fast.
+    scarcest = 0
+    request = needs.request[pod]
+    for r in range(1, request.shape[0]):
+        if request[r] * (free.total[scarcest] + 1.0) > request[scarcest] * (free.total[r] + 1.0):
+            scarcest = r
+    amounts = free.resources[:, scarcest]
+    least = request[scarcest] if request[scarcest] > 0 else -NEVER
+    for position in range(start, nodes.shape[0]):
+        # Unsigned indices spare Numba's check for negative ones.
+        node = nodes[np.uint64(position)]
+        if amounts[np.uint64(node)] >= least and _pod_fits(free, needs, pod, node):
+            return position
+    return int(nodes.shape[0])
+
+
+@no_refcount_kernel
+def fitting_nodes(free: FreeCapacity, needs: PodNeeds, pod: int, nodes: Ints, out: Ints) -> int:
+    """Write those of `nodes` that fit a pod to `out`, and return their number."""
+    count = 0
+    position = _next_fitting(free, needs, pod, nodes, np.int64(0))
+    while position < nodes.shape[0]:
+        out[count] = nodes[position]
+        count += 1
+        position = _next_fitting(free, needs, pod, nodes, position + 1)
+    return count
+
+
+@no_refcount_kernel
 def _pack(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: Ints) -> tuple[int, int]:
     """Charge up to `needed` of the pods first fit on these nodes. Return how many were placed, and how many tried."""
     placed = 0
@@ -154,8 +186,7 @@ def _pack(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: I
         # An identical pod cannot fit a node that the previous one skipped.
         if tried > 0 and not _is_identical(needs, pod, pods[tried - 1]):
             position = 0
-        while position < nodes.shape[0] and not _pod_fits(free, needs, pod, nodes[position]):
-            position += 1
+        position = _next_fitting(free, needs, pod, nodes, position)
         needs.trial_node[tried] = -1
         if position < nodes.shape[0]:
             needs.trial_node[tried] = nodes[position]
@@ -208,6 +239,19 @@ def fits_any(free: FreeCapacity, needs: PodNeeds, pods: Ints, node: int) -> bool
     return bool(i < pods.shape[0])
 
 
+@inlined_kernel
+def _add_node(domain: Domains, node: int) -> None:
+    """Insert a node into a single domain whose nodes ascend, unless the domain has it."""
+    position = domain.bounds[1]
+    while position > 0 and domain.nodes[position - 1] > node:
+        position -= 1
+    if position == 0 or domain.nodes[position - 1] != node:
+        for later in range(domain.bounds[1], position, -1):
+            domain.nodes[later] = domain.nodes[later - 1]
+        domain.nodes[position] = node
+        domain.bounds[1] += 1
+
+
 @no_refcount_kernel
 def shadow_time(
     future: FreeCapacity,
@@ -218,6 +262,7 @@ def shadow_time(
     domains: Domains,
     running: RunningPods,
     now_ns: int,
+    grows: bool,
 ) -> int:
     """Return the first expected end of a running pod at which a job fits, or NEVER.
 
@@ -225,6 +270,7 @@ def shadow_time(
     that at the shadow time. A pod that has exceeded its estimate is expected to end now.
 
     least : int64[R]  a lower bound on the total request of `needed` of the pods
+    grows : whether the only domain lists just the nodes that fit a pod. It then gains the nodes that come to fit one
     """
     count = running.row.shape[0]
     may_fit = True
@@ -233,7 +279,10 @@ def shadow_time(
         row = running.row[i]
         add_pod(future, needs, running.pod[row], running.node[row], running.units[row], 1)
         # After a failed test, only a node that fits one of the pods can change the answer.
-        may_fit = may_fit or fits_any(future, needs, pods, running.node[row])
+        if (grows or not may_fit) and fits_any(future, needs, pods, running.node[row]):
+            may_fit = True
+            if grows:
+                _add_node(domains, running.node[row])
         is_last_at_this_time = i + 1 == count or running.end_ns[i + 1] > end_ns
         if not (may_fit and is_last_at_this_time and covers(future.total, least)):
             continue
@@ -244,7 +293,7 @@ def shadow_time(
 
 
 @no_refcount_kernel
-def spare_nodes(
+def reserved_nodes(
     free: FreeCapacity,
     future: FreeCapacity,
     needs: PodNeeds,
@@ -252,15 +301,15 @@ def spare_nodes(
     needed: int,
     domain: Ints,
     pod: int,
+    candidates: Ints,
     out: Ints,
-) -> tuple[int, bool]:
-    """Find the nodes on which a pod fits now, and also beside the head job at its shadow time.
+) -> int:
+    """Find the `candidates` on which a pod fits now, but not beside the head job at its shadow time. Count them.
 
     The head is the first waiting job. It must fit `needed` of its pods, `head`, into the free capacity `future`.
-    The head's pods are packed into their `domain`, starting with the nodes that do not fit the pod now. Returns the
-    number of nodes, and whether the pod fits any other node now.
+    The head's pods are packed into their `domain`, starting with the nodes that do not fit the pod now.
 
-    out : int64[N]  output: the nodes, ascending
+    out : int64[N]  output: the nodes
     """
     # Order the domain's nodes in `out`: those that do not fit the pod from the front, and the others from the back.
     front = 0
@@ -274,25 +323,10 @@ def spare_nodes(
             front += 1
     _, tried = _pack(future, needs, head, needed, out[: domain.shape[0]])
 
-    # The candidates are all nodes. But if the domain has all nodes, then `out[back:]` already lists the only candidates
-    # that fit the pod now. That list is in descending order, so reverse it.
-    has_all_nodes = domain.shape[0] == out.shape[0]
-    swaps = (out.shape[0] - back) // 2 if has_all_nodes else 0
-    for i in range(swaps):
-        out[back + i], out[-1 - i] = out[-1 - i], out[back + i]
-    first_candidate = back if has_all_nodes else 0
-
-    # With the head charged in `future`, keep the candidates that fit the pod both now and then. They overwrite `out`.
     count = 0
-    fits_others = False
-    for i in range(first_candidate, out.shape[0]):
-        node = out[i] if has_all_nodes else i
-        if not _pod_fits(free, needs, pod, node):
-            continue
-        if _pod_fits(future, needs, pod, node):
+    for node in candidates:
+        if _pod_fits(free, needs, pod, node) and not _pod_fits(future, needs, pod, node):
             out[count] = node
             count += 1
-        else:
-            fits_others = True
     _unpack(future, needs, head[:tried])
-    return count, fits_others
+    return count

@@ -85,7 +85,8 @@ class Placing(NamedTuple):
     scans    : whether to always use `scan_best_node`, and leave the tree stale
     single, single_scratch, tied : its arguments
     scratch  : from `scratch_for(scores)`
-    spare, domain_of, outside, inside : int64[N]  scratch for sets of nodes
+    spare, reserved, domain_of, outside, inside : int64[N]  scratch
+    usable   : scratch for one domain of up to N nodes
     chooser  : the function that chooses the nodes instead of the index, if it has one. `scans` is then False
     """
 
@@ -101,6 +102,8 @@ class Placing(NamedTuple):
     scratch: Scratch
     tied: Ints
     spare: Ints
+    usable: Domains
+    reserved: Ints
     domain_of: Ints
     outside: Ints
     inside: Ints

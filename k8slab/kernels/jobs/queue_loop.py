@@ -28,9 +28,10 @@ from k8slab.kernels.jobs.capacity import (
     RunningPods,
     add_pod,
     covers,
+    fitting_nodes,
     packs,
+    reserved_nodes,
     shadow_time,
-    spare_nodes,
 )
 from k8slab.kernels.jobs.loop_state import (
     ARRIVED,
@@ -78,6 +79,7 @@ from k8slab.kernels.jobs.loop_state import (
 from k8slab.kernels.jobs.waiting_tree import ALL_SHAPES, insert, next_waiting, remove
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND
 from k8slab.kernels.runtime.timers import pop, sift_up
+from k8slab.kernels.scheduling.score_index import _set_encoded, encoded_score
 
 # A C function that sorts `queue` by the queue's order, writes the same jobs to `scan_order`, and sets SORTED.
 Sort = Callable[[], None]
@@ -283,8 +285,11 @@ def _copy(source: Ints, target: Ints) -> None:
 
 
 @no_refcount_kernel
-def _reserve(loop: Loop, head: int, now_ns: int) -> int:
-    """Return the head's shadow time, and set `loop.future` to the free capacity at that time."""
+def _reserve(loop: Loop, usable: Domains, head: int, now_ns: int) -> int:
+    """Return the head's shadow time, and set `loop.future` to the free capacity at that time.
+
+    usable : output, unless the head has a topology key: the nodes that then fit its smallest pod
+    """
     running = loop.running
     count = loop.state.counts[RUNNING]
     _reset_future(loop)
@@ -292,7 +297,11 @@ def _reserve(loop: Loop, head: int, now_ns: int) -> int:
     pods = loop.jobs.members[member_span(loop.jobs, head)]
     total = loop.jobs.total[head]
     domains = Domains(loop.domains.nodes, loop.domains.bounds[bounds_span(loop, head)])
-    return int(shadow_time(loop.future, loop.needs, pods, pods.shape[0], total, domains, ending, now_ns))
+    grows = loop.jobs.topology[head] < 0
+    if grows:
+        usable.bounds[1] = fitting_nodes(loop.future, loop.needs, pods[-1], loop.nodes, usable.nodes)
+        domains = usable
+    return int(shadow_time(loop.future, loop.needs, pods, pods.shape[0], total, domains, ending, now_ns, grows))
 
 
 @inlined_kernel
@@ -303,17 +312,49 @@ def _update_spare(loop: Loop, head: int) -> None:
 
 
 @no_refcount_kernel
-def _keeps_reservation(loop: Loop, head: int, job: int) -> bool:
-    """Charge a placed job at the shadow time, unless the head would then no longer fit."""
+def _keeps_reservation(loop: Loop, head: int, job: int, head_nodes: Ints) -> bool:
+    """Charge a placed job at the shadow time, unless the head would then fit neither `head_nodes` nor others."""
     running = loop.running
     pods = loop.jobs.members[member_span(loop.jobs, job)]
     for pod in pods:
         add_pod(loop.future, loop.needs, pod, running.node[pod], running.units[pod], -1)
-    if job_fits(loop, loop.future, head):
+    head_pods = loop.jobs.members[member_span(loop.jobs, head)]
+    if packs(loop.future, loop.needs, head_pods, head_pods.shape[0], head_nodes) or job_fits(loop, loop.future, head):
         return True
     for pod in pods:
         add_pod(loop.future, loop.needs, pod, running.node[pod], running.units[pod], 1)
     return False
+
+
+@no_refcount_kernel
+def _place_outside(loop: Loop, placing: Placing, job: int, reserved: Ints) -> tuple[bool, bool]:
+    """Place a job that fits now, but not on the reserved nodes. Return whether it fits the others, and was placed."""
+    pods = loop.jobs.members[member_span(loop.jobs, job)]
+    column = placing.column[pods[0]]
+    nodes = loop.nodes
+    fits = True
+    hidden = reserved[:0]
+    if reserved.shape[0] > 0:
+        allowed = loop.needs.allowed[loop.needs.node_class[pods[0]]]
+        for node in reserved:
+            allowed[node] = False
+        # For equal pods, the tree can choose once it hides the reserved nodes. Other jobs need a list of the nodes.
+        if loop.jobs.topology[job] < 0 and not placing.scans and placing.column[pods[-1]] == column:
+            hidden = reserved
+        else:
+            nodes = placing.spare[: fitting_nodes(loop.free, loop.needs, pods[0], nodes, placing.spare)]
+        fits = packs(loop.free, loop.needs, pods, pods.shape[0], nodes)
+        for node in reserved:
+            allowed[node] = True
+    if not fits:
+        return False, False
+    for node in hidden:
+        placing.spare[node] = encoded_score(placing.scores, placing.position[node], column)
+        _set_encoded(placing.scores, placing.position[node], column, np.int64(0))
+    is_placed = place_job(loop, placing, job, nodes)
+    for node in hidden:
+        _set_encoded(placing.scores, placing.position[node], column, placing.spare[node])
+    return True, is_placed
 
 
 @no_refcount_kernel
@@ -325,30 +366,25 @@ def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: i
         return False
     pods = jobs.members[member_span(jobs, job)]
     head_pods = jobs.members[member_span(jobs, head)]
-    bounds = loop.domains.bounds[bounds_span(loop, head)]
-    # Reserve the first domain that fits the head at its shadow time. Two bounds describe a single domain.
-    domain = max(fitting_domain(loop, loop.future, head, 0), 0) if bounds.shape[0] > 2 else 0
-    count, is_restricted = spare_nodes(
-        loop.free,
-        loop.future,
-        loop.needs,
-        head_pods,
-        head_pods.shape[0],
-        loop.domains.nodes[bounds[domain] : bounds[domain + 1]],
-        pods[0],
-        placing.spare,
+    head_nodes = placing.usable.nodes[: placing.usable.bounds[1]]
+    if jobs.topology[head] >= 0:
+        # Reserve the first domain that fits the head at its shadow time.
+        bounds = loop.domains.bounds[bounds_span(loop, head)]
+        domain = max(fitting_domain(loop, loop.future, head, 0), 0)
+        head_nodes = loop.domains.nodes[bounds[domain] : bounds[domain + 1]]
+    # Any other node has at least its present room at the shadow time, so it is not reserved.
+    count = reserved_nodes(
+        loop.free, loop.future, loop.needs, head_pods, len(head_pods), head_nodes, pods[0], head_nodes, placing.reserved
     )
-    nodes = placing.spare[:count] if is_restricted else loop.nodes
-    if not packs(loop.free, loop.needs, pods, pods.shape[0], nodes):
+    fits, is_placed = _place_outside(loop, placing, job, placing.reserved[:count])
+    if not fits:
         state.no_spare_at[jobs.shape[job]] = state.counts[CHANGES]
-        return False
-    if place_job(loop, placing, job, nodes):
-        if _keeps_reservation(loop, head, job):
-            start_job(loop, job, now_ns)
-            _update_spare(loop, head)
-        else:
-            release_pods(loop, placing, pods)
-    return True
+    elif is_placed and _keeps_reservation(loop, head, job, head_nodes):
+        start_job(loop, job, now_ns)
+        _update_spare(loop, head)
+    elif is_placed:
+        release_pods(loop, placing, pods)
+    return bool(fits)
 
 
 @inlined_kernel
@@ -384,7 +420,7 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
             shapes = _without_shape(shapes, loop, job)
             continue
         if shadow_ns < 0:
-            shadow_ns = _reserve(loop, head, now_ns)
+            shadow_ns = _reserve(loop, placing.usable, head, now_ns)
             # A later shadow time depends on an interrupted job, whose expected end only Python can update.
             state.counts[STOPPED] |= shadow_ns > loop.conditions.last_shadow_ns
             _update_spare(loop, head)

@@ -118,6 +118,14 @@ class ScoredDevices(DeviceTable):
         np.einsum("ij->i", nodes.milli, out=nodes.idle)
         np.einsum("ij->i", nodes.milli // MILLI_PER_GPU, out=nodes.whole)
 
+    def set_changed_free(self, milli: Ints, cpu_milli: Ints) -> None:
+        """Like `set_all_free`, but only write the nodes that differ, and keep `cached_scores` valid."""
+        milli = np.maximum(milli, 0)
+        differs = cpu_milli != self.nodes.cpu
+        differs[np.flatnonzero(milli != self.nodes.milli) // milli.shape[1]] = True
+        for node in np.flatnonzero(differs).tolist():
+            self.set_free(node, milli[node].tolist(), cpu_milli.item(node))
+
     def count_request(self, pod_set: PodSet, pod: int, node: int, sign: int) -> None:
         """Add a pod to its node's counts by kind of GPU request (sign 1), or remove it (sign -1)."""
         nodes = self.nodes

@@ -21,6 +21,7 @@ from k8slab.application.jobs.scheduling_pass import QueueParts
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import loop_state
 from k8slab.kernels.jobs.capacity import Domains, RunningPods
@@ -94,6 +95,8 @@ class LoopInputs:
 
         shape = self._read_shapes(members, first, size)
         order = _initial_order(self._parts, scheduler.progress)
+        # The run times of the pods and the estimates of the jobs, as `with_progress` last gave them.
+        self._times_left_ns: tuple[Ints, Ints] | None = None
         self._aging = NO_AGING
         if order.reorders and self._parts.queue.preemption is None:
             self._aging = aging_order(self._parts.queue, table)
@@ -223,13 +226,18 @@ class LoopInputs:
             return None
 
         # For the waiting pods, replace the run times and the estimates by the time that remains, with start costs.
-        waits = self._world.state.pod_node[self.rows] < 0
-        pods = self.rows[waits]
+        state = self._world.state
+        if self._times_left_ns is None:
+            self._times_left_ns = jobs.lifetime_ns.copy(), estimate_ns.copy()
+            pods = self.rows[state.pod_node[self.rows] < 0]
+        else:
+            # Since the last call, these times can have changed only for the pods that have lost a node.
+            pods = np.flatnonzero((state.pod_node < 0) & (state.pod_last_node >= 0) & (state.pod_phase != SUCCEEDED))
+            pods = pods[np.isin(pods, self.rows)]
         job_of = jobs.job_of[pods]
-        lifetime_ns = jobs.lifetime_ns.copy()
-        lifetime_ns[pods] = progress.time_to_do_ns(pods, lifetime_ns[pods])
         expected_ns = progress.time_to_do_ns(pods, estimate_ns[job_of])
-        estimate_ns = estimate_ns.copy()
+        lifetime_ns, estimate_ns = self._times_left_ns
+        lifetime_ns[pods] = progress.time_to_do_ns(pods, jobs.lifetime_ns[pods])
         estimate_ns[job_of] = expected_ns
         # The loop has one estimate per job. If the pods of a job differ, the assignment has kept that of the last one,
         # and Python must handle the others.
@@ -381,6 +389,8 @@ class LoopInputs:
             scratch=scratch_for(index),
             tied=zeros(state.node_count),
             spare=zeros(state.node_count),
+            usable=Domains(zeros(state.node_count), zeros(2)),
+            reserved=zeros(state.node_count),
             domain_of=zeros(state.node_count),
             outside=zeros(state.node_count),
             inside=zeros(state.node_count),

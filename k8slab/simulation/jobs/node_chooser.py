@@ -42,6 +42,8 @@ from k8slab.simulation.runtime.world import World
 _TIME_S: Final = 0
 # In place of a node's row: score every node.
 _ALL_NODES: Final = -1
+# From this size on, finding the nodes that have changed takes less time than scoring all nodes again.
+_MANY_NODES: Final = 600
 
 
 class _Scores(Protocol):
@@ -63,6 +65,9 @@ class _DeviceScores:
         self._seed = seed
 
     def total(self, loop: Loop, sample: int, encoded: Floats) -> Floats:
+        if len(encoded) >= _MANY_NODES:
+            self._devices.set_changed_free(loop.free.gpus, loop.free.resources[:, self._cpu])
+            return encoded + self._devices.cached_scores(sample)
         self._devices.set_all_free(loop.free.gpus, loop.free.resources[:, self._cpu])
         return encoded + self._devices.weighted_scores(sample)
 
@@ -76,10 +81,12 @@ class _PluginScores:
     offset : what to add to an encoded score to get the sum of the built-in scores
     """
 
-    def __init__(self, inputs: node_plugins.NodePlugins, allocatable: Ints, offset: float) -> None:
+    def __init__(self, inputs: node_plugins.NodePlugins, allocatable: Ints, offset: float, gpu_size: Ints) -> None:
         self._inputs = inputs
         self._allocatable = allocatable
         self._offset = offset
+        # Dividing by a full table is several times as fast as broadcasting a column.
+        self._gpu_size = np.ones_like(inputs.gpus) * np.maximum(gpu_size, 1)[:, None] if inputs.gpus.shape[1] else 1.0
         # The plugins read `inputs.nodes`, which has one column per node. It starts with one row per resource for the
         # allocatable amounts, followed by as many rows for the requested amounts. `total` writes to this view.
         resource_count = len(allocatable)
@@ -93,7 +100,7 @@ class _PluginScores:
         # Copy the loop's state to the plugins' inputs: the requested amounts, each GPU's free fraction and the time.
         np.subtract(self._allocatable, loop.free.resources.T, out=self._requested)
         if inputs.gpus.shape[1]:
-            np.divide(loop.free.gpus, np.maximum(loop.needs.gpu_size, 1)[:, None], out=inputs.gpus)
+            np.divide(loop.free.gpus, self._gpu_size, out=inputs.gpus)
         inputs.parameters[:, _TIME_S] = loop.state.counts.item(NOW) / 1e9
         node_plugins.add_scores(inputs, _ALL_NODES, sample, len(total))
         return total
@@ -229,7 +236,7 @@ class NodeChooser:
         if inputs.gpus.shape[1] not in (0, loop.free.gpus.shape[1]):
             return None
         offset = inputs.offset - _encoding_constant(view, problem)
-        return _PluginScores(inputs, snapshot.nodes.allocatable.copy(), offset)
+        return _PluginScores(inputs, snapshot.nodes.allocatable.copy(), offset, loop.needs.gpu_size)
 
     def _call(self, loop: Loop, chooser: Chooser, scores: _Scores, sample_of: Ints) -> None:
         """Answer one call of the loop: read the pod from `chooser.message`, and write its node and GPU there, or -1."""
