@@ -30,6 +30,11 @@ if TYPE_CHECKING:
 # and each listed node. This path, once: each initial score.
 _SCAN_NODE_NS, _POD_NS, _CLASS_NS, _GROUP_NS, _LISTED_NS, _FILL_NS = 20.0, 1_000.0, 20.0, 50.0, 2.0, 2.0
 _ENTRY_BYTES: Final = 34  # per listed node, for a selector class with one pod class and one read
+# A forest serves at least one pod for so many nodes, and at least `_MIN_SPAN` pods. Building it then costs each pod
+# about as much as `_REBUILD_CLASSES` further columns would.
+_NODES_PER_POD: Final = 4
+_MIN_SPAN: Final = 1024
+_REBUILD_CLASSES: Final = 128
 
 
 class GroupedScan(Scan):
@@ -100,14 +105,31 @@ class GroupedScan(Scan):
             return self._run.decisions("groups")
         plan, self._grouped = self._get_plan(), True
         self._fused = fused_scorer(self._problem)
-        self._forest, self._marks, self._inputs = (
-            self._empty_forest(plan),
-            self._empty_marks(plan),
-            self._forest_inputs(),
-        )
-        self._scratch = self._allocate_scratch(plan)
-        in_batches(0, len(self._problem.pod_class), self._batch_placer(), report)
+        self._column = np.zeros_like(self._problem.pod_class)
+        place = self._batch_placer()
+        for start, stop in self._forest_spans():
+            # The forest has one column for each class of these pods. `_column` is valid only for them.
+            self._live_classes = np.flatnonzero(np.bincount(self._problem.pod_class[start:stop]))
+            self._column[start:stop] = self._live_classes.searchsorted(self._problem.pod_class[start:stop])
+            self._forest = self._empty_forest(plan)
+            self._marks = self._empty_marks(plan)
+            self._inputs = self._forest_inputs()
+            self._scratch = self._allocate_scratch(plan)
+            self._updates = None
+            in_batches(start, stop, place, report)
         return self._run.decisions("groups")
+
+    def _forest_spans(self) -> list[tuple[int, int]]:
+        """Return the ranges of pods that get a forest of their own.
+
+        Each binding updates all columns of the forest. If the pods come workload by workload, a range has few classes.
+        """
+        problem = self._problem
+        count = len(problem.pod_class)
+        length = max(problem.nodes // _NODES_PER_POD, _MIN_SPAN)
+        spans = [(start, min(start + length, count)) for start in range(0, count, length)]
+        classes = np.mean([np.count_nonzero(np.bincount(problem.pod_class[start:stop])) for start, stop in spans])
+        return spans if 2 * classes + _REBUILD_CLASSES <= problem.classes else [(0, count)]
 
     def _place_among(self, pod: int, nodes: Mask) -> None:
         """Place one pod by a plain scan, because its nodes cut across the groups, and queue its node for rescoring."""
@@ -133,7 +155,7 @@ class GroupedScan(Scan):
             candidates.place_by_groups(
                 (start, stop),
                 updates,
-                self._problem.pod_class,
+                self._column,
                 self._forest,
                 self._marks,
                 self._usage,
@@ -171,7 +193,7 @@ class GroupedScan(Scan):
     def _empty_forest(self, plan: Grouping) -> Forest:
         from k8slab.kernels.scheduling.group_forest import FANOUT, Forest
 
-        classes, offset, levels = self._problem.classes, *plan.levels()
+        classes, offset, levels = len(self._live_classes), *plan.levels()
         leaves, rows = plan.leaves, int(offset.max()) + 1
         node = np.full(leaves, self._problem.nodes, dtype=np.int64)
         node[plan.leaf] = np.arange(self._problem.nodes)
@@ -195,7 +217,7 @@ class GroupedScan(Scan):
         from k8slab.kernels.scheduling.scan import SELECTOR_KEY
 
         selector_class, counters, entries = (
-            self._classes.key[SELECTOR_KEY],
+            self._classes.key[SELECTOR_KEY, self._live_classes],
             len(self._usage.totals),
             int(plan.start[-1]),
         )
@@ -211,6 +233,9 @@ class GroupedScan(Scan):
         zeros, tracked = np.zeros_like(plan.start), np.zeros(counters + 1, dtype=np.int64)
         tracked[table_rows(self._inter_pod, HARD_SPREAD)[:, 0]] = 1
         unset = np.zeros_like(tracked)
+        # Only the selector classes that have a column need marks.
+        is_live_reader = np.diff(class_start)[plan.reader[:, 0]] > 0
+        reader_start = _starts(is_live_reader)[plan.reader_start]
         return Marks(
             # In the order of the column constants in group_counts.
             selectors=np.column_stack(
@@ -224,8 +249,8 @@ class GroupedScan(Scan):
             read=plan.read,
             column=plan.column,
             classes=np.column_stack([classes, rank]),
-            reader=plan.reader,
-            counters=np.column_stack([plan.reader_start, unset, unset, tracked]),
+            reader=plan.reader[is_live_reader],
+            counters=np.column_stack([reader_start, unset, unset, tracked]),
             member_first=plan.member_first,
             member_start=plan.member_start,
             member=plan.member,
@@ -236,8 +261,10 @@ class GroupedScan(Scan):
         from k8slab.kernels.scheduling.inter_pod import CONFLICTING_PORTS
         from k8slab.kernels.scheduling.scan import PORTS_KEY
 
-        classes, start = self._classes, self._inter_pod.start
-        amounts = classes.amount.reshape(-1, self._problem.classes).T
+        live = self._live_classes
+        classes = self._classes._replace(amount=self._classes.amount[:, :, live], key=self._classes.key.take(live, 1))
+        start = self._inter_pod.start
+        amounts = classes.amount.reshape(-1, len(live)).T
         shape, first = group_equal_rows(np.ascontiguousarray(amounts).view(np.int64))
         ports = classes.key[PORTS_KEY]
         return ForestInputs(
@@ -262,8 +289,8 @@ class GroupedScan(Scan):
             amounts=np.empty((4, resources, shapes)),
             columns=np.empty((3, shapes)),
             encoded=np.empty(shapes, dtype=np.int32),
-            values=np.empty((2, self._problem.classes), dtype=self._dtype()),
-            ties=np.empty(self._problem.classes, dtype=np.int32),
+            values=np.empty((2, len(self._live_classes)), dtype=self._dtype()),
+            ties=np.empty(len(self._live_classes), dtype=np.int32),
             candidates=np.empty((6, candidates), dtype=np.int64),
             scores=np.empty((2, candidates)),
             seen=np.zeros(int(self._inter_pod.layout.max(initial=0)) + 1, dtype=np.bool_),
@@ -289,6 +316,6 @@ def _forest_updates(
     return ForestUpdates(initial, nodes, nodes if representative is None else representative, slots)
 
 
-def _starts(sizes: Ints) -> Ints:
+def _starts(sizes: Ints | Mask) -> Ints:
     """Return the offsets, int64[K + 1], of consecutive parts with these sizes."""
     return np.append(0, np.cumsum(sizes)).astype(np.int64)

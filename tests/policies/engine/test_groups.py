@@ -17,7 +17,7 @@ from k8slab.errors import InputError
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.kernels.scheduling import group_placement
 from k8slab.policies import Policy
-from k8slab.policies.engine import dispatch, grouping, scan
+from k8slab.policies.engine import dispatch, grouping, groups, scan
 from k8slab.policies.profile import policy_from_configuration
 from tests.reference.kube.scenario import expectation
 from tests.support.scheduling.constrained_pods import APART, APP, EVEN, KUBE, inputs_of, node, placed, pod
@@ -41,13 +41,16 @@ PARTS = st.sampled_from([0.0, grouping.MAX_GROUP_FRACTION, 2.0])
 
 
 def grouped(policy: Policy, nodes: NodeColumns, pods: PodColumns, part: float = 1 / 8, **options: Any) -> list[int]:
-    """Place by groups, assert that the scan agrees, and return the node rows."""
+    """Place by groups with one forest and with several, assert that the scan agrees, and return the node rows."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(grouping, "MAX_GROUP_FRACTION", part)
         fast = placed(policy, nodes, pods, "groups", **options)
+        patch.setattr(groups, "_MIN_SPAN", len(pods) // 3 + 1)
+        patch.setattr(groups, "_REBUILD_CLASSES", -2 * len(pods))
+        in_spans = placed(policy, nodes, pods, "groups", **options)
     slow = placed(policy, nodes, pods, "scan", **options)
-    assert fast.node_rows.tolist() == slow.node_rows.tolist()
-    assert fast.evictions == slow.evictions
+    assert fast.node_rows.tolist() == in_spans.node_rows.tolist() == slow.node_rows.tolist()
+    assert fast.evictions == in_spans.evictions == slow.evictions
     rows: list[int] = fast.node_rows.tolist()
     return rows
 
