@@ -214,7 +214,9 @@ class Names(Sequence[str]):
             return islice(self._listed, self._count)
         if self._picked is not None:
             base, base_rows = self._picked
-            return (base[row] for row in base_rows.tolist())
+            # Listing all names is several times as fast per name as looking them up.
+            names = list(base) if 2 * len(base_rows) > len(base) else base
+            return map(names.__getitem__, base_rows.tolist())
         return (f"{self._prefix}{row}" for row in range(self._count))
 
     def row(self, name: str) -> int:

@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 _FORMULA: Final = re.compile(r"(?![+-][0-9]+(?:\.[0-9]+)?(?:e[+-]?[0-9]+)?\Z)'*[=+\-@\t\r]")
 _ANY_FORMULA: Final = re.compile(r"\x00'*[=+\-@\t\r]")
+_NEEDS_QUOTES: Final = re.compile(r'[,"\r\n]')
+# In a table with so many rows, formatting each distinct value once is several times as fast as `to_csv`.
+_MANY_ROWS: Final = 2000
 
 
 def escape_cell(value: Any) -> Any:
@@ -36,6 +39,10 @@ def unescape_cell(value: Any) -> Any:
 
 def csv_text(frame: pd.DataFrame) -> str:
     """Return a frame as CSV, without its index, with escaped cells and headings and with LF line endings."""
+    if len(frame) >= _MANY_ROWS and frame.shape[1] > 1 and "\r" not in (header := csv_text(frame.head(0))):
+        columns = [_plain_cells(column) for _, column in frame.items()]
+        if all(columns):
+            return header + "\n".join(map(",".join, zip(*columns, strict=True))) + "\n"
     escaped = frame.rename(columns=escape_cell)
     for position, (_, column) in enumerate(frame.items()):
         if _may_hold_formula(column):
@@ -44,6 +51,29 @@ def csv_text(frame: pd.DataFrame) -> str:
     if "\r" in text:  # not every Python version quotes a carriage return, which would start a new row
         return str(escaped.to_csv(index=False, lineterminator="\n", quoting=csv.QUOTE_NONNUMERIC))
     return text
+
+
+def _plain_cells(column: pd.Series[Any]) -> list[str]:
+    """Return the cells of a column of numbers, or of text that needs no quotes or escapes. Otherwise return none."""
+    import numpy as np
+    import pandas as pd
+
+    if column.dtype == np.float64:
+        # Compare the bits, because -0.0 equals 0.0.
+        codes, bits = pd.factorize(column.to_numpy().view(np.int64))
+        codes[column.isna().to_numpy()] = -1
+        texts = list(map(repr, bits.view(np.float64).tolist()))
+    elif column.dtype.kind in "iub":
+        codes, values = column.factorize()
+        texts = list(map(str, values.tolist()))
+    else:
+        cells: list[str] = column.to_numpy(dtype=object, na_value="").tolist() if column.dtype.kind == "O" else []
+        if set(map(type, cells)) != {str}:
+            return []
+        distinct = "\x00".join(["", *set(cells)])
+        return [] if _NEEDS_QUOTES.search(distinct) or _ANY_FORMULA.search(distinct) else cells
+    # A missing value has the code -1.
+    return list(np.array([*texts, ""], dtype=object)[codes].tolist())
 
 
 def csv_bytes(frame: pd.DataFrame, *, compress: bool = False) -> bytes:
