@@ -8,6 +8,7 @@ it. With "skip", they may start. With "backfill", they may start if they do not 
 from __future__ import annotations
 
 from bisect import bisect_left
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -32,6 +33,21 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
 
+@dataclass
+class _Moment:
+    """What the questions about one position and time of the state have in common.
+
+    running      : the bound pods of jobs, once they have been looked up
+    blockers     : by waiting job, its fit if it holds up the jobs behind it, and otherwise None
+    first_fit_ns : by head job, the result of `_first_fit_ns`
+    """
+
+    key: tuple[int, int]
+    running: Ints | None = None
+    blockers: dict[int, Fit | None] = field(default_factory=dict)
+    first_fit_ns: dict[int, int] = field(default_factory=dict)
+
+
 class PastQueue:
     """The jobs of a run's `JobScheduler`, at the time of a `PastState`."""
 
@@ -46,6 +62,14 @@ class PastQueue:
         self.job_of = self._table.jobs_of(np.arange(state.pod_count))
         self._by_job = np.argsort(self.job_of, kind="stable")
         self._bounds = self.job_of[self._by_job].searchsorted(np.arange(self._table.count + 1))
+        self._last_moment = _Moment((-1, -1))
+
+    @property
+    def _moment(self) -> _Moment:
+        key = self._state.position, self._state.now_ns
+        if self._last_moment.key != key:
+            self._last_moment = _Moment(key)
+        return self._last_moment
 
     def pods_of(self, job: int) -> Ints:
         """Return all pods that a job ever had."""
@@ -134,7 +158,11 @@ class PastQueue:
         return bool((self._run.frames.job_outcomes.start_ns[jobs] <= self._state.now_ns).any())
 
     def _running_pods(self) -> Ints:
-        return np.flatnonzero((self._state.pod_node >= 0) & (self.job_of >= 0))
+        moment = self._moment
+        if moment.running is None:
+            bound = np.flatnonzero(self._state.pod_node >= 0)
+            moment.running = bound[self.job_of[bound] >= 0]
+        return moment.running
 
     def _shares(self) -> Floats:
         """Return each tenant's dominant share of the cluster, divided by the tenant's weight."""
@@ -159,14 +187,12 @@ class PastQueue:
         if queue.when_blocked == "skip":
             return None
         before = self.jobs_before(job)
-        # Find the head job among the jobs ahead, or among all waiting jobs if the order is unknown. A job that is
-        # partly running, incomplete or without quota blocks no other job.
+        blockers = self._moment.blockers
+        # Find the head job among the jobs ahead, or among all waiting jobs if the order is unknown.
         for head in (self._waiting_jobs() if before is None else before).tolist():
-            demand = self.demand(head)
-            if demand.peer_node >= 0 or len(demand.pods) < demand.needed or self.lacks_quota(head):
-                continue
-            fit = Fit(self._filters, demand)
-            if not fit.fits and self._blocks(fit):
+            if head not in blockers:
+                blockers[head] = self._blocking_fit(head)
+            if (fit := blockers[head]) is not None:
                 return self._behind_unknown(head) if before is None else self._behind(job, head, fit)
         return None
 
@@ -202,12 +228,19 @@ class PastQueue:
             f"{self._table.name_of(blocked)} did not fit. The run does not record the order of that time.",
         )
 
-    def _blocks(self, head: Fit) -> bool:
-        """Return whether a job that does not fit can block the queue.
+    def _blocking_fit(self, job: int) -> Fit | None:
+        """Return the fit of a waiting job if the job blocks the queue.
 
-        It can if it fits once all other jobs have ended, or if an autoscaler may add nodes.
+        A job that does not fit blocks if it fits once all other jobs have ended, or if an autoscaler may add nodes. A
+        job that is partly running, incomplete or without quota blocks no other job.
         """
-        return self._scheduler.has_autoscaler or bool(len(head.domains_with_room(self._free_by(head, NEVER))))
+        demand = self.demand(job)
+        if demand.peer_node >= 0 or len(demand.pods) < demand.needed or self.lacks_quota(job):
+            return None
+        fit = Fit(self._filters, demand)
+        if fit.fits:
+            return None
+        return fit if self._scheduler.has_autoscaler or len(fit.domains_with_room(self._free_by(fit, NEVER))) else None
 
     def _expected_ends(self, pods: Ints) -> Ints:
         started_ns = self._state.pod_runs_ns[pods]
@@ -243,7 +276,10 @@ class PastQueue:
             return Finding(Cause.RESERVATION, f"{start} Queue {self._queue.name} starts no job that may delay it.")
         now_ns = self._state.now_ns
         estimate_ns = self._table.estimate_ns.item(job)
-        reserved_ns = max(self._first_fit_ns(fit), now_ns)
+        first_fit_ns = self._moment.first_fit_ns
+        if head not in first_fit_ns:
+            first_fit_ns[head] = self._first_fit_ns(fit)
+        reserved_ns = max(first_fit_ns[head], now_ns)
         if now_ns + estimate_ns <= reserved_ns or reserved_ns == NEVER:
             return None
         estimate = "no end" if estimate_ns == NEVER else f"an estimate of {format_duration(estimate_ns)}"
