@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import jinja2
 import matplotlib as mpl
 from matplotlib.axes import Axes
+from matplotlib.backends.backend_svg import FigureCanvasSVG
 from matplotlib.figure import Figure
 
 from k8slab.analysis import style
@@ -111,8 +112,8 @@ def embed_figure(make: Callable[[], Figure], alt: str) -> dict[str, str]:
 
     with _DRAWING_LOCK, style.on_white():
         figure = make()
+        plt.close(figure)
         content = _svg_bytes(figure)
-    plt.close(figure)
     return {"alt": alt, "src": f"data:image/svg+xml;base64,{base64.b64encode(content).decode()}"}
 
 
@@ -143,5 +144,7 @@ def _svg_bytes(figure: Figure) -> bytes:
 def _save_svg(figure: Figure, font_type: str) -> bytes:
     file = io.BytesIO()
     with mpl.rc_context({"svg.hashsalt": "k8slab", "svg.fonttype": font_type}):
-        figure.savefig(file, format="svg", metadata={"Date": None, "Creator": None})
+        # `savefig` would draw a figure that has a layout engine twice.
+        canvas = FigureCanvasSVG(figure)
+        canvas.print_svg(file, metadata={"Date": None, "Creator": None})  # type: ignore[no-untyped-call]
     return _INVALID_IN_XML.sub(b"?", file.getvalue())

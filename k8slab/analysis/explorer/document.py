@@ -17,9 +17,9 @@ from k8slab.analysis.explain.cause_colors import cause_color
 from k8slab.analysis.explain.causes import MEANINGS, Cause
 from k8slab.analysis.explorer.timeline import UNCHECKED, Axis, Steps, Timeline, WorkloadTracks, request_columns
 from k8slab.analysis.frames import resource_column
-from k8slab.analysis.runtime.run_frames import node_integrals
 from k8slab.analysis.style import for_people, resource_name, sentence
 from k8slab.domain.resources import CPU, PODS, is_gpu, resource_of
+from k8slab.kernels.runtime.node_usage import node_integrals
 
 # Above this number of stays or of waits in one timeline, the page gets means over time instead of pods.
 MAX_BARS: Final = 300_000

@@ -12,7 +12,7 @@ from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
-from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, scale_time_axis, time_unit
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, scale_time_axis, time_unit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, duration_ns
@@ -183,7 +183,7 @@ def shares(run: RunRecord, ax: Axes | None = None) -> Axes:
     ax = style.new_axes(ax, 9.0, 4.0)
     edges, unit = scale_time_axis(np.array(curves.edges_ns[:-1]), np.array(curves.edges_ns[1:]), ax)
     for position, (name, percent) in enumerate(curves.largest):
-        ax.stairs(percent, edges, baseline=None, label=name, linewidth=1.4, **style.line(position))
+        draw_steps(ax, percent, edges, label=name, linewidth=1.4, **style.line(position))
     if curves.others:
         label = f"sum of {counted(curves.others, 'other')}"
         ax.stairs(curves.others_percent, edges, fill=True, label=label, color=style.theme().rule, zorder=0)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab._collector import infrequent_gc
 from k8slab.analysis import style
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.jobs import job_plots
@@ -63,6 +64,7 @@ class ReplayPlots(TrialPlots):
         return f"95 % intervals from {samples} (gray). Diamonds: {OWN}." + (f" {MARK} Unreliable." if doubts else "")
 
 
+@infrequent_gc()
 def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequence[dict[str, Any]] = ()) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     jobs = next(iter(comparison.runs.values())).frames.jobs

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -13,11 +13,12 @@ from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU
+from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.pod_autoscaling.scaling_record import SAMPLES
 from k8slab.simulation.runtime.history import Resizes
 from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals, serving_intervals
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
-from k8slab.simulation.workloads.usage import Load
+from k8slab.simulation.workloads.usage import Load, load_sampler
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -25,6 +26,22 @@ if TYPE_CHECKING:
 
 _STEP_NS: Final = 5 * SECOND_NS
 _LOADS: Final = "loads"
+
+
+class _Amounts(NamedTuple):
+    """Amounts that each apply during an interval. All columns are int64[K]."""
+
+    start_ns: Ints
+    end_ns: Ints
+    amount: Ints
+
+    def sum_at(self, at_ns: Ints) -> Ints:
+        """Return, for each of some ascending times, the sum of the amounts of the intervals that contain it."""
+        # Add each amount at the first time in its interval, and subtract it at the first time after the interval.
+        changes = np.zeros(len(at_ns) + 1, dtype=np.int64)
+        np.add.at(changes, at_ns.searchsorted(self.start_ns), self.amount)
+        np.subtract.at(changes, at_ns.searchsorted(self.end_ns), self.amount)
+        return np.cumsum(changes[:-1])
 
 
 class OverloadReporter(Reporter):
@@ -55,27 +72,29 @@ def overload_percent(world: World, intervals: PodIntervals | None = None) -> flo
     loads = {owner: load for owner, load in loads.items() if owner not in best_effort}
     if not loads:
         return None
-    serving = _serving_requests(world, cpu, intervals or serving_intervals(world, ready_intervals(world)))
+    serving = _serving_requests(world, intervals or serving_intervals(world, ready_intervals(world)))
+    samples_ns = np.arange(0, world.clock.now(), _STEP_NS)
+    sample = load_sampler(samples_ns)
     total = excess = 0.0
     for owner, load in loads.items():
-        own = serving[owners[serving["pod_row"].to_numpy()] == owner]
-        at_ns, weights_s = _integration_points(load, own, world.clock.now())
-        demand = load.at(at_ns)
-        total += float((demand * weights_s).sum())
-        excess += float((np.maximum(demand - _sum_at(own, at_ns), 0) * weights_s).sum())
+        own = serving[owner]
+        # A cosine is sampled. A load that is constant or changes in steps is integrated exactly.
+        if isinstance(load, Load) and load.varies:
+            demand = sample(load)
+            total += float(demand.sum()) * (_STEP_NS / SECOND_NS)
+            excess += float(np.maximum(demand - own.sum_at(samples_ns), 0).sum()) * (_STEP_NS / SECOND_NS)
+        else:
+            at_ns, weights_s = _constant_intervals(load, own, world.clock.now())
+            demand = load.at(at_ns)
+            total += float((demand * weights_s).sum())
+            excess += float((np.maximum(demand - own.sum_at(at_ns), 0) * weights_s).sum())
     return 100.0 * excess / total if total else 0.0
 
 
-def _integration_points(load: Load | RecordedLoad, serving: pd.DataFrame, until_ns: int) -> tuple[Ints, Floats]:
-    """Return the times at which to evaluate a workload, and the seconds for which each time stands.
-
-    A load that is constant or changes in steps is integrated exactly. A cosine is sampled every 5 s.
-    """
-    if isinstance(load, Load) and load.varies:
-        at_ns = np.arange(0, until_ns, _STEP_NS)
-        return at_ns, np.full(len(at_ns), _STEP_NS / SECOND_NS)
+def _constant_intervals(load: Load | RecordedLoad, serving: _Amounts, until_ns: int) -> tuple[Ints, Floats]:
+    """Return the starts and the seconds of the intervals in which a workload's load and requests stay the same."""
     steps_ns = load.times_ns if isinstance(load, RecordedLoad) else np.zeros(1, dtype=np.int64)
-    changes_ns = np.concatenate([steps_ns, serving["start_ns"], serving["end_ns"]])
+    changes_ns = np.concatenate([steps_ns, serving.start_ns, serving.end_ns])
     edges_ns = np.unique(np.append(changes_ns.clip(0, until_ns), [0, until_ns]))
     return edges_ns[:-1], np.diff(edges_ns) / SECOND_NS
 
@@ -83,35 +102,39 @@ def _integration_points(load: Load | RecordedLoad, serving: pd.DataFrame, until_
 def loads_frame(world: World) -> pd.DataFrame:
     """Return the load of each workload that has one, at the sample times at which it differs from the one before."""
     intervals = serving_intervals(world, ready_intervals(world))
-    serving = _serving_requests(world, world.state.schema.index(CPU), intervals)
-    pods = pd.DataFrame({"pod_row": intervals.pod_rows, "start_ns": intervals.start_ns, "end_ns": intervals.end_ns})
-    owners = world.state.pod_owner
+    serving = _serving_requests(world, intervals)
+    ones = np.ones_like(intervals.start_ns)
+    pods = _by_workload(world, intervals.pod_rows, _Amounts(intervals.start_ns, intervals.end_ns, ones))
     until_ns = max(world.clock.now(), 1)
     at_ns = np.arange(0, until_ns, max(until_ns // SAMPLES, SECOND_NS))
-    parts = []
-    for owner, load in world.usage.loads_by_owner.items():
-        requested = _sum_at(serving[owners[serving["pod_row"].to_numpy()] == owner], at_ns)
-        replicas = _sum_at(pods[owners[pods["pod_row"].to_numpy()] == owner].assign(cpu_milli=1), at_ns)
-        # While no replica serves, the last known request applies, or else the first.
-        request = (pd.Series(requested).where(requested > 0) / replicas).ffill().bfill()
-        demand = load.at(at_ns).astype(np.int64)
-        rows = pd.DataFrame({"time_ns": at_ns, "workload": world.workloads.names[owner], "load_cpu_milli": demand})
-        rows["load_replicas"] = demand / request
-        parts.append(rows[(rows["load_cpu_milli"].diff() != 0) | (request.diff().abs() > 0)])
-    return pd.concat(parts, ignore_index=True)
+    loads = world.usage.loads_by_owner
+    # These tables have one row per workload, and one column per time.
+    demand = np.array(list(map(load_sampler(at_ns), loads.values())), dtype=np.int64)
+    requested = np.array([serving[owner].sum_at(at_ns) for owner in loads])
+    replicas = np.array([pods[owner].sum_at(at_ns) for owner in loads])
+    request = np.where(requested > 0, requested / np.maximum(replicas, 1), np.nan)
+    # While no replica serves, the last known request applies, or else the first.
+    request = pd.DataFrame(request.T).ffill().bfill().to_numpy().T
+    differs = np.ones(demand.shape, dtype=np.bool_)
+    differs[:, 1:] = (np.diff(demand) != 0) | (np.abs(np.diff(request)) > 0)
+    workload, sample = np.nonzero(differs)
+    names = pd.Index([world.workloads.names[owner] for owner in loads])
+    columns = {"time_ns": at_ns[sample], "workload": names.take(workload), "load_cpu_milli": demand[differs]}
+    return pd.DataFrame({**columns, "load_replicas": (demand / request)[differs]})
 
 
-def loads_of(run: RunRecord, workload: str) -> pd.DataFrame:
-    """Return a workload's rows of the frame `loads` that have a value in replicas, for a new or a loaded run."""
+def replica_loads(run: RunRecord, workload: str | None = None) -> pd.DataFrame:
+    """Return the rows of the frame `loads` that have a value in replicas, for a new or a loaded run."""
     frame = run.frames._built_in(_LOADS) if _LOADS in run.frames else pd.DataFrame()
     # In a run without the built-in frame, the name may belong to a custom frame.
     if not {"time_ns", "workload", "load_replicas"} <= set(frame):
         return pd.DataFrame()
-    return frame[frame["workload"] == workload].dropna()
+    return (frame if workload is None else frame[frame["workload"] == workload]).dropna()
 
 
-def _serving_requests(world: World, cpu: int, intervals: PodIntervals) -> pd.DataFrame:
-    """Return intervals whose amounts add up to the CPU request of each pod while it served."""
+def _serving_requests(world: World, intervals: PodIntervals) -> dict[int, _Amounts]:
+    """Return, by workload, intervals whose amounts add up to the CPU request of each pod while it served."""
+    cpu = world.state.schema.index(CPU)
     spans = pd.DataFrame({"pod_row": intervals.pod_rows, "start_ns": intervals.start_ns, "end_ns": intervals.end_ns})
     final = spans.assign(cpu_milli=world.state.pod_request[intervals.pod_rows, cpu])
     # The state has only a pod's last request, so each resize is subtracted from the time before it.
@@ -119,14 +142,11 @@ def _serving_requests(world: World, cpu: int, intervals: PodIntervals) -> pd.Dat
     changes = pd.DataFrame({"pod_row": resizes.pod_rows, "at_ns": resizes.at_ns, "cpu_milli": -resizes.growth[cpu]})
     earlier = spans.merge(changes, on="pod_row")
     earlier["end_ns"] = np.clip(earlier["at_ns"], earlier["start_ns"], earlier["end_ns"])
-    return pd.concat([final, earlier[final.columns]])
+    pod_rows, *columns = pd.concat([final, earlier[final.columns]]).to_numpy(np.int64).T
+    return _by_workload(world, pod_rows, _Amounts(*columns))
 
 
-def _sum_at(intervals: pd.DataFrame, at_ns: Ints) -> Ints:
-    """Return, for each time, the sum of the amounts of the intervals that contain it."""
-    # Add each amount at the first time in its interval, and subtract it at the first time after the interval.
-    changes = np.zeros(len(at_ns) + 1, dtype=np.int64)
-    amounts = intervals["cpu_milli"].to_numpy()
-    np.add.at(changes, np.searchsorted(at_ns, intervals["start_ns"].to_numpy()), amounts)
-    np.subtract.at(changes, np.searchsorted(at_ns, intervals["end_ns"].to_numpy()), amounts)
-    return np.cumsum(changes[:-1])
+def _by_workload(world: World, pod_rows: Ints, amounts: _Amounts) -> dict[int, _Amounts]:
+    """Split the amounts of some pods among the workloads that have a load."""
+    rows_of = RowsByCode(world.state.pod_owner[pod_rows], len(world.workloads.names))
+    return {owner: _Amounts(*(column[rows_of[owner]] for column in amounts)) for owner in world.usage.loads_by_owner}

@@ -15,6 +15,7 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.state_codes import BOUND_EVENT, RESTARTED_EVENT
+from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.overcommit.container_shares import Moments
 from k8slab.simulation.overcommit.limits import PodLimits
 from k8slab.simulation.runtime.history import Resizes
@@ -113,11 +114,17 @@ def container_runs(world: World) -> PodIntervals:
     return PodIntervals(*(column[order] for column in runs))
 
 
-class _LoadShare(NamedTuple):
-    """The CPU demand of each serving pod of a workload, from each time on. The first time is 0."""
+class _LoadShares(NamedTuple):
+    """The CPU demand of each serving pod, in L steps for one workload after the other.
+
+    at_ns, amount : [L]       when each step begins, and the demand. A workload's first step begins at 0
+    first, stop   : int64[K]  the steps from `first` up to `stop` overlap each step of `Containers._serving`
+    """
 
     at_ns: Ints
     amount: Floats
+    first: Ints
+    stop: Ints
 
 
 class Containers:
@@ -212,42 +219,37 @@ class Containers:
 
     def serving(self, chosen: Ints) -> Steps:
         """Return 1 while a container is ready and not terminating, and otherwise 0."""
-        container, start_ns, end_ns = self._serving
-        is_chosen = np.isin(container, chosen)
-        ends_early = is_chosen & (end_ns < self.end_ns[container])
-        # A step to 0 at each container's start and at each end of serving, and a step to 1 at each start of serving.
-        # The steps to 1 come last, so that they win at equal times.
-        return merged(
-            [
-                Steps(chosen, self.start_ns[chosen], np.zeros(len(chosen))),
-                Steps(container[ends_early], end_ns[ends_early], np.zeros(ends_early.sum())),
-                Steps(container[is_chosen], start_ns[is_chosen], np.ones(is_chosen.sum())),
-            ]
-        )
+        rows = self._serving_rows(chosen)
+        return Steps._make(column[rows] for column in self._serving)
 
     def demand(self, chosen: Ints, resource: str) -> Steps:
         """Return what the containers want, including their shares of their workloads' loads."""
-        world = self._world
-        owners = world.state.pod_owner[self.pod[chosen]]
-        loaded_owners = set(owners.tolist()) & world.usage.loads_by_owner.keys() if resource == CPU else set()
-        without_load = chosen[~np.isin(owners, list(loaded_owners))]
-        parts = [self._own_demand(without_load, resource)]
-        parts += [self._share_of_load(chosen[owners == owner], owner) for owner in loaded_owners]
-        return merged(parts) if loaded_owners else parts[0]
+        has_load = self._has_load[chosen] & (resource == CPU)
+        own = self._own_demand(chosen[~has_load], resource)
+        if not has_load.any():
+            return own
+        # Each part is sorted, and has its own containers.
+        shared = self._share_of_load(chosen[has_load])
+        positions = shared.container.searchsorted(own.container)
+        return Steps(*(np.insert(column, positions, added) for column, added in zip(shared, own, strict=True)))
 
-    def peak_demand(self, resource: str) -> Floats:
-        """Return float64[C]: a bound on the demand of each container, at a fraction of the cost of `demand`."""
+    def peak_demand(self, resource: str, *, while_serving: bool = False) -> Floats:
+        """Return float64[C]: a bound on the demand of each container, at a fraction of the cost of `demand`.
+
+        By default, it includes the load per ready pod at the times when the container itself did not serve.
+        """
         peak = self._world.usage.peak(self.pod, self._world.state.schema.index(resource))
-        owners = self._world.state.pod_owner[self.pod]
-        for owner in self._world.usage.loads_by_owner if resource == CPU else ():
-            share = self._load_shares[owner]
-            of_owner = np.flatnonzero(owners == owner)
-            # The steps of the load from `first` up to `stop` overlap each container's run.
-            first = share.at_ns.searchsorted(self.start_ns[of_owner], side="right") - 1
-            stop = share.at_ns.searchsorted(self.end_ns[of_owner])
-            peak[of_owner] = [
-                share.amount[low:high].max() for low, high in zip(first.tolist(), stop.tolist(), strict=True)
-            ]
+        if resource != CPU or not self._has_load.any():
+            return peak
+        shares = self._load_shares
+        is_counted = (shares.stop > shares.first) & ((self._serving.amount > 0) | (not while_serving))
+        rows = np.flatnonzero(is_counted)
+        # Every second result of `reduceat` is the gap between two ranges. Sorting the ranges keeps those gaps short.
+        rows = rows[shares.first[rows].argsort()]
+        bounds = np.column_stack([shares.first[rows], shares.stop[rows]]).ravel()
+        highest = np.maximum.reduceat(np.append(shares.amount, 0), bounds)[::2]
+        peak[self._has_load] = 0
+        np.maximum.at(peak, self._serving.container[rows], highest)
         return peak
 
     def total_demand(self, resource: str) -> float:
@@ -262,13 +264,19 @@ class Containers:
         steps = world.usage.steps(*runs, world.state.schema.index(resource))
         return Steps(chosen[steps.index], steps.at_ns, steps.amount)
 
-    def _share_of_load(self, chosen: Ints, owner: int) -> Steps:
-        """Return the CPU demand of a workload's containers: their share of its load while they serve, and else 0."""
-        share = self._load_shares[owner]
+    def _serving_rows(self, chosen: Ints) -> Ints:
+        """Return the positions of the containers' steps in `_serving`."""
+        first = self._serving.container.searchsorted(chosen)
+        counts = self._serving.container.searchsorted(chosen, side="right") - first
+        return np.repeat(first, counts) + positions_in_groups(counts)
+
+    def _share_of_load(self, chosen: Ints) -> Steps:
+        """Return the CPU demand of containers with a load: their share of it while they serve, and else 0."""
+        share = self._load_shares
         serving = self.serving(chosen)
-        # The steps of the load from `first` up to `stop` overlap each step of serving.
-        first = share.at_ns.searchsorted(serving.at_ns, side="right") - 1
-        stop = share.at_ns.searchsorted(serving.ends_ns(self.end_ns))
+        rows = self._serving_rows(chosen)
+        first = share.first[rows]
+        stop = share.stop[rows]
         # A step in which the container serves is replaced with those steps of the load. Any other step stays one step.
         # For each resulting step, `step` is its step of serving, and `sample` is its step of the load.
         counts = np.where(serving.amount > 0, np.maximum(stop - first, 1), 1)
@@ -293,32 +301,57 @@ class Containers:
         return ready_intervals(self._world)
 
     @cached_property
-    def _serving(self) -> tuple[Ints, Ints, Ints]:
-        """The container, start and end of each interval of serving."""
-        intervals = serving_intervals(self._world, self._ready)
-        container = self._running_at(intervals.pod_rows, intervals.start_ns)
-        runs = container >= 0
-        return container[runs], intervals.start_ns[runs], intervals.end_ns[runs]
+    def _has_load(self) -> Mask:
+        """bool[C]: whether each container shares the load of a workload."""
+        return np.isin(self._world.state.pod_owner[self.pod], list(self._world.usage.loads_by_owner))
 
     @cached_property
-    def _load_shares(self) -> dict[int, _LoadShare]:
-        """The load per ready pod, by workload.
+    def _serving(self) -> Steps:
+        """The result of `serving` for all containers."""
+        intervals = serving_intervals(self._world, self._ready)
+        container = self._running_at(intervals.pod_rows, intervals.start_ns)
+        runs = np.flatnonzero(container >= 0)
+        ends_early = runs[intervals.end_ns[runs] < self.end_ns[container[runs]]]
+        # A step to 0 at each container's start and at each end of serving, and a step to 1 at each start of serving.
+        # The steps to 1 come last, so that they win at equal times.
+        return merged(
+            [
+                Steps(np.arange(len(self.pod)), self.start_ns, np.zeros(len(self.pod))),
+                Steps(container[ends_early], intervals.end_ns[ends_early], np.zeros(len(ends_early))),
+                Steps(container[runs], intervals.start_ns[runs], np.ones(len(runs))),
+            ]
+        )
+
+    @cached_property
+    def _load_shares(self) -> _LoadShares:
+        """The load per ready pod of the workloads that have one.
 
         As during the run, a pod on a failed machine takes a share until it is marked as not ready.
         """
+        world = self._world
         ready = self._ready
-        until_ns = self._world.clock.now()
-        owners = self._world.state.pod_owner[ready.pod_rows]
-        shares = {}
-        for owner, load in self._world.usage.loads_by_owner.items():
-            starts_ns = np.sort(ready.start_ns[owners == owner])
-            ends_ns = np.sort(ready.end_ns[owners == owner])
-            at_ns = np.unique(np.concatenate([[0], starts_ns, ends_ns, self._load_changes(load, until_ns)]))
+        serving = self._serving
+        serving_ends_ns = serving.ends_ns(self.end_ns)
+        ready_of = RowsByCode(world.state.pod_owner[ready.pod_rows], len(world.workloads.names))
+        serving_of = RowsByCode(world.state.pod_owner[self.pod[serving.container]], len(world.workloads.names))
+        first, stop = np.zeros((2, len(serving.at_ns)), dtype=np.int64)
+        times_ns = []
+        amounts = []
+        offset = 0
+        for owner, load in world.usage.loads_by_owner.items():
+            starts_ns = np.sort(ready.start_ns[ready_of[owner]])
+            ends_ns = np.sort(ready.end_ns[ready_of[owner]])
+            at_ns = np.unique(np.concatenate([[0], starts_ns, ends_ns, self._load_changes(load, world.clock.now())]))
             # The ready pods at each time are those that have started, minus those that have ended.
             replicas = starts_ns.searchsorted(at_ns, side="right") - ends_ns.searchsorted(at_ns, side="right")
             middle_ns = at_ns + np.diff(at_ns, append=at_ns[-1]) // 2
-            shares[owner] = _LoadShare(at_ns, load.at(middle_ns) / np.maximum(replicas, 1))
-        return shares
+            times_ns.append(at_ns)
+            amounts.append(load.at(middle_ns) / np.maximum(replicas, 1))
+            own = serving_of[owner]
+            first[own] = offset + at_ns.searchsorted(serving.at_ns[own], side="right") - 1
+            stop[own] = offset + at_ns.searchsorted(serving_ends_ns[own])
+            offset += len(at_ns)
+        return _LoadShares(np.concatenate(times_ns), np.concatenate(amounts), first, stop)
 
     def _load_changes(self, load: Load | RecordedLoad, until_ns: int) -> Ints:
         """Return the times at which to evaluate a load."""

@@ -57,7 +57,7 @@ class Delivery:
     @cached_property
     def _peaks(self) -> Floats:
         """float64[C]: an upper bound on the demand of each container."""
-        return self._containers.peak_demand(self._resource)
+        return self._containers.peak_demand(self._resource, while_serving=True)
 
     @cached_property
     def _lowest_limits(self) -> Floats:
@@ -70,7 +70,11 @@ class Delivery:
     @cached_property
     def _may_be_short(self) -> Mask:
         """bool[N]: the nodes that could not hold their pods if all were at their peaks."""
-        highest = self._highest_sums(Steps(self._all, self._containers.start_ns, self._peaks))
+        return self._short_at(self._peaks)
+
+    def _short_at(self, demand: Floats) -> Mask:
+        """Return bool[N]: the nodes that could not hold their pods if each container had a constant demand."""
+        highest = self._highest_sums(Steps(self._all, self._containers.start_ns, demand))
         return np.asarray(highest > self._capacity + _ROUNDING)
 
     @cached_property
@@ -110,7 +114,7 @@ class Delivery:
     def pod_peaks(self) -> Floats:
         """Return float64[P]: a bound on the demand of each pod, or 0 if it never ran."""
         peaks = np.zeros(self._state.pod_count)
-        np.maximum.at(peaks, self._containers.pod, self._peaks)
+        np.maximum.at(peaks, self._containers.pod, self._containers.peak_demand(self._resource))
         return peaks
 
     def by_node(self, edges_ns: Ints) -> Floats:
@@ -198,8 +202,14 @@ class Delivery:
 
     def node_excess(self) -> Excess | None:
         """Return a node whose pods wanted more than it had, if there is one."""
-        for chosen in self._containers.by_whole_nodes(self._may_be_short, _SMALL_BATCH):
-            highest = self._highest_sums(self._containers.demand(chosen, self._resource))
+        containers = self._containers
+        # The batches decide which node is named. They follow the wider bound, so that a run's notice stays the same.
+        candidates = self._short_at(containers.peak_demand(self._resource))
+        for batch in containers.by_whole_nodes(candidates, _SMALL_BATCH):
+            chosen = batch[self._may_be_short[containers.node[batch]]]
+            if not len(chosen):
+                continue
+            highest = self._highest_sums(containers.demand(chosen, self._resource))
             node = int(np.argmax(highest - self._capacity))
             if highest[node] > self._capacity[node] + _ROUNDING:
                 return Excess(node, highest.item(node), self._capacity.item(node))

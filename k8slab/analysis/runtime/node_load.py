@@ -6,7 +6,6 @@ before the control plane notices the outage. B is the number of time bins, and P
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -16,7 +15,8 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.runtime.history import Outages, StepFunction
-from k8slab.simulation.workloads.availability import ready_intervals
+from k8slab.simulation.workloads.availability import PodIntervals, outside_outages, ready_intervals
+from k8slab.simulation.workloads.usage import load_sampler
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -38,7 +38,7 @@ class NodeChanges(NamedTuple):
     def outside(self, *outages: Outages) -> NodeChanges:
         """Return the same functions, but with the value 0 during the outages of their nodes. These may overlap."""
         all_outages = Outages(*map(np.concatenate, zip(*outages, strict=True)))
-        is_affected = np.isin(self.node, all_outages.node)
+        is_affected = np.isin(self.node, all_outages.node, kind="table")
         if not is_affected.any():
             return self
 
@@ -145,48 +145,41 @@ def _demand(world: World, history: History, resource: int, edges: Ints, outages:
         means += integrals_outside(world, series, resource, edges, outages) / np.maximum(np.diff(edges), 1)
     if world.state.schema.names[resource] == CPU and world.usage.loads_by_owner:
         centers = (edges[:-1] + edges[1:]) // 2
+        sample = load_sampler(centers)
         shares = _shares_of_loads(world, history, left_out, centers)
         for load, share in zip(world.usage.loads_by_owner.values(), shares, strict=True):
-            means += share * load.at(centers)
+            means += share * sample(load)
     # Rounding can leave a tiny negative rest.
     return np.asarray(np.maximum(means, 0.0))
 
 
-def _shares_of_loads(world: World, history: History, left_out: tuple[Outages, ...], at_ns: Ints) -> Iterator[Floats]:
-    """Yield, for each workload with a load, the fraction of the load at each time that is outside `left_out`.
+def _shares_of_loads(world: World, history: History, left_out: tuple[Outages, ...], at_ns: Ints) -> Floats:
+    """Return, for each workload with a load, the fraction of the load at each time that is outside `left_out`.
 
     A workload's ready pods share its load. While none is ready, its bound pods do.
     """
-    owners = list(world.usage.loads_by_owner)
     outages = Outages(*map(np.concatenate, zip(*left_out, strict=True)))
-    if not len(outages.node):
-        yield from (np.where(history.pods_of(owner).value_at(at_ns) > 0, 1.0, 0.0) for owner in owners)
-        return
-    pod_owner = world.state.pod_owner
-    bound_ns, node, pod, sign = history.bindings()
-    bound_pods = _by_owner(NodeChanges(bound_ns, node, sign), pod_owner[pod], owners)
-    ready = ready_intervals(world)
-    signs = np.repeat([1, -1], len(ready.pod_rows))
-    readiness = NodeChanges(np.concatenate([ready.start_ns, ready.end_ns]), np.tile(ready.node_rows, 2), signs)
-    ready_pods = _by_owner(readiness, np.tile(pod_owner[ready.pod_rows], 2), owners)
-    for bound_of_owner, ready_of_owner in zip(bound_pods, ready_pods, strict=True):
-        of_bound = _fraction_outside(bound_of_owner, outages, at_ns, without_pods=np.zeros(len(at_ns)))
-        yield _fraction_outside(ready_of_owner, outages, at_ns, without_pods=of_bound)
+    # The bound pods at a time are those that have been bound, minus those that have been released.
+    changed_ns, node, pod, sign = history.bindings()
+    since_change = pod, node, changed_ns, np.full(len(pod), NEVER)
+    since_binding = PodIntervals(*(column[sign > 0] for column in since_change))
+    since_release = PodIntervals(*(column[sign < 0] for column in since_change))
+
+    def total_and_outside(intervals: PodIntervals) -> Ints:
+        outside = outside_outages(intervals, *outages)
+        return np.stack([_pods_at(world, intervals, at_ns), _pods_at(world, outside, at_ns)])
+
+    bound_pods = total_and_outside(since_binding) - total_and_outside(since_release)
+    ready_pods = total_and_outside(ready_intervals(world))
+    total, outside = np.where(ready_pods[0] > 0, ready_pods, bound_pods)
+    return np.asarray(outside / np.maximum(total, 1))
 
 
-def _fraction_outside(pods: NodeChanges, outages: Outages, at_ns: Ints, without_pods: Floats) -> Floats:
-    """Return the fraction of some pods that is outside the outages at each time, or `without_pods` if there is none."""
-    is_relevant = np.isin(outages.node, pods.node)
-    relevant = Outages(*(column[is_relevant] for column in outages))
-    outside = pods.outside(relevant).total().value_at(at_ns)
-    total = pods.total().value_at(at_ns)
-    return np.asarray(np.divide(outside, total, out=without_pods.copy(), where=total > 0))
-
-
-def _by_owner(changes: NodeChanges, owner: npt.NDArray[Any], owners: list[int]) -> Iterator[NodeChanges]:
-    """Yield the changes of each of `owners` in order of time. One sort spares each workload a pass over all changes."""
-    order = np.lexsort((changes.at_ns, owner))
-    starts = owner[order].searchsorted(owners)
-    stops = owner[order].searchsorted(owners, side="right")
-    for start, stop in zip(starts, stops, strict=True):
-        yield changes._take(order[start:stop])
+def _pods_at(world: World, intervals: PodIntervals, at_ns: Ints) -> Ints:
+    """Return, for each workload with a load, the number of its intervals that contain each of some ascending times."""
+    owner = world.state.pod_owner[intervals.pod_rows]
+    # The last row takes the pods without a workload, and the last column the changes after the last time.
+    changes = np.zeros((len(world.workloads.names) + 1, len(at_ns) + 1), dtype=np.int64)
+    np.add.at(changes, (owner, at_ns.searchsorted(intervals.start_ns)), 1)
+    np.subtract.at(changes, (owner, at_ns.searchsorted(intervals.end_ns)), 1)
+    return np.asarray(np.cumsum(changes[list(world.usage.loads_by_owner), :-1], axis=1))

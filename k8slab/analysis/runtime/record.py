@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from k8slab._aliases import TextFromAnswer
+from k8slab._collector import infrequent_gc
 from k8slab.analysis.input_sentences import run_sentences
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
@@ -366,6 +367,7 @@ class RunRecord(TextFromAnswer):
         return recoveries_of(self)
 
     @cached_property
+    @infrequent_gc()
     def _metrics(self) -> Metrics:
         return dict(entry for reporter in built_in_reporters() for entry in reporter.metrics(self).items())
 
@@ -532,6 +534,12 @@ class RunRecord(TextFromAnswer):
         from k8slab.analysis.runtime.usage_notices import assumed_usage
 
         return assumed_usage(self, resource, workload)
+
+    @cached_property
+    def _affected_spans(self) -> pd.DataFrame:
+        from k8slab.analysis.runtime.workload_summary import affected_spans
+
+        return affected_spans(self)
 
     @cached_property
     def failed_work(self) -> FailedWork:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
 
+from k8slab._collector import infrequent_gc
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.methods import run_methods
 from k8slab.analysis.page import embed_plot, folded, section, template
@@ -19,6 +20,7 @@ from k8slab.analysis.runtime.plots.run_plots import timeline
 from k8slab.analysis.runtime.record import RunRecord, built_in_reporters
 from k8slab.analysis.runtime.recovery_frames import RecoveryReporter
 from k8slab.analysis.runtime.sections import render_sections
+from k8slab.analysis.runtime.workload_summary import workload_sections
 from k8slab.analysis.trials.report import means_figures
 from k8slab.units import format_duration
 
@@ -29,14 +31,15 @@ _MAX_PODS_LISTED: Final = 10
 _LEAD_HEIGHT: Final = 3.7  # inches
 
 
+@infrequent_gc()
 def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequence[dict[str, Any]] = ()) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     manifest = run.manifest()
     seeds = 1 if against is None else len(against.pairs)
     metrics = section("Metrics", _note(against), table=_metric_table(run, against))
     lead = embed_plot(partial(timeline, run), _LEAD_HEIGHT, "Running and pending pods over time")
-    recovery = render_sections(RecoveryReporter().sections(run))
-    sections = [*recovery, *_waits(run), *remedies, *run.custom_sections]
+    harms = render_sections([*workload_sections(run), *RecoveryReporter().sections(run)])
+    sections = [*harms, *_waits(run), *remedies, *run.custom_sections]
     details = _sections(run)
     # The metrics are the answer if the run is compared with another.
     if against is None:

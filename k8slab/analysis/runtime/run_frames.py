@@ -22,14 +22,16 @@ from k8slab.domain.models import NODE_STATES, POD_PHASES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.domain.run_tables import TABLES
+from k8slab.kernels.runtime.node_usage import SampledLoad, add_shared_load, node_integrals
+from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.health.node_timelines import removed_ns
+from k8slab.simulation.workloads.usage import load_sampler
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.simulation.runtime.history import History
     from k8slab.simulation.runtime.world import World
-
-Array = npt.NDArray[Any]
 
 BINS: Final = 336  # 30 minutes per bin in a run of one week
 _MAX_AUTOSCALERS: Final = 3
@@ -101,20 +103,27 @@ class ClusterReporter(Reporter):
 
 
 class PodAutoscalingReporter(Reporter):
-    """Reports what the pod autoscalers observed, and plots the most active ones."""
+    """Reports what the pod autoscalers observed, and plots those of the most affected workloads."""
 
     def frames(self, run: RunRecord) -> Frames:
         return {"autoscaling": partial(autoscaling_frame, run.world)}
 
     def sections(self, run: RunRecord) -> list[Section]:
         from k8slab.analysis.runtime.plots.autoscaling_plots import autoscaling
+        from k8slab.analysis.runtime.workload_summary import affected_seconds
 
         steps = run.frames.scaling
         counts = steps[steps["desired"] != steps["replicas"]]["autoscaler"].value_counts()
-        names = sorted(set(run.frames.autoscaling["autoscaler"]), key=lambda name: (-counts.get(name, 0), name))
+        workload_of = run.frames.autoscaling.drop_duplicates("autoscaler").set_index("autoscaler")["workload"]
+        names = sorted(workload_of.index, key=lambda name: (-counts.get(name, 0), name))
         text = "Desired and serving replicas, and the metrics that drive scaling."
         if len(names) > _MAX_AUTOSCALERS:
-            text += f" The {_MAX_AUTOSCALERS} most active of {len(names)} autoscalers are shown."
+            affected_s = affected_seconds(run._affected_spans)
+            names.sort(key=lambda name: -affected_s.get(workload_of[name], 0))
+            text += (
+                f" {len(counts):,} of {len(names):,} autoscalers scaled, with {counted(int(counts.sum()), 'event')} in "
+                f"all. The {_MAX_AUTOSCALERS} shown are those of the most affected workloads, or else the most active."
+            )
         shown = {f"Autoscaler {name} over time": partial(autoscaling, run, name) for name in names[:_MAX_AUTOSCALERS]}
         return [Section("Pod autoscaling", text, figures=shown)] if shown else []
 
@@ -244,7 +253,7 @@ def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
             from k8slab.analysis.runtime.sampled_usage import integrals_by_node
 
             used += integrals_by_node(world, series, row, edges)
-        if resource == CPU:
+        if resource == CPU and world.delivered is None:
             _add_shared_loads(used, world, history, edges)
         # If the run enforces limits, the delivered amounts replace that sum on the nodes where the two can differ.
         if world.delivered is not None and resource in (CPU, MEMORY):
@@ -262,45 +271,13 @@ def _add_shared_loads(used: Floats, world: World, history: History, edges: Ints)
     """Add each Deployment's load, which its running pods share equally, to the integrals float64[N, B]."""
     at_ns, nodes, pods, sign = history.bindings()
     samples = np.union1d(edges, np.linspace(0, history.until_ns, _LOAD_SAMPLES).astype(np.int64))
-    owners = world.state.pod_owner[pods]
+    sample = load_sampler((samples[:-1] + samples[1:]) // 2)
+    changes_of = RowsByCode(world.state.pod_owner[pods], len(world.workloads.names))
     downtimes = node_load.downtimes(world)
     for owner, load in world.usage.loads_by_owner.items():
-        of_owner = owners == owner
-        # The workload's running pods on each node. The load per replica is constant between the times of `grid`.
-        changes = node_load.NodeChanges(at_ns[of_owner], nodes[of_owner], sign[of_owner]).outside(downtimes)
-        grid = np.union1d(samples, changes.at_ns)
-        replicas = np.maximum(changes.total().value_at(grid[:-1]), 1)
-        load_per_replica = load.at((grid[:-1] + grid[1:]) // 2) / replicas
-        # The CPU time that one replica has used from the start of the run up to each time of the grid. A pod that runs
-        # from a to b uses cpu_time(b) - cpu_time(a).
-        cpu_time = np.append(0, np.cumsum(load_per_replica * np.diff(grid)))
-        # So a node's usage is the integral of its number of pods, with `cpu_time` in place of the time.
-        cpu_time_at_changes = cpu_time[np.searchsorted(grid, changes.at_ns)]
-        cpu_time_at_edges = cpu_time[np.searchsorted(grid, edges)]
-        # Integrate only the nodes that ran the workload. `host` is each change's position among those nodes.
-        hosts, host = np.unique(changes.node, return_inverse=True)
-        used[hosts] += node_integrals(cpu_time_at_changes, host, changes.change, cpu_time_at_edges, len(hosts))
-
-
-def node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: int) -> Floats:
-    """Return float64[nodes, B]: the integral over each bin of one step function per node.
-
-    Entry k changes the function of `node[k]` by `change[k]` at the position `at[k]`. All functions start at 0.
-    """
-    bins = len(edges) - 1
-    inside = at < edges[-1]
-    at = at[inside]
-    change = change[inside].astype(np.float64)
-    time_bin = np.searchsorted(edges, at, side="right") - 1
-    cell = node[inside].astype(np.int64) * bins + time_bin
-    # A bin's integral has two parts. The changes of earlier bins give a level that holds for the whole bin.
-    net_change = np.bincount(cell, change, nodes * bins).reshape(nodes, bins)
-    level_at_start = np.cumsum(net_change, axis=1) - net_change
-    # Each change within the bin counts for the rest of the bin.
-    rest_of_bin = edges[time_bin + 1] - at
-    within_bin = np.bincount(cell, change * rest_of_bin, nodes * bins).reshape(nodes, bins)
-    # Rounding can leave a tiny negative rest on an empty node.
-    return np.asarray(np.maximum(within_bin + level_at_start * np.diff(edges), 0.0))
+        own = changes_of[owner]
+        running = node_load.NodeChanges(at_ns[own], nodes[own], sign[own]).outside(downtimes)
+        add_shared_load(used, SampledLoad(load.at, samples, sample(load)), *running, edges)
 
 
 def table_frame(world: World, table: str) -> pd.DataFrame:
@@ -337,7 +314,14 @@ def _effective_faults(faults: dict[str, Any], world: World) -> dict[str, Any]:
 
 def autoscaling_frame(world: World) -> pd.DataFrame:
     """Return one row per autoscaler, metric and sample time, with at most about 2,000 sample times."""
-    parts: list[dict[str, Any]] = [record.columns() for record in world.parts.scaling]
+    parts = []
+    for record in world.parts.scaling:
+        columns: dict[str, Any] = record.columns()
+        # All samples have the same texts, so pandas needs to convert only those of the first.
+        width = sum(map(len, record.metrics))
+        first_sample = np.arange(len(columns["time_ns"])) % width
+        texts = [name for name, dtype in _AUTOSCALING.items() if dtype is object]
+        parts.append(columns | {name: pd.Index(columns[name][:width]).take(first_sample) for name in texts})
     if not parts:
         return pd.DataFrame({name: np.zeros(0, dtype=dtype) for name, dtype in _AUTOSCALING.items()})
     return pd.concat([pd.DataFrame(part) for part in parts], ignore_index=True)

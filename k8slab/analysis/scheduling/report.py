@@ -7,6 +7,7 @@ import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab._collector import infrequent_gc
 from k8slab.analysis import style
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.page import template
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 _UNSCHEDULABLE_GROUPS: Final = 5
 
 
+@infrequent_gc()
 def render(comparison: Comparison, recipe: str | None = None) -> str:
     """Return the report as HTML with embedded plots.
 

@@ -194,22 +194,6 @@ class History:
         """The number of bound pods."""
         return self._steps(*self._binding_transitions())
 
-    def pods_of(self, owner: int) -> StepFunction:
-        """Return the number of bound pods of a workload."""
-        at_ns, change, owners = self._owned
-        owned = owners == owner
-        return StepFunction(at_ns[owned], change[owned])
-
-    @cached_property
-    def _owned(self) -> tuple[Ints, Ints, npt.NDArray[np.int32]]:
-        """The bindings and releases of workload pods: time, +1 or -1, and workload index."""
-        up, down = self._binding_transitions()
-        chosen = np.flatnonzero(up | down)
-        owners = self.state.pod_owner[self._pod[chosen]]
-        chosen = chosen[owners >= 0]
-        owners = owners[owners >= 0]
-        return self._time[chosen], np.where(up[chosen], 1, -1), owners
-
     @cached_property
     def ready_nodes(self) -> StepFunction:
         """The number of nodes that are ready and not cordoned."""

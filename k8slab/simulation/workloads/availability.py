@@ -44,7 +44,7 @@ class CountSeries(NamedTuple):
 
 def ready_intervals(world: World) -> PodIntervals:
     """Return the intervals in which pods were ready. A terminating pod is not ready."""
-    journal = world.state.journal.columns()
+    journal = world.state.journal.columns(copy=False)
     chosen = np.isin(journal["verb"], [_EVENT_CODES[event] for event in (*_BEGINS, *_ENDS)])
     pod, event = journal["pod_row"][chosen], journal["verb"][chosen]
     time, value, node = journal["time_ns"][chosen], journal["value"][chosen], journal["node_row"][chosen]
@@ -90,15 +90,29 @@ def serving_intervals(world: World, intervals: PodIntervals) -> PodIntervals:
     """Remove the times at which a pod's node was down, whether or not the outage was detected."""
     if world.parts.node_faults is None:
         return intervals
-    for node, start, end in zip(*(column.tolist() for column in world.parts.node_faults.down), strict=True):
-        hit = (intervals.node_rows == node) & (intervals.start_ns < end) & (intervals.end_ns > start)
-        affected = _take(intervals, hit)
-        before = _take(affected._replace(end_ns=np.minimum(affected.end_ns, start)), affected.start_ns < start)
-        after = _take(affected._replace(start_ns=np.maximum(affected.start_ns, end)), affected.end_ns > end)
-        # A later outage may split the remaining pieces again.
-        pieces = zip(_take(intervals, ~hit), before, after, strict=True)
-        intervals = PodIntervals(*(np.concatenate(columns) for columns in pieces))
-    return intervals
+    return outside_outages(intervals, *world.parts.node_faults.down)
+
+
+def outside_outages(intervals: PodIntervals, node: Ints, start_ns: Ints, end_ns: Ints) -> PodIntervals:
+    """Remove the outages of their nodes, which may overlap, from some intervals. The result is in no fixed order."""
+    parts = []
+    remaining = np.arange(len(node))
+    # Each round removes one outage of every node, and sets aside the intervals of the nodes that have none left.
+    while len(remaining):
+        nodes, first = np.unique(node[remaining], return_index=True)
+        has_outage = np.isin(intervals.node_rows, nodes)
+        parts.append(_take(intervals, ~has_outage))
+        affected = _take(intervals, has_outage)
+        outage = remaining[first][nodes.searchsorted(affected.node_rows)]
+        before = affected._replace(end_ns=np.minimum(affected.end_ns, start_ns[outage]))
+        after = affected._replace(start_ns=np.maximum(affected.start_ns, end_ns[outage]))
+        intervals = _joined([_take(piece, piece.start_ns < piece.end_ns) for piece in (before, after)])
+        remaining = np.delete(remaining, first)
+    return _joined([*parts, intervals])
+
+
+def _joined(parts: list[PodIntervals]) -> PodIntervals:
+    return PodIntervals(*map(np.concatenate, zip(*parts, strict=True)))
 
 
 def _take(intervals: PodIntervals, mask: np.ndarray) -> PodIntervals:
@@ -107,16 +121,16 @@ def _take(intervals: PodIntervals, mask: np.ndarray) -> PodIntervals:
 
 def workload_steps(world: World, intervals: PodIntervals) -> list[CountSeries]:
     """Return, for each workload, the number of its pods that the intervals cover over time."""
-    workloads = len(world.workloads.names)
-    owned = RowsByCode(world.state.pod_owner[intervals.pod_rows], workloads)
-    return [_count_steps(world, intervals, owned[owner]) for owner in range(workloads)]
-
-
-def _count_steps(world: World, intervals: PodIntervals, owned: Ints) -> CountSeries:
-    at = np.concatenate([intervals.start_ns[owned], intervals.end_ns[owned]])
-    change = np.repeat([1, -1], len(owned))
-    times, where = np.unique(at, return_inverse=True)
-    value = np.cumsum(np.bincount(where, weights=change, minlength=len(times))).astype(np.int64)
+    owner = np.tile(world.state.pod_owner[intervals.pod_rows], 2)
+    at_ns = np.concatenate([intervals.start_ns, intervals.end_ns])
+    order = np.lexsort((at_ns, owner))
+    owner = owner[order]
+    at_ns = at_ns[order]
+    # The changes of each workload add up to zero, so one running sum serves all workloads.
+    count = np.cumsum(np.where(order < len(intervals.start_ns), 1, -1))
+    is_last_at_time = (np.diff(at_ns, append=-1) != 0) | (owner != np.roll(owner, -1))
     # Intervals that last until the end of the run do not decrease the count.
-    in_run = times < world.clock.now()
-    return CountSeries(times[in_run], value[in_run])
+    kept = np.flatnonzero(is_last_at_time & (at_ns < world.clock.now()))
+    workloads = len(world.workloads.names)
+    steps_of = RowsByCode(owner[kept], workloads, kept)
+    return [CountSeries(at_ns[steps_of[workload]], count[steps_of[workload]]) for workload in range(workloads)]

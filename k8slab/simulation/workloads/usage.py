@@ -9,8 +9,9 @@ index into the state's schema.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache, partial
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -146,8 +147,24 @@ class Load:
         ndarray of int64, shape (n,)
             The demand in mCPU.
         """
-        angle = 2 * np.pi * ((at_ns - duration_ns(self.peak)) % duration_ns(self.period)) / duration_ns(self.period)
-        return np.rint(cpu_milli(self.cpu) * (1 + self.swing * np.cos(angle))).astype(np.int64)
+        return self._scaled(_cosine(at_ns, self.peak, self.period))
+
+    def _scaled(self, cosine: Floats) -> Ints:
+        return np.rint(cpu_milli(self.cpu) * (1 + self.swing * cosine)).astype(np.int64)
+
+
+def _cosine(at_ns: Ints, peak: Duration, period: Duration) -> Floats:
+    return np.cos(2 * np.pi * ((at_ns - duration_ns(peak)) % duration_ns(period)) / duration_ns(period))
+
+
+def load_sampler(at_ns: Ints) -> Callable[[Load | RecordedLoad], Ints]:
+    """Return a function that evaluates loads at fixed times. Those with the same peak and period share one cosine."""
+    cosine = lru_cache(partial(_cosine, at_ns))
+
+    def sample(load: Load | RecordedLoad) -> Ints:
+        return load._scaled(cosine(load.peak, load.period)) if type(load) is Load else load.at(at_ns)
+
+    return sample
 
 
 class DemandSteps(NamedTuple):

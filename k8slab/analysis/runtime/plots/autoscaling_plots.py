@@ -50,7 +50,7 @@ def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
         If no autoscaler has this name.
     """
     frame = run.frames.autoscaling
-    names = list(dict.fromkeys(frame["autoscaler"]))
+    names = list(frame["autoscaler"].unique())
     if not names:
         raise InputError("the run has no pod autoscaler. Pass one to Simulation(autoscalers=[...])")
     if autoscaler is not None and autoscaler not in names:

@@ -10,8 +10,8 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.node_autoscaling.overload import loads_of
-from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS
+from k8slab.analysis.node_autoscaling.overload import replica_loads
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import UnknownName
 from k8slab.simulation.workloads.specs import Deployment, StatefulSet
@@ -39,11 +39,11 @@ def draw_replicas(ax: Axes, run: RunRecord, workload: str, unit: str) -> str:
         label = "ready, but its\nnode is down"
         ax.stairs(ready, edges, baseline=serving, fill=True, color=style.SECOND, alpha=0.8, linewidth=0, label=label)
     if len(desired):
-        ax.stairs(desired, steps(desired.index), baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
-    loads = loads_of(run, workload)
+        draw_steps(ax, desired, steps(desired.index), color=style.ACCENT, linewidth=1.7, label="desired")
+    loads = replica_loads(run, workload)
     if len(loads):
         needed = loads["load_replicas"]
-        ax.stairs(needed, steps(loads["time_ns"]), baseline=None, color=style.theme().ink, linewidth=1.0, label="load")
+        draw_steps(ax, needed, steps(loads["time_ns"]), color=style.theme().ink, linewidth=1.0, label="load")
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)
     style.whole_ticks(ax.yaxis)

@@ -19,7 +19,7 @@ from k8slab.analysis.raft import store_plots
 from k8slab.analysis.runtime.plots import autoscaling_plots, failure_plots
 from k8slab.analysis.runtime.plots.outage_marks import shade_incidents
 from k8slab.analysis.runtime.plots.replica_curves import draw_replicas
-from k8slab.analysis.runtime.plots.time_axis import run_caption, scale_time_axis
+from k8slab.analysis.runtime.plots.time_axis import draw_steps, run_caption, scale_time_axis
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
 
@@ -59,7 +59,7 @@ def timeline(run: RunRecord, ax: Axes | None = None, *, workload: str | None = N
         style.legend(ax)
         return style.finish(ax, f"Replicas of {workload}", x_label, "Replicas", note=note)
     for position, (column, label) in enumerate((("pods_running", "running"), ("pods_pending", "pending"))):
-        ax.stairs(frame[column], edges, baseline=None, label=label, linewidth=1.5, **style.line(position))
+        draw_steps(ax, frame[column], edges, label=label, linewidth=1.5, **style.line(position))
     shade_incidents(ax, run, scale)
     style.legend(ax)
     ax.set_ylim(bottom=0)
@@ -75,18 +75,18 @@ def utilization(run: RunRecord, ax: Axes | None = None) -> Axes:
     edges, scale = scale_time_axis(frame["start_ns"].to_numpy(), frame["end_ns"].to_numpy(), ax)
     for position, stem in enumerate(_resources(run)):
         name = style.resource_name(stem)
-        ax.stairs(
+        draw_steps(
+            ax,
             frame[f"{stem}_requested_percent"],
             edges,
-            baseline=None,
             color=style.color(position),
             linewidth=1.6,
             label=f"{name} requested",
         )
-        ax.stairs(
+        draw_steps(
+            ax,
             frame[f"{stem}_used_percent"],
             edges,
-            baseline=None,
             color=style.color(position),
             linewidth=1.2,
             linestyle=style.DASHES[1],

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 import numpy as np
+import numpy.typing as npt
+from matplotlib.patches import StepPatch
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
@@ -40,3 +42,11 @@ def run_caption(run: RunRecord) -> str:
     """Return the subtitle that identifies a run: its policy, size, duration and seed."""
     setup = run.simulation
     return f"{setup.policy.name}, {run.nodes_text()}, {format_duration(run.until_ns)}, seed {setup.seed}."
+
+
+def draw_steps(ax: Axes, values: npt.ArrayLike, edges: npt.ArrayLike, **properties: Any) -> None:
+    """Draw a line like `ax.stairs` without a baseline. That method finds the data limits in Python, step by step."""
+    steps = StepPatch(values, edges, baseline=None, fill=False, **properties)  # type: ignore[arg-type]
+    ax.add_artist(steps)
+    ax.update_datalim(steps.get_path().vertices)
+    ax.autoscale_view()

@@ -1,0 +1,120 @@
+"""When and for how long each workload was overloaded, recovering or waiting for nodes.
+
+It reads only frames, so that a loaded run gives the same summary.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis import style
+from k8slab.analysis.node_autoscaling.overload import replica_loads
+from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.runtime.plots.time_axis import draw_steps, run_caption, scale_time_axis
+from k8slab.analysis.runtime.reporter import Section
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError
+from k8slab.simulation.runtime.history import StepFunction
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
+    from k8slab.analysis.runtime.record import RunRecord
+
+_MEANINGS: Final = {
+    "overloaded": "its sampled CPU load exceeds the requests of its serving pods, after its first start",
+    "recovering": "failures keep it below its desired replicas",
+    "waiting": "one of its pods waits for its first node",
+}
+_MAX_LISTED: Final = 10
+
+
+def affected_spans(run: RunRecord) -> pd.DataFrame:
+    """Return the `workload`, `state`, `start_s` and `end_s` of each time that a workload was affected."""
+    until_s = run.until_ns / SECOND_NS
+    pods = run.frames.pods.dropna(subset="workload")
+    waits = pods[["workload"]].assign(start_s=pods["arrived_s"], end_s=pods["bound_s"].fillna(pods["ended_s"]))
+    overloads = pd.DataFrame(_overloads(run), columns=["workload", "start_s", "end_s"])
+    parts = [waits.assign(state="waiting"), overloads.assign(state="overloaded")]
+    with suppress(InputError):  # An earlier release saved the run without its recoveries.
+        recoveries = run.recoveries
+        parts.append(recoveries[["workload", "start_s"]].assign(end_s=recoveries["recovered_s"], state="recovering"))
+    spans = pd.concat([part for part in parts if len(part)] or parts[:1], ignore_index=True)
+    return _without_overlaps(spans.fillna({"end_s": until_s}), ["workload", "state"])
+
+
+def _overloads(run: RunRecord) -> list[tuple[str, float, float]]:
+    """Return the workload, the start and the end, or NaN, of each time that a load exceeded the serving replicas."""
+    loads = replica_loads(run)
+    if loads.empty:
+        return []
+    counts = run.frames.availability
+    counts_of = counts.groupby("workload").indices
+    counted_s, serving = counts[["time_s", "serving"]].to_numpy().T
+    sampled_s = loads["time_ns"].to_numpy() / SECOND_NS
+    needed = loads["load_replicas"].to_numpy()
+    spans = []
+    for workload, samples in loads.groupby("workload").indices.items():
+        own = counts_of[workload]
+        # Both curves are constant from each of these times to the next. The first pod serves at the first count.
+        at_s = np.sort(np.append(counted_s[own], sampled_s[samples].clip(min=counted_s[own[0]])))
+        demand = needed[samples][sampled_s[samples].searchsorted(at_s, side="right") - 1]
+        is_short = demand > serving[own][counted_s[own].searchsorted(at_s, side="right") - 1]
+        edges_s = np.append(at_s, np.nan)[np.diff(is_short, prepend=False, append=False)]
+        spans += [(workload, start_s, end_s) for start_s, end_s in edges_s.reshape(-1, 2).tolist()]
+    return spans
+
+
+def _without_overlaps(spans: pd.DataFrame, keys: list[str]) -> pd.DataFrame:
+    """Cut from each span the part that earlier spans with the same keys cover, and add its length as `time_s`."""
+    spans = spans.sort_values("start_s", kind="stable")
+    covered_s = spans.assign(end_s=spans.groupby(keys)["end_s"].cummax()).groupby(keys)["end_s"].shift()
+    start_s = np.fmax(spans["start_s"], covered_s)
+    return spans.assign(start_s=start_s, time_s=spans["end_s"] - start_s)[spans["end_s"] > start_s]
+
+
+def affected_seconds(spans: pd.DataFrame) -> pd.Series:
+    """Return the time for which each workload was in any of the states, longest first."""
+    total_s = _without_overlaps(spans, ["workload"]).groupby("workload")["time_s"].sum()
+    return total_s.sort_values(ascending=False, kind="stable")
+
+
+def workload_sections(run: RunRecord) -> list[Section]:
+    """Return a summary of all workloads with a table of the most affected, if the run has several workloads."""
+    count = run.frames.pods["workload"].nunique()
+    if count < 2 or (spans := run._affected_spans).empty:
+        return []
+    total_s = affected_seconds(spans)
+    listed_s = total_s.head(_MAX_LISTED)
+    by_state = spans.pivot_table("time_s", "workload", "state", aggfunc="sum", fill_value=0)
+    table = listed_s.to_frame("affected").join(by_state).map(partial(format_metric, unit="s"))
+    pods = run.frames.pods
+    table["pods never scheduled"] = pods["bound_s"].isna().groupby(pods["workload"]).sum()
+    text = f"{len(total_s):,} of {count:,} workloads were affected."
+    if len(listed_s) < len(total_s):
+        share = format_metric(100 * listed_s.sum() / total_s.sum(), "percent")
+        text += f" The {len(listed_s)} in the table account for {share} of the affected time."
+    text += "".join(f" A workload is {state} while {_MEANINGS[state]}." for state in by_state)
+    plots = {"Affected workloads over time": partial(_plot, run, spans)}
+    return [Section("Most affected workloads", text, plots, table=table.reset_index())]
+
+
+def _plot(run: RunRecord, spans: pd.DataFrame, ax: Axes) -> None:
+    bins = run.frames.utilization
+    edges, unit = scale_time_axis(bins["start_ns"].to_numpy(), bins["end_ns"].to_numpy(), ax)
+    for position, (state, own) in enumerate(spans.groupby("state")):
+        at_ns = (np.append(own["start_s"], own["end_s"]) * SECOND_NS).astype(np.int64)
+        order = at_ns.argsort()
+        count = StepFunction(at_ns[order], np.where(order < len(own), 1, -1))
+        means = count.means(np.append(bins["start_ns"], run.until_ns))
+        draw_steps(ax, means, edges, label=state, linewidth=1.5, **style.line(position))
+    style.legend(ax)
+    ax.set_ylim(bottom=0)
+    ax.margins(x=0.0)
+    note = f"{run_caption(run)} Means per time bin."
+    style.finish(ax, "Affected workloads", f"Simulated time ({unit})", "Workloads", note=note)
