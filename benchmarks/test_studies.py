@@ -1,4 +1,4 @@
-"""CPU time of whole studies as users set them up, on 24 and on 240 nodes.
+"""CPU time of whole studies as users set them up, on 24 and on 240 nodes. Jobs also run on 200 and 2,000 nodes.
 
 The workload grows with the nodes, so a growth of 10 is linear. Each study is also compared with the plain study of its
 kind on 240 nodes. A digest of the bindings on 24 nodes ensures that an optimization changes no decision.
@@ -187,3 +187,25 @@ def test_study(name):
     report(name, f"{ratio:.1f} times the plain study, limit {study.limit:g}")
     publish_growth(study.description, small.seconds, large.seconds, limit=study.growth_limit)
     assert_full_size(ratio <= study.limit)
+
+
+# A queue that preempts evaluates its order for all running jobs at each event, so its time is quadratic.
+LARGE_GROWTH_LIMITS = {
+    "jobs-easy": 30,
+    "jobs-fgd": 25,
+    "jobs-least-stranded": 35,
+    "jobs-checkpoints": 30,
+    "jobs-tiresias-locality": 130,
+    "jobs-kueue": 25,
+}
+
+
+@pytest.mark.published
+@pytest.mark.parametrize("name", LARGE_GROWTH_LIMITS)
+def test_job_study_on_a_large_cluster(name):
+    measure(name, FEW_NODES)  # imports and first calls
+    small = measure(name, sized(200, FEW_NODES))
+    large = measure(name, sized(2000, MANY_NODES))
+    check_answer(small.answer, large.answer)
+    description = STUDIES[name].description.replace("960", "8,000").replace("24 nodes", "200 nodes")
+    publish_growth(description, small.seconds, large.seconds, limit=LARGE_GROWTH_LIMITS[name])

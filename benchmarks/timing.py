@@ -29,6 +29,13 @@ class Timing(NamedTuple):
     answer: str
 
 
+def once(job):
+    """Return the result of a job, and its CPU time without compiling."""
+    with event.install_listener("numba:compiler_lock", CompilerTime()) as compiler:
+        start = time.process_time()
+        return job(), time.process_time() - start - compiler.seconds
+
+
 def cpu(job):
     """Time a job: the best of up to three runs, which stop after a second in total.
 
@@ -37,10 +44,8 @@ def cpu(job):
     times = []
     gc.freeze()  # so that the inputs of earlier cases do not lengthen garbage collections
     while len(times) < sized(3, 1) and sum(times) < 1:
-        with event.install_listener("numba:compiler_lock", CompilerTime()) as compiler:
-            start = time.process_time()
-            result = job()
-            times.append(time.process_time() - start - compiler.seconds)
+        result, seconds = once(job)
+        times.append(seconds)
     result = result() if callable(result) else result
     text = result if isinstance(result, str) else result.to_csv(index=False)
     return Timing(min(times), hashlib.sha256(text.encode()).hexdigest()[:6])
