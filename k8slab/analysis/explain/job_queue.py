@@ -229,18 +229,19 @@ class PastQueue:
         )
 
     def _blocking_fit(self, job: int) -> Fit | None:
-        """Return the fit of a waiting job if the job blocks the queue.
-
-        A job that does not fit blocks if it fits once all other jobs have ended, or if an autoscaler may add nodes. A
-        job that is partly running, incomplete or without quota blocks no other job.
-        """
+        """Return the fit of a job that blocks the queue. A partly running, incomplete or unadmitted job does not."""
         demand = self.demand(job)
         if demand.peer_node >= 0 or len(demand.pods) < demand.needed or self.lacks_quota(job):
             return None
         fit = Fit(self._filters, demand)
-        if fit.fits:
-            return None
-        return fit if self._scheduler.has_autoscaler or len(fit.domains_with_room(self._free_by(fit, NEVER))) else None
+        return fit if not fit.fits and self._blocks(fit) else None
+
+    def _blocks(self, head: Fit) -> bool:
+        """Return whether a job that does not fit can block the queue.
+
+        It can if it fits once all other jobs have ended, or if an autoscaler may add nodes.
+        """
+        return self._scheduler.has_autoscaler or bool(len(head.domains_with_room(self._free_by(head, NEVER))))
 
     def _expected_ends(self, pods: Ints) -> Ints:
         started_ns = self._state.pod_runs_ns[pods]

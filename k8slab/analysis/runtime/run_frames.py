@@ -9,6 +9,7 @@ import numpy as np
 import numpy.typing as npt
 import pandas as pd
 
+from k8slab._collector import infrequent_gc
 from k8slab.analysis.descriptions import ALLOCATABLE, NODE_GROUP_LABELS, capacity_columns, first_label, job_columns
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.runtime import node_load
@@ -221,6 +222,7 @@ def utilization_frame(run: RunRecord, bins: int = BINS) -> pd.DataFrame:
     return pd.DataFrame(frame)
 
 
+@infrequent_gc()
 def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
     """Return one row per node and time bin. See `RunRecord.node_usage`."""
     world = run.world

@@ -7,7 +7,6 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 import numpy.typing as npt
-from matplotlib.patches import StepPatch
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
@@ -46,6 +45,8 @@ def run_caption(run: RunRecord) -> str:
 
 def draw_steps(ax: Axes, values: npt.ArrayLike, edges: npt.ArrayLike, **properties: Any) -> None:
     """Draw a line like `ax.stairs` without a baseline. That method finds the data limits in Python, step by step."""
+    from matplotlib.patches import StepPatch
+
     steps = StepPatch(values, edges, baseline=None, fill=False, **properties)  # type: ignore[arg-type]
     ax.add_artist(steps)
     ax.update_datalim(steps.get_path().vertices)
