@@ -7,11 +7,13 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pandas as pd
 import pytest
 
 import k8slab
+from k8slab.operations.plans.commands.steps import Drain
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import manifest, pod_spec
 from tests.support.kubernetes.mixed_pools import PRIORITY_CLASSES, controller, pod_count, pool_objects, template
@@ -244,3 +246,22 @@ def test_script_with_new_requests_an_operator_and_an_injected_sidecar_leaves_no_
         assert set(running_nodes(kubelets)).isdisjoint(plan.drainable)
         requests = [[item["resources"]["requests"]["cpu"] for item in pod["spec"]["containers"]] for pod in pods]
         assert sorted(requests) == [["250m"]] * 2 + [["3"]] * 3 + [["500m", "500m"]] * 4
+
+
+def test_drain_of_a_pod_that_is_stuck_terminating_ends(tmp_path):
+    """The limits of the script are shortened. The drain fails for a newly stuck pod, and passes over an old one."""
+    stuck = {"apiVersion": "v1", "kind": "Pod", **template("shop", "stuck", "0", nodeName="shop-n0")}
+    stuck["metadata"] |= {"name": "stuck", "namespace": "shop", "finalizers": ["example.test/cleanup"]}
+    with ControlPlane(tmp_path) as server:
+        kubelets = Kubelets(server)
+        create(server, namespace("shop"), node("shop", 0, 4), single_pod("shop", "web", 1))
+        wait_for_pods(kubelets, 1)
+        create(server, stuck)
+        wait_for_pods(kubelets, 2)
+        server.kubectl("delete", "pod", "stuck", "-n", "shop", "--wait=false")
+        kubelets.settle(1)
+        (drain,) = Drain(["shop-n0"]).lines()
+        with start(SimpleNamespace(commands=[drain.replace("=30m", "=2s")]), server) as script:
+            errors = script.communicate(timeout=60)[1]
+        assert (script.returncode, '"stuck"' in errors) == (1, True)
+        carry_out(SimpleNamespace(commands=[drain.replace("=3600", "=1")]), server)

@@ -40,7 +40,7 @@ from k8slab.operations.plans.bounds import (
 from k8slab.operations.plans.drains import ConfirmedDrain, DrainSearch
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.given_up import given_up, risks
-from k8slab.operations.plans.limits import Cause, limits_frame, why_open
+from k8slab.operations.plans.limits import UNPRICED_GPU, Cause, limits_frame, why_open
 from k8slab.operations.plans.model import read_problem
 from k8slab.operations.plans.new_nodes.node_caveats import price_caveats
 from k8slab.operations.plans.reserves import Reserves
@@ -81,11 +81,16 @@ class _Verified(NamedTuple):
 
 
 def consolidate(
-    cluster: Settled, prices: InstanceCatalogue | None, effort: Effort, reserves: Reserves, trial: Trial | None
+    cluster: Settled,
+    prices: InstanceCatalogue | None,
+    effort: Effort,
+    reserves: Reserves,
+    trial: Trial | None,
+    only: Collection[str] | None = None,
 ) -> ConsolidationPlan:
     """Return the plan of `ClusterWhatIf.consolidate`. With a trial, it keeps the nodes that the replay needs."""
     reserves.require_second_zone()
-    plan = first = Consolidation(cluster, prices, effort, reserves).plan()
+    plan = first = Consolidation(cluster, prices, effort, reserves, only=only).plan()
     if trial is None:
         return plan
     # The trial replays the usage history on the nodes that remain. While it needs some of the drained nodes, keep those
@@ -129,6 +134,8 @@ class Consolidation:
         # By node, whether it may go. Virtual nodes and nodes with a drain blocker may not.
         self._is_optional = cluster.machines.copy()
         self._is_optional[[item.node for item in cluster.blockers]] = False
+        self._unpriced_gpus = [] if prices is None else np.flatnonzero(cluster.unpriced_gpus(prices)).tolist()
+        self._is_optional[self._unpriced_gpus] = False
         self._needed = [cluster.state.node_row(name) for name in needed]
         if only is not None:
             self._is_optional &= [name in only for name in cluster.nodes.names]
@@ -438,6 +445,7 @@ class Consolidation:
         for node in np.flatnonzero(after.is_open & self._is_optional).tolist():
             causes.setdefault(node, _NOT_DRAINABLE if removable[node] else self._rejections.get(node, unknown))
         causes |= dict.fromkeys(self._needed, _NEEDED_IN_REPLAY)
+        causes |= dict.fromkeys(self._unpriced_gpus, UNPRICED_GPU)
         # In reverse, so that the first blocker of a node wins.
         for item in reversed(cluster.blockers):
             causes[item.node] = Cause(

@@ -28,6 +28,9 @@ class Cause(NamedTuple):
     workload: str = ""
 
 
+UNPRICED_GPU: Final = Cause("the catalog lists its instance type without GPUs, so its price is unknown")
+
+
 def why_open(problem: Problem, packing: Packing, fleet: Fleet, subject: Callable[[int], str]) -> dict[int, Cause]:
     """Return the cause for each open optional node whose pods do not fit on the other nodes as they are.
 

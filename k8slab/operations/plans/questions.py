@@ -166,8 +166,10 @@ class PlanQuestions(ABC):
         on-demand nodes. As in Karpenter, a hard spread over hosts allows `maxSkew` pods on each new node. A type with
         devices goes only to pools that have such devices, and Mac types are never used.
 
-        The answer is to keep the current nodes if no cheaper ones are found, unless they lack the headroom, do not
-        survive the loss, leave a pod Pending that the new nodes hold, or fail the replay of `requests`.
+        The answer is that of `consolidate` with the same limits if no cheaper nodes are found, unless the current
+        nodes lack the headroom, do not survive the loss, leave a Pending pod that the new nodes hold, or fail the
+        replay of `requests`. In both plans, a node with GPUs stays if the catalog lists its type without any, since
+        they may cost extra. That does not apply to types of AWS and Azure.
 
         If a CronJob would lose the room for its next run (see `consolidate`), the plan adds spare nodes for it. If that
         fails, `given_up` names the CronJob.
@@ -229,7 +231,7 @@ class PlanQuestions(ABC):
 
         def plan(baseline: Baseline, trial: Trial | None) -> CheapestNodesPlan:
             cluster = Settled(baseline, allow=allowed)
-            found = plan_usual_types(cluster, types, headroom, lost, limits, trial, max_types)
+            found = plan_usual_types(cluster, types, headroom, lost, limits, trial, max_types, accepted)
             return with_accepted(found, cluster, accepted)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor), exclude)

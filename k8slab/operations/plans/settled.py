@@ -36,6 +36,7 @@ from k8slab.policies.routing import scheduler_names
 from k8slab.policies.trials.inputs import filters_only, without_pods
 from k8slab.policies.versions import version_notices
 from k8slab.simulation.disruption.evictor import ensure_evictor
+from k8slab.simulation.node_autoscaling import providers
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.node_labels import node_labels, virtual_nodes
@@ -43,6 +44,8 @@ from k8slab.simulation.node_autoscaling.node_prices import NodePrices, Price
 from k8slab.units import counted, joined
 
 _MAX_NAMED: Final = 3
+# A node has this label even if no device plugin offers its GPUs.
+_GKE_ACCELERATOR: Final = "cloud.google.com/gke-accelerator"
 
 
 class Settled:
@@ -245,6 +248,13 @@ class Settled:
             if price is None or not price.is_known:
                 names.append(self.nodes.names[node])
         return names
+
+    def unpriced_gpus(self, catalogue: InstanceCatalogue) -> Mask:
+        """Return bool[N]: the workers with GPUs that the price of their type may leave out. Plans keep them."""
+        rows = [row for row, name in enumerate(self.nodes.schema.names) if providers.is_accelerator(name)]
+        has_gpus = self.nodes.allocatable[rows].any(axis=0) | (np.array(self.label(_GKE_ACCELERATOR)) != "")
+        types = [providers.type_name(item) for item in catalogue.values() if not providers.prices_gpus(item)]
+        return np.asarray(self.workers & has_gpus & np.isin(self.label(TYPE_LABEL), types))
 
     def moves(self, rows: Ints, to_nodes: Sequence[str]) -> pd.DataFrame:
         """Return the frame of these moves."""

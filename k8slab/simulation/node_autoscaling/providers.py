@@ -8,6 +8,7 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from k8slab.domain.resources import is_gpu
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, InstanceType
 from k8slab.simulation.node_autoscaling.node_labels import ARCH
 
@@ -125,6 +126,17 @@ def has_bursts(listed: InstanceType) -> bool:
 def is_special(name: str) -> bool:
     """Return whether a type has accelerators, is bare metal or for HPC, or is of an unsupported generation."""
     return provider_of(name) is not None and bool(_ACCELERATED.fullmatch(name) or _UNUSUAL.fullmatch(name))
+
+
+def is_accelerator(resource: str) -> bool:
+    """Return whether a resource counts GPUs, parts of GPUs, or TPUs."""
+    return is_gpu(resource) or resource.startswith(("nvidia.com/", "google.com/tpu"))
+
+
+def prices_gpus(listed: InstanceType) -> bool:
+    """Return whether a type's price includes the GPUs of its nodes: it lists some, or they are never sold apart."""
+    is_bundled = provider_of(type_name(listed)) in (Provider.AWS, Provider.AZURE)
+    return is_bundled or any(amount and is_accelerator(name) for name, amount in listed.amounts().items())
 
 
 def runs_macos(name: str) -> bool:

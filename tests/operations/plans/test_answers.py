@@ -152,7 +152,7 @@ def test_pods_that_are_stranded_without_the_plan_are_listed_apart(fields, start)
     [
         ({}, []),
         ({"current_cost_per_hour": None, "unpriced": ["a"]}, ["The catalog has no price for a."]),
-        ({"kept": ["k"]}, ["The plan and its costs leave out 1 node whose pods no new node suits: k."]),
+        ({"kept": ["k"]}, ["The plan and its costs leave out 1 node that must stay: k."]),
         ({"headroom": 0.25}, ["Each node keeps 25% of its CPU and memory free."]),
         ({"survive": "node"}, ["If any one node is lost, its pods fit on the remaining new nodes."]),
         (

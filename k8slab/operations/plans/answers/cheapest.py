@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import pandas as pd
 
+from k8slab.operations.plans.answers.consolidation import ConsolidationPlan, drain_steps
 from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan, money, some
 from k8slab.operations.plans.commands.steps import (
@@ -51,13 +52,13 @@ class CheapestNodesPlan(Plan):
     cost_per_hour : float
         The price of the new nodes.
     bound : float
-        A price below which no nodes of the catalog hold the same pods.
+        A price below which no new nodes of the catalog hold the same pods.
     current_cost_per_hour : float or None
-        The price of the nodes `replaced`, or None if one of them is `unpriced`.
+        The price of the nodes `replaced` and `remaining`, or None if one of them is `unpriced`.
     replaced : list of str
-        The existing nodes that go: all but those of the control plane and those in `kept`.
+        The existing nodes that go: all but those of the control plane and those in `kept` or `remaining`.
     kept : list of str
-        The nodes that stay with their pods, because no new node suits one of these. No cost includes them.
+        The nodes that stay for a pod that no new node suits, or for GPUs without a price. No cost includes them.
     not_recreated : list of str
         The pods in `moves` that no controller would recreate.
     unplaced : pandas.DataFrame
@@ -91,6 +92,11 @@ class CheapestNodesPlan(Plan):
         The limit on the instance types of each node group.
     max_types_cost_per_hour : float, optional
         How much `drain_cost_per_hour` would fall without that limit. None if it is not known.
+    consolidation : ConsolidationPlan, optional
+        The search of `consolidate`, if it drains nodes and no new nodes are cheaper. The commands then only drain
+        these nodes; `nodes`, `moves` and `cost_per_hour` are the rejected replacement.
+    remaining : mapping, optional
+        With `consolidation`, the price per hour of each node that stays in place of new ones.
     """
 
     nodes: pd.DataFrame
@@ -113,6 +119,13 @@ class CheapestNodesPlan(Plan):
     keeps_current: bool = field(default=False, kw_only=True)
     max_types: int | None = field(default=None, kw_only=True)
     max_types_cost_per_hour: float | None = field(default=None, kw_only=True)
+    consolidation: ConsolidationPlan | None = field(default=None, kw_only=True)
+    remaining: Mapping[str, float] | None = field(default=None, kw_only=True)
+
+    @property
+    def creates_nodes(self) -> bool:
+        """Whether the answer is new nodes, and not to keep all or some of the current ones."""
+        return not self.keeps_current and self.consolidation is None
 
     @property
     def verdict(self) -> str:
@@ -124,7 +137,7 @@ class CheapestNodesPlan(Plan):
             "nodes": len(self.nodes),
             "cost_per_hour": self.cost_per_hour,
             "bound": self.bound,
-            "current_nodes": len(self.replaced),
+            "current_nodes": len(self.replaced) + len(self.remaining or ()),
             "current_cost_per_hour": self.current_cost_per_hour,
             "moves": len(self.moves),
             "unplaced": len(self.unplaced),
@@ -148,14 +161,16 @@ class CheapestNodesPlan(Plan):
 
         The columns are nodes (their number), those of `nodes` that describe a kind, and total_per_hour.
         """
-        nodes = self._new_nodes if self._has_commands and not self.keeps_current else self._new_nodes[:0]
+        nodes = self._new_nodes if self._has_commands and self.creates_nodes else self._new_nodes[:0]
         keys = [name for name in _KIND_COLUMNS if name in nodes]
         kinds = nodes.groupby(keys)["price_per_hour"].agg(nodes="size", total_per_hour="sum").reset_index()
         return kinds[["nodes", *keys, "total_per_hour"]]
 
     @property
     def drain_cost_per_hour(self) -> float:
-        """The price of the nodes that the commands need: `nodes` and `spare`, or the current nodes if they are kept."""
+        """The price of the nodes that the commands need: `nodes` and `spare`, or the current nodes that stay."""
+        if self.remaining is not None:
+            return float(sum(self.remaining.values()))
         if self.keeps_current and self.current_cost_per_hour is not None:
             return self.current_cost_per_hour
         return self.cost_per_hour + (0.0 if self.spare is None else float(self.spare["price_per_hour"].sum()))
@@ -163,6 +178,8 @@ class CheapestNodesPlan(Plan):
     def _steps(self) -> list[Step]:
         if self.keeps_current:
             return self._resize_first()
+        if self.consolidation is not None:
+            return [*self._resize_first(), *drain_steps(self.drain_order)]
         if self._left_behind:
             return []
         nodes = counted(len(self._new_nodes), "node")
@@ -188,14 +205,16 @@ class CheapestNodesPlan(Plan):
         return pd.concat([self.nodes, self.spare], ignore_index=True) if self._spare_count else self.nodes
 
     def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
-        if self.keeps_current:
-            return before
+        if not self.creates_nodes:
+            return before[~before["like"].isin(self.drain_order)]
         return pd.concat([before[~before["like"].isin(self.replaced)], self._new_nodes], ignore_index=True)
 
     def _changes(self) -> list[Fact]:
-        if self.keeps_current:
-            return []
+        if not self.creates_nodes:
+            return super()._changes() if self.drain_order else []
         facts = [*(Fact(line, is_optional=True) for line in self._costs()), *super()._changes()]
+        if pending := int((self.moves["from_node"] == "").sum()):
+            facts.append(Fact(f"The new nodes also hold {counted(pending, 'Pending pod')}.", is_optional=True))
         if not self.group_names:  # The groups are then the instance types.
             return facts
         types = [f"{count:,} {name}" for name, count in self._new_nodes["instance_type"].value_counts().items()]
@@ -205,6 +224,8 @@ class CheapestNodesPlan(Plan):
         return [Fact("Pods that you must move by hand", self.by_hand)] if self.by_hand else []
 
     def _plotted_usage(self) -> pd.DataFrame:
+        if self.consolidation is not None:
+            return self.consolidation._plotted_usage()
         before = self.usage[self.usage["when"] == "before"]
         if self.drained_usage is None or self.keeps_current or not self._has_commands:
             return before
@@ -220,9 +241,12 @@ class CheapestNodesPlan(Plan):
         return list(self.unplaced.loc[self.unplaced["from_node"] != "", "pod"])
 
     def _result(self) -> str:
+        if self.consolidation is not None:
+            return f"Create no node. {self.consolidation._result()}"
         if self.keeps_current:
             price = "" if self.current_cost_per_hour is None else f" for {money(self.current_cost_per_hour)}"
-            return f"Keep the current {counted(len(self.replaced), 'node')}{price}: no cheaper nodes were found."
+            nodes = counted(len(self.replaced or self.kept), "node")
+            return f"Keep the current {nodes}{price}: no cheaper nodes were found."
         if self._left_behind:
             left = counted(len(self._left_behind), "running pod")
             return f"There are no commands, because no new node was found for {left}."
@@ -260,9 +284,11 @@ class CheapestNodesPlan(Plan):
 
     def _details(self) -> list[str]:
         scope = "" if self.left_out is None else "with the allowed types "
+        if not self.creates_nodes:
+            bound = [f"No new nodes {scope}cost less than {self.bound:,.3f} per hour."] if self.bound else []
+            reserves = [] if self.consolidation is None else self.consolidation._reserves()
+            return [*bound, *reserves, *self._describe_left_out()]
         sentences = [f"No plan {scope}costs less than {self.bound:,.3f} per hour."]
-        if self.keeps_current:
-            return [*sentences, *self._describe_left_out()]
         if self._spare_count or self.harm:
             sentences.insert(
                 0,
@@ -275,8 +301,7 @@ class CheapestNodesPlan(Plan):
             sentences += self._costs()
         if self.kept:
             sentences.append(
-                f"The plan and its costs leave out {counted(len(self.kept), 'node')} whose pods no new node suits: "
-                f"{some(self.kept)}."
+                f"The plan and its costs leave out {counted(len(self.kept), 'node')} that must stay: {some(self.kept)}."
             )
         if self.headroom:
             sentences.append(f"Each node keeps {100 * self.headroom:g}% of its CPU and memory free.")
@@ -296,10 +321,11 @@ class CheapestNodesPlan(Plan):
                 f"No new node was found for {counted(pending, 'pod')} that cannot be scheduled now either."
             )
         if isinstance(current := self.with_current_requests, CheapestNodesPlan):
+            nodes = counted(
+                len(current._new_nodes if current.creates_nodes else current.remaining or current.replaced), "node"
+            )
             sentences.append(
-                f"With the current requests, the pods need "
-                f"{counted(len(current.nodes) + current._spare_count, 'node')} "
-                f"for {money(current.drain_cost_per_hour)}."
+                f"With the current requests, the pods need {nodes} for {money(current.drain_cost_per_hour)}."
             )
         return [*sentences, *self._describe_left_out()]
 
@@ -322,4 +348,5 @@ class CheapestNodesPlan(Plan):
             "stranded": self.stranded,
             "already_stranded": list(self.already_stranded),
             "by_hand": list(self.by_hand),
+            "remaining": list(self.remaining or ()),
         }

@@ -375,6 +375,7 @@ class Plan(Answer):
         if self.left_alone is not None and len(self.left_alone):
             reasons = self.left_alone.groupby("workload", sort=False)["reason"].unique()
             facts.append(Fact("Requests left alone", [f"{name} ({joined(own)})" for name, own in reasons.items()]))
+        facts += [Fact(notice.message) for notice in self.notices if notice.code == "gpu-prices"]
         if not self._has_commands:
             return facts
         facts += [*self._changes(), *self._new_requests()]

@@ -23,6 +23,7 @@ def described(plan: CheapestNodesPlan, cluster: Settled, enlarged: Baseline, reh
     nodes = usage(after.nodes, "after the drain")
     return replace(
         plan,
+        notices=(*plan.notices, *(item for item in risks(rehearsal.disruptions) if item.code == "no-requests")),
         disruptions=rehearsal.disruptions,
         given_up=(*risks(rehearsal.disruptions), *given_up_by_migration(cluster, after, rehearsal.end)),
         awaited=_awaited(cluster.baseline.dump, enlarged.dump),

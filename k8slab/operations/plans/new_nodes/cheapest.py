@@ -37,10 +37,10 @@ from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
 from k8slab.operations.plans.cron_jobs import NO_ROOM
 from k8slab.operations.plans.effort import TOLERANCE, Effort
-from k8slab.operations.plans.limits import Cause, limits_frame, why_open
+from k8slab.operations.plans.limits import UNPRICED_GPU, Cause, limits_frame, why_open
 from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.new_nodes.cron_job_nodes import CronJobRoom
-from k8slab.operations.plans.new_nodes.current_nodes import or_current_nodes
+from k8slab.operations.plans.new_nodes.current_nodes import QUESTION, CurrentNodes
 from k8slab.operations.plans.new_nodes.migration import Migration
 from k8slab.operations.plans.new_nodes.node_caveats import node_caveats, price_caveats, type_caveats
 from k8slab.operations.plans.new_nodes.offers import Offers
@@ -165,11 +165,14 @@ class CheapestNodes:
         if survive is Survive.ZONE and len({kind.zone for kind in offers.kinds}) == 1:
             raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
         self._use(offers)
-        # By name, the existing nodes that stay because no new node suits one of their pods.
+        # By name, the existing nodes that stay because no new node suits one of their pods, or for their GPUs.
         self._kept = self._irreplaceable(self._one_of_each)
         if self._kept:
             offers.keep(self._kept)
             self._use(offers)
+        self._kept |= dict.fromkeys(
+            cluster.nodes.names.take(np.flatnonzero(cluster.unpriced_gpus(catalogue))), UNPRICED_GPU
+        )
 
     def _use(self, offers: Offers) -> None:
         """Start a search among these offers."""
@@ -207,14 +210,16 @@ class CheapestNodes:
         packing = problem.packing(candidates.search.best_nodes, candidates.search.best_open, self._effort.seed)
         return self._shrunk_and_verified(candidates._replace(packing=packing)), bound
 
-    def with_type_limit(self, plan: CheapestNodesPlan, max_types: int, trial: Trial | None) -> CheapestNodesPlan:
+    def with_type_limit(
+        self, plan: CheapestNodesPlan, max_types: int, current: CurrentNodes, trial: Trial | None
+    ) -> CheapestNodesPlan:
         """Return the best plan with at most so many types in each node group, from the result of `with_migration`."""
         groups = GroupTypes(self._offers.kinds)
         used = self._kinds_of(plan)
         limited = plan
-        if groups.most_types(used) > max_types and not plan.keeps_current:
-            limited, most_types = self._limited(groups, used, max_types, trial)
-            if most_types > max_types and not limited.keeps_current:
+        if groups.most_types(used) > max_types:
+            limited, most_types = self._limited(groups, used, max_types, current, trial)
+            if most_types > max_types:
                 message = f"One node group gets {most_types} types, because no plan was found with at most {max_types}."
                 limited = replace(limited, notices=(*limited.notices, Notice("type-limit", message)))
         # A plan that holds fewer pods, or gives up the room of a CronJob, is cheaper for that reason.
@@ -228,7 +233,7 @@ class CheapestNodes:
     # -- the limit on types ----------------------------------------------------------------------
 
     def _limited(
-        self, groups: GroupTypes, used: Ints, max_types: int, trial: Trial | None
+        self, groups: GroupTypes, used: Ints, max_types: int, current: CurrentNodes, trial: Trial | None
     ) -> tuple[CheapestNodesPlan, int]:
         """Return the best plan of a few choices of types, and the most types that it has in a group."""
         choices = {mask.tobytes(): mask for mask in self._type_choices(groups, used, max_types)}
@@ -236,7 +241,7 @@ class CheapestNodes:
         for is_offered in choices.values():
             search = copy(self)
             search._use(self._offers.only(is_offered))
-            plan = search.with_migration(search.plan(), trial)
+            plan = search.with_migration(search.plan(), current, trial)
             found.append((plan, groups.most_types(self._kinds_of(plan))))
 
         def rank(item: tuple[CheapestNodesPlan, int]) -> tuple[int, int, bool, int, int, float]:
@@ -268,6 +273,8 @@ class CheapestNodes:
 
     def _kinds_of(self, plan: CheapestNodesPlan) -> Ints:
         """Return the kinds of the new and spare nodes of a plan."""
+        if not plan.creates_nodes:
+            return np.zeros(0, dtype=np.int64)
         frames = [plan.nodes] if plan.spare is None else [plan.nodes, plan.spare]
         used = {pair for frame in frames for pair in zip(frame["instance_type"], frame["like"], strict=True)}
         return np.flatnonzero([(kind.instance_type.name, kind.like) in used for kind in self._offers.kinds])
@@ -378,18 +385,17 @@ class CheapestNodes:
         return is_promising
 
     def _economy(self, one_of_each: Problem, pods: Mask) -> Floats:
-        """Return by kind the price of enough nodes for those of some pods that may use it, per unit of their size.
-
-        A node that these pods cannot fill counts in full. Devices do not count, since most kinds have none.
-        """
+        """Return what some pods would cost on nodes of each kind. Devices do not count, since most kinds have none."""
         model = one_of_each.model
         count = len(self._price)
         counted = [row for row in one_of_each.exact if not is_extended(one_of_each.resources[row])]
-        # By kind and class, the number of pods that may use the kind.
-        usable = model.allowed[model.mask_of, :count].T * np.bincount(model.class_of[pods], minlength=len(model.size))
-        requested = usable @ model.request[:, counted].astype(np.float64)
-        nodes = (requested / np.maximum(one_of_each.room[:count, counted], 1)).max(axis=1, initial=1)
-        return np.asarray(self._price * nodes / np.maximum(usable @ model.size, TOLERANCE**2))
+        by_class = model.request[:, counted] * np.bincount(model.class_of, pods, len(model.request))[:, None]
+        room = np.maximum(one_of_each.room[:count, counted], 1)
+        # By kind, the nodes that all pods would fill, and that the pods which may use the kind would fill.
+        needed = (by_class.sum(axis=0) / room).max(axis=1, initial=TOLERANCE)
+        filled = (model.allowed[model.mask_of, :count].T @ by_class / room).max(axis=1, initial=TOLERANCE)
+        # A node that is too large for its pool stays partly empty, at the full price.
+        return np.asarray(self._price * needed / np.minimum(filled, 1))
 
     def _even_shares(self, problem: Problem, totals: list[Demand]) -> list[Demand]:
         """Return demands that spread the first nodes over the zones. They are a guess, and no part of the bound."""
@@ -587,13 +593,13 @@ class CheapestNodes:
         current = float(self._original.prices(self._catalogue)[offers.replaced].sum())
         unpriced = self._original.unpriced(self._catalogue, np.flatnonzero(offers.replaced))
         return CheapestNodesPlan(
-            question="Which new nodes are the cheapest for all pods?",
+            question=QUESTION,
             inputs=self._original.baseline.inputs()
             | {"effort": self._effort.factor, "catalogue": self._catalogue.source},
             notices=(
                 *self._original.notices(),
                 *self._drain_blockers(),
-                *node_caveats(self._original, offers, after.take(np.arange(len(kinds))), rows),
+                *node_caveats(self._original, offers, after.take(np.arange(len(kinds)))),
                 *price_caveats(self._original, self._catalogue, np.flatnonzero(offers.replaced)),
             ),
             unevaluated=tuple(cluster.unevaluated(rows)),
@@ -615,10 +621,12 @@ class CheapestNodes:
             survive=None if self._survive is None else self._survive.value,
         )
 
-    def with_migration(self, plan: CheapestNodesPlan, trial: Trial | None = None) -> CheapestNodesPlan:
+    def with_migration(
+        self, plan: CheapestNodesPlan, current: CurrentNodes, trial: Trial | None = None
+    ) -> CheapestNodesPlan:
         """Simulate the commands of the result of `plan`, and add the spare nodes that they need.
 
-        The result keeps the current nodes if that is no more expensive.
+        The result creates no node if a consolidation of the current ones is no more expensive.
         """
         offers = self._offers
         chosen = self._chosen_kinds
@@ -643,7 +651,7 @@ class CheapestNodes:
         plan = migration.confirmed(room, by_number, trial)
         used = [offers.kinds[kind] for kind in self._kinds_of(plan).tolist()]
         plan = replace(plan, notices=(*plan.notices, *type_caveats(self._original, used)))
-        return or_current_nodes(plan, self._original, self._catalogue, self._effort, trial)
+        return current.or_cheaper(plan)
 
     def _spare_kinds(self) -> Ints:
         """Return further kinds for spare nodes: in each pool of the plan, the most economical of several sizes."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -18,6 +18,8 @@ from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes, Survive
+from k8slab.operations.plans.new_nodes.current_nodes import CurrentNodes
+from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.stranded import already_stranded
@@ -139,8 +141,13 @@ def plan_usual_types(
     effort: Effort,
     trial: Trial | None = None,
     max_types: int | None = None,
+    accept: Sequence[str] = (),
 ) -> CheapestNodesPlan:
     """Return the plan of `ClusterWhatIf.cheapest_nodes`."""
+    reserves = Reserves(cluster, headroom, None if survive is None else survive.value)
+    current = CurrentNodes(cluster, catalogue, reserves, effort, trial, accept)
+    if cluster.workers.any() and cluster.unpriced_gpus(catalogue)[cluster.workers].all():
+        return current.left_alone()
     choice = TypeChoice(cluster, catalogue)
     allow = cluster.allow | choice.unavoidable()
 
@@ -149,8 +156,8 @@ def plan_usual_types(
         return CheapestNodes(settled, choice.catalogue(allowed), headroom, survive, limits)
 
     usual = search(allow, effort)
-    unlimited = usual.with_migration(usual.plan(), trial)
-    plan = unlimited if max_types is None else usual.with_type_limit(unlimited, max_types, trial)
+    unlimited = usual.with_migration(usual.plan(), current, trial)
+    plan = unlimited if max_types is None else usual.with_type_limit(unlimited, max_types, current, trial)
     # For each type that was left out, the values of `allow` that it lacks.
     lacking = [needs - allow for needs in choice.needs.values() if not needs <= allow]
     quick = Effort(effort.factor * _EFFORT_OF_COMPARISON, effort.seed, progress=effort.progress)

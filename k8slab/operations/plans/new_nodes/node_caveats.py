@@ -11,7 +11,6 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.new_nodes.node_kinds import Offer, devices_of
@@ -25,23 +24,14 @@ from k8slab.simulation.node_autoscaling.node_labels import ARCH, platforms_of
 from k8slab.units import counted, joined
 
 
-def node_caveats(original: Settled, offers: Offers, new: NodeColumns, rows: Ints) -> list[Notice]:
-    """Return the notices about the nodes `new`, which get the pods `rows`."""
+def node_caveats(original: Settled, offers: Offers, new: NodeColumns) -> list[Notice]:
+    """Return the notices about the nodes `new`."""
     if not len(new):
         return []
-    return [
-        *_about_room(original, offers, new, rows),
-        *_about_platforms(original, new),
-        *_about_autoscaler(original),
-    ]
+    return [*_about_zones(original, offers, new), *_about_platforms(original, new), *_about_autoscaler(original)]
 
 
-def _about_room(original: Settled, offers: Offers, new: NodeColumns, rows: Ints) -> Iterator[Notice]:
-    cluster = offers.cluster
-    requests = cluster.state.pod_columns(rows).requests[:, [new.schema.index(CPU), new.schema.index(MEMORY)]]
-    if unsized := rows[~requests.all(axis=1)].tolist():
-        message = f"Pods of {cluster.listed(unsized)} request no CPU or no memory, so the plan leaves them none."
-        yield Notice("no-requests", message, len(unsized))
+def _about_zones(original: Settled, offers: Offers, new: NodeColumns) -> Iterator[Notice]:
     zones = set(np.array(original.label(ZONE))[offers.replaced].tolist()) - {""}
     if zones and (unused := sorted(zones - set(new.labels[ZONE].to_array()))):
         message = f"The plan has no new node in zone {joined(unused)}. To keep several zones, use --survive zone."
@@ -107,6 +97,8 @@ def type_caveats(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]
 
 def price_caveats(cluster: Settled, catalogue: InstanceCatalogue, removed: Ints) -> Iterator[Notice]:
     """Yield the notices about the saving from the removal of some nodes."""
+    if names := [cluster.nodes.names[node] for node in np.flatnonzero(cluster.unpriced_gpus(catalogue)).tolist()]:
+        yield Notice("gpu-prices", f"Nodes left alone, because their GPUs have no price: {some(names)}.", len(names))
     prices = cluster.listed_prices(catalogue)
     found = {node: price for node in removed.tolist() if (price := prices[node]) is not None}
     known = [node for node, price in found.items() if price.is_known]

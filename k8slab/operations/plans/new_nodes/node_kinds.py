@@ -221,6 +221,9 @@ class NodeKinds:
 
     def _price(self, described: InstanceType, like: ApiObject, *, is_in_use: bool) -> float | None:
         """Return the price of a type with the capacity type of a node, or None if it is not offered as that."""
+        listed = self._catalogue[described.name]
+        if providers.is_special(providers.type_name(listed)) and not providers.prices_gpus(listed):
+            return None  # Such a machine comes only with GPUs, which cost extra.
         # A catalog may have a separate entry for the spot offer of a type, which then belongs to the spot pools.
         is_spot_entry = is_spot(described.labels)
         if not is_spot(like.labels):

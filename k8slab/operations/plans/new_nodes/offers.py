@@ -31,7 +31,7 @@ class Offers:
     """
 
     def __init__(self, original: Settled, catalogue: InstanceCatalogue, headroom: float) -> None:
-        self.replaced = original.workers
+        self.replaced = original.workers & ~original.unpriced_gpus(catalogue)
         kinds = NodeKinds(original, self.replaced, catalogue).offers()
         offers = {f"offer-{number}": offer for number, offer in enumerate(kinds)}
         self.cluster = _with_nodes(original, offers)

@@ -220,7 +220,7 @@ def test_pod_without_either_request_is_noticed_and_a_used_zone_is_not():
     notices = {
         notice.code: notice.message for notice in what_if(case).cheapest_nodes(catalogue_of(case), effort=0.01).notices
     }
-    assert notices["no-requests"].startswith("Pods of default/web request")
+    assert notices["no-requests"].endswith(": default/web.")
     assert notices["fewer-zones"].startswith("The plan has no new node in zone y.")
 
 

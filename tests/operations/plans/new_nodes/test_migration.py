@@ -47,7 +47,8 @@ def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(fin
 
 @pytest.mark.long
 def test_there_are_no_commands_if_the_catalog_allows_no_spare_node():
-    plan = cheapest(UNEVEN, limit=2)
+    assert drained(cheapest(UNEVEN, limit=2)) == ["b"]  # The empty node can still go.
+    plan = cheapest(UNEVEN | {"nodes": UNEVEN["nodes"][:1]}, limit=2)
     assert (plan.verdict, plan.commands, plan.harm) == ("unsafe", [], "default/large-0 stays Pending")
     assert "saves" not in plan.headline
 

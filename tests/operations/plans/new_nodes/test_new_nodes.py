@@ -48,7 +48,7 @@ def selecting(key, *values, operator="In"):
 
 @pytest.mark.long
 def test_new_nodes_hold_no_more_pods_than_the_nodes_of_their_type(tmp_path):
-    objects = [*(eks_node(name, "t3.medium") for name in "abcde"), *deployment("hook", [*"abc"] * 15, "10m")]
+    objects = [*(eks_node(name, "t3.medium") for name in "ab"), *deployment("hook", ["a", "b", None] * 15, "10m")]
     plan = cheapest(objects, price_list(tmp_path, "t3.medium"))
     assert (plan.ok, len(plan.nodes), plan.moves["to_node"].value_counts().max() <= 17) == (True, 3, True)
     assert codes(plan) & {"assumed-node", "assumed-zones", "burstable-types"} == {"burstable-types"}
@@ -257,7 +257,8 @@ def test_economy_of_a_type_does_not_depend_on_gpus(tmp_path):
     catalogue = InstanceCatalogue.load(price_list(tmp_path, "m5.large", "m5.xlarge", "g5.xlarge"))
     search = CheapestNodes(settled([*objects, *deployment("web", [None] * 2, "1930m")]), catalogue, 0, None, QUICK)
     search.plan()
-    assert search._kind_economy == pytest.approx([0.1 * 4, 0.21 * 7720 / 3920, 7720 / 3920])
+    # Only the web pods can use an m5.xlarge, and they fill 3860m of it.
+    assert search._kind_economy == pytest.approx([0.1 * 4, 0.21 * 7720 / 3860, 7720 / 3920])
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ from k8slab.operations.plans.new_nodes.shrinking import Kinds, Layout, shrunk_ki
 from k8slab.operations.plans.new_nodes.type_limit import GroupTypes
 from k8slab.operations.plans.settled import Settled
 from k8slab.simulation import InstanceCatalogue
+from tests.support.kubernetes.cluster_objects import budget
 from tests.support.kubernetes.eks import deployment, eks_node, price_list
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, what_if
 
@@ -68,7 +69,9 @@ def test_pool_keeps_its_architecture(tmp_path):
 @pytest.mark.usefixtures("one_order")
 def test_pods_of_on_demand_nodes_are_not_moved_to_cheaper_spot_nodes(spot_list):
     nodes = [eks_node("a", labels={GROUP: "base"}), eks_node("b", labels={GROUP: "extra", **SPOT})]
-    plan = ask(*nodes, *deployment("web", "ab", "1500m")).cheapest_nodes(spot_list, effort=0.1)
+    plan = ask(*nodes, *deployment("web", "ab", "1500m"), budget("web", maxUnavailable=0)).cheapest_nodes(
+        spot_list, effort=0.1
+    )
     assert sorted(plan.nodes[["group", "capacity_type", "instance_type"]].to_numpy().tolist()) == [
         ["base", "on-demand", "c5.large"],
         ["extra", "spot", "m5.large"],

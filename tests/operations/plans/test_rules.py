@@ -1,0 +1,190 @@
+"""The rules that hold for every plan, on worked examples and on generated dumps."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+import k8slab
+from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.new_nodes.cheapest import CheapestNodes
+from k8slab.operations.plans.new_nodes.node_kinds import NodeKinds
+from k8slab.operations.plans.settled import Settled
+from k8slab.simulation import InstanceCatalogue, InstanceType
+from tests.support.kubernetes.cluster_objects import node, pod_spec, running
+from tests.support.kubernetes.plan_text import drained
+from tests.support.mixed_dumps import CAPACITY_TYPE, FEATURES, GPU, TYPE, catalogue, mixed_dump
+
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
+LIMITS = [{}, {"headroom": 0.2}, {"survive": "node", "accept": "already-stranded"}]
+
+
+def ask(*objects):
+    return k8slab.ClusterWhatIf(list(objects), progress=False)
+
+
+def machine(name, kind="four", gpus=0, labels=None, **options):
+    made = node(name, labels={TYPE: kind, **(labels or {})}, **options)
+    made["status"]["allocatable"] |= {GPU: str(gpus)} if gpus else {}
+    return made
+
+
+def listed(name="four", cpu=4, price=1.0, **resources):
+    return InstanceType(name=name, resources={"cpu": cpu, "memory": f"{4 * cpu}Gi", **resources}, price_per_hour=price)
+
+
+def zone_spread(app):
+    spread = {"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone", "whenUnsatisfiable": "DoNotSchedule"}
+    return {"topologySpreadConstraints": [spread | {"labelSelector": {"matchLabels": {"app": app}}}]}
+
+
+def risk(plan, code):
+    """Return the sentence of the opening on a risk, or ""."""
+    return "".join(item.message for item in plan.given_up if item.code == code and item.message in plan.overview)
+
+
+def check_rules(dump, types, **limits):
+    """Assert the rules for both plans of a dump, with savings that are computed from the scripts."""
+    cluster = ask(*dump.objects)
+    plans = removal, cheapest = [
+        plan(types, effort=0.1, **limits) for plan in (cluster.consolidate, cluster.cheapest_nodes)
+    ]
+    by_removal, by_cheapest = (sum(dump.prices()[name] for name in drained(plan)) for plan in plans)
+    by_cheapest -= cheapest.to_create["total_per_hour"].sum()
+    assert by_cheapest == pytest.approx(cheapest.current_cost_per_hour - cheapest.drain_cost_per_hour)
+    assert (removal.ok, cheapest.ok, by_cheapest >= by_removal - 1e-6) == (True, True, True)
+
+    def hosts(app):
+        return {pod["spec"]["nodeName"] for pod in dump.of("Pod") if pod["metadata"]["labels"].get("app") == app}
+
+    for plan in plans:
+        opening = " ".join(plan.overview)
+        if hosts("no-requests") & set(drained(plan)):
+            assert "without requests" in opening
+        if "no-requests" not in dump.features:
+            assert "without requests" not in opening
+        groups = plan.node_groups
+        if groups.loc[groups["group"] != "gpu-4", "nodes_after"].sum() == 1 and len(hosts("web0")) > 1:
+            assert "default/web0" in plan.disruptions.one_node
+            assert "on one node" in opening or "separate nodes" in opening
+        assert all("--timeout" in line for line in plan.commands if line.startswith("kubectl drain"))
+        assert len(plan.overview) <= 10
+    return plans
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
+def test_rules_hold_on_mixed_dumps(seed):
+    check_rules(mixed_dump(seed), catalogue(), **LIMITS[seed % len(LIMITS)])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+def test_nodes_of_mixed_dumps_stay_if_their_gpus_have_no_price(seed):
+    types = dict(catalogue())
+    types["gpu-4"] = replace(types["gpu-4"], resources=types["cpu-4"].resources)
+    for plan in check_rules(mixed_dump(seed, FEATURES), InstanceCatalogue(types.values())):
+        assert not any(name.startswith("gpu") for name in drained(plan))
+        assert "gpu-0" in " ".join(plan.overview)
+
+
+def test_cheapest_nodes_only_drain_if_new_nodes_save_no_more():
+    """One node has room for all pods, and a new node costs as much."""
+    unsized = running("Deployment", "bare", "b", pod_spec("0"))
+    agent = running("DaemonSet", "agent", "abc", pod_spec("0"))
+    cluster = ask(*map(machine, "abc"), *running("Deployment", "web", "aab"), *unsized, *agent)
+    plan = cluster.cheapest_nodes(InstanceCatalogue([listed()]), effort=0.01)
+    (stays,) = plan.remaining
+    assert sorted(drained(plan)) == plan.replaced == sorted({*"abc"} - {stays})
+    assert (plan.ok, plan.keeps_current, len(plan.to_create), plan.commands) == (
+        True,
+        False,
+        0,
+        plan.consolidation.commands,
+    )
+    assert (plan.current_cost_per_hour, plan.drain_cost_per_hour, plan.summary["current_nodes"]) == (3, 1, 3)
+    assert plan.node_groups.to_numpy().tolist() == [["four", 3, 1]]
+    assert json.loads(json.dumps(plan.to_dict()))["remaining"] == [stays]
+    assert (plan.disruptions.one_node, plan.disruptions.unsized) == ({"default/web"}, {"default/bare"})
+    assert ("default/web" in risk(plan, "one-node"), "default/bare" in risk(plan, "no-requests")) == (True, True)
+
+
+def test_cluster_in_which_no_gpu_has_a_price_is_left_alone():
+    cluster = ask(machine("x", "a2-highgpu-1g", gpus=1), machine("y", "g2-standard-4", gpus=1))
+    plan = cluster.cheapest_nodes(InstanceCatalogue([listed("a2-highgpu-1g"), listed("g2-standard-4", price=2)]))
+    assert (plan.commands, plan.kept, plan.current_cost_per_hour, len(plan.to_create)) == ([], ["x", "y"], None, 0)
+    assert "x and y" in plan.to_dict()["answer"]
+
+
+def test_gpu_has_a_price_if_its_type_lists_it_or_is_never_sold_without():
+    types = [listed("n1-standard-4"), listed("g5.xlarge"), listed("own", **{GPU: 1})]
+    nodes = [machine(item.name, item.name, gpus=1) for item in types] + [machine("plain", "n1-standard-4")]
+    nodes.append(machine("no-plugin", "n1-standard-4", labels={"cloud.google.com/gke-accelerator": "nvidia-tesla-t4"}))
+    is_unpriced = Settled(ask(*nodes)._baseline()).unpriced_gpus(InstanceCatalogue(types))
+    assert is_unpriced.tolist() == [True, False, False, False, True]
+
+
+def test_gpu_machine_is_not_offered_at_the_price_without_its_gpus():
+    cluster = Settled(ask(machine("a"))._baseline())
+    offers = NodeKinds(cluster, cluster.workers, InstanceCatalogue([listed(), listed("g2-standard-4")])).offers()
+    assert [(item.instance_type.name, item.in_use) for item in offers] == [("four", 1)]
+
+
+@pytest.mark.long
+def test_pool_that_requests_four_cores_gets_no_node_of_sixteen():
+    """Only types with 16 cores or more hold all 60 pods of the pool."""
+    own = pod_spec("70m", nodeSelector={"pool": "own"}, tolerations=[{"key": "own", "operator": "Exists"}])
+    own["containers"][0]["resources"]["requests"]["memory"] = "90Mi"
+    pool = {"labels": {"pool": "own"}, "taints": [{"key": "own", "effect": "NoSchedule"}]}
+    objects = [machine(zone, "c6a.large", zone=zone, cpu="1930m", **pool) for zone in "abc"]
+    objects += [
+        machine(f"{name}-{zone}", "c6a.2xlarge", zone=zone, cpu="7910m", labels={"pool": name})
+        for name in "xy"
+        for zone in "abc"
+    ]
+    for item in objects:
+        is_small = bool(item["spec"])
+        item["status"]["allocatable"] |= (
+            {"pods": "29", "memory": "3100Mi"} if is_small else {"pods": "58", "memory": "14500Mi"}
+        )
+    agent = pod_spec("70m", tolerations=[{"operator": "Exists"}])
+    agent["containers"][0]["resources"]["requests"]["memory"] = "64Mi"
+    names = [item["metadata"]["name"] for item in objects]
+    objects += [item for number in range(4) for item in running("DaemonSet", f"agent{number}", names, agent)]
+    objects += running("Deployment", "proxy", "abc" * 20, own)
+    objects += running("Deployment", "web", [None] * 300, pod_spec("1", **zone_spread("web")))
+    sizes = {
+        "medium": 1,
+        "large": 2,
+        "xlarge": 4,
+        **{f"{size}xlarge": 4 * size for size in (2, 4, 8, 12, 16, 24, 32, 48)},
+    }
+    types = InstanceCatalogue(
+        listed(f"{family}.{size}", cpu, cpu * price, memory=f"{gib * cpu}Gi")
+        for family, gib, price in [("c6a", 2, 1), ("c7a", 2, 1.34), ("m6a", 4, 1.13), ("r6a", 8, 1.48)]
+        for size, cpu in sizes.items()
+        if cpu > 1 or family == "c7a"
+    )
+    nodes = CheapestNodes(Settled(ask(*objects)._baseline()), types, 0, None, Effort(1, 0, progress=False)).plan().nodes
+    assert 4.2 < nodes.loc[nodes["like"].isin([*"abc"]), "price_per_hour"].sum() <= 8
+
+
+@pytest.mark.long
+def test_pods_of_spot_nodes_do_not_end_on_one_large_on_demand_node():
+    """An on-demand c4 in each zone and two spot c16 hold all pods, for 12 + 9.6."""
+    capacities = ["on-demand"] * 3 + ["spot"] * 6
+    nodes = [
+        machine(str(n), "c8", labels={CAPACITY_TYPE: kind}, zone="abc"[n % 3], cpu="8")
+        for n, kind in enumerate(capacities)
+    ]
+    on_demand = {"nodeSelector": {CAPACITY_TYPE: "on-demand"}}
+    cluster = ask(
+        *nodes,
+        *running("DaemonSet", "agent", "012345678", pod_spec("100m")),
+        *running("Deployment", "billing", "01201", pod_spec("1500m", **on_demand)),
+        *running("Deployment", "gateway", "012", pod_spec("500m", **zone_spread("gateway"), **on_demand)),
+        *running("Deployment", "worker", ("345678" * 3)[:16], pod_spec("1500m")),
+    )
+    types = [replace(listed(f"c{cpu}", cpu, cpu), spot_price_per_hour=0.3 * cpu) for cpu in (1, 2, 4, 8, 16, 32)]
+    types += [replace(item, name=f"m{item.name}", price_per_hour=1.1 * item.price_per_hour) for item in types]
+    assert cluster.cheapest_nodes(InstanceCatalogue(types)).cost_per_hour <= 21.6
