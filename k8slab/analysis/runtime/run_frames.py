@@ -119,8 +119,8 @@ class PodAutoscalingReporter(Reporter):
         names = sorted(workload_of.index, key=lambda name: (-counts.get(name, 0), name))
         text = "Desired and serving replicas, and the metrics that drive scaling."
         if len(names) > _MAX_AUTOSCALERS:
-            affected_s = affected_seconds(run._affected_spans)
-            names.sort(key=lambda name: -affected_s.get(workload_of[name], 0))
+            rank = {workload: place for place, workload in enumerate(affected_seconds(run._affected_spans).index)}
+            names.sort(key=lambda name: rank.get(workload_of[name], len(rank)))
             text += (
                 f" {len(counts):,} of {len(names):,} autoscalers scaled, with {counted(int(counts.sum()), 'event')} in "
                 f"all. The {_MAX_AUTOSCALERS} shown are those of the most affected workloads, or else the most active."

@@ -1,4 +1,4 @@
-"""When and for how long each workload was overloaded, recovering or waiting for nodes.
+"""When and for how long each workload was down, overloaded, recovering or waiting for nodes.
 
 It reads only frames, so that a loaded run gives the same summary.
 """
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
 _MEANINGS: Final = {
+    "down": "failures leave it without a serving pod",
     "overloaded": "its sampled CPU load exceeds the requests of its serving pods, after its first start",
     "recovering": "failures keep it below its desired replicas",
     "waiting": "one of its pods waits for its first node",
@@ -43,9 +44,20 @@ def affected_spans(run: RunRecord) -> pd.DataFrame:
     parts = [waits.assign(state="waiting"), overloads.assign(state="overloaded")]
     with suppress(InputError):  # An earlier release saved the run without its recoveries.
         recoveries = run.recoveries
-        parts.append(recoveries[["workload", "start_s"]].assign(end_s=recoveries["recovered_s"], state="recovering"))
+        recovering = recoveries[["workload", "start_s"]].assign(end_s=recoveries["recovered_s"].fillna(until_s))
+        parts += [recovering.assign(state="recovering"), _without_pods(run, recovering).assign(state="down")]
     spans = pd.concat([part for part in parts if len(part)] or parts[:1], ignore_index=True)
     return _without_overlaps(spans.fillna({"end_s": until_s}), ["workload", "state"])
+
+
+def _without_pods(run: RunRecord, spans: pd.DataFrame) -> pd.DataFrame:
+    """Return the times at which a workload's last pod stopped serving during one of its spans, until one served."""
+    counts = run.frames.availability
+    idle = counts.assign(next_s=counts.groupby("workload")["time_s"].shift(-1)).query("serving == 0")
+    spans = spans.astype({"workload": idle["workload"].dtype})
+    both = pd.merge_asof(idle.sort_values("time_s"), spans, left_on="time_s", right_on="start_s", by="workload")
+    both = both.dropna(subset="start_s")
+    return both[["workload"]].assign(start_s=both["time_s"], end_s=np.fmin(both["end_s"], both["next_s"]))
 
 
 def _overloads(run: RunRecord) -> list[tuple[str, float, float]]:
@@ -79,9 +91,9 @@ def _without_overlaps(spans: pd.DataFrame, keys: list[str]) -> pd.DataFrame:
 
 
 def affected_seconds(spans: pd.DataFrame) -> pd.Series:
-    """Return the time for which each workload was in any of the states, longest first."""
+    """Return the time for which each workload was in any state. The largest sum over the states is first."""
     total_s = _without_overlaps(spans, ["workload"]).groupby("workload")["time_s"].sum()
-    return total_s.sort_values(ascending=False, kind="stable")
+    return total_s[spans.groupby("workload")["time_s"].sum().sort_values(ascending=False, kind="stable").index]
 
 
 def workload_sections(run: RunRecord) -> list[Section]:
@@ -95,11 +107,14 @@ def workload_sections(run: RunRecord) -> list[Section]:
     table = listed_s.to_frame("affected").join(by_state).map(partial(format_metric, unit="s"))
     pods = run.frames.pods
     table["pods never scheduled"] = pods["bound_s"].isna().groupby(pods["workload"]).sum()
-    text = f"{len(total_s):,} of {count:,} workloads were affected."
+    text = f"{len(total_s):,} of {count:,} workloads were affected, which means {' or '.join(by_state)}."
     if len(listed_s) < len(total_s):
         share = format_metric(100 * listed_s.sum() / total_s.sum(), "percent")
         text += f" The {len(listed_s)} in the table account for {share} of the affected time."
     text += "".join(f" A workload is {state} while {_MEANINGS[state]}." for state in by_state)
+    text += " The table is sorted by the sum of these times."
+    if run.built_in_metrics.get("cpu_throttled_percent", (0,))[0]:
+        text += " Pods were also throttled, which this section leaves out. See pod_usage() for the CPU that each got."
     plots = {"Affected workloads over time": partial(_plot, run, spans)}
     return [Section("Most affected workloads", text, plots, table=table.reset_index())]
 

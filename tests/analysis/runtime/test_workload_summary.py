@@ -28,12 +28,13 @@ def test_workloads_are_ranked_by_the_time_for_which_they_were_affected(tmp_path)
     for result in (run, k8slab.load(tmp_path)):
         (section,) = workload_sections(result)
         assert list(section.table) == [
-            "workload", "affected", "overloaded", "recovering", "waiting", "pods never scheduled"
+            "workload", "affected", "down", "overloaded", "recovering", "waiting", "pods never scheduled"
         ]  # fmt: skip
-        assert section.table.to_numpy().tolist()[:3] == [
-            ["wide", "10m", "0s", "0s", "10m", 2],
-            ["spiky", "2m 10s", "2m 10s", "10s", "0s", 0],
-            ["calm", "10s", "10s", "10s", "0s", 0],
+        assert section.table.to_numpy().tolist() == [
+            ["wide", "10m", "0s", "0s", "0s", "10m", 2],
+            ["spiky", "2m 10s", "10s", "2m 10s", "10s", "0s", 0],
+            ["calm", "10s", "10s", "10s", "10s", "0s", 0],
+            ["quiet", "10s", "10s", "10s", "10s", "0s", 0],
         ]
         (plots,) = PodAutoscalingReporter().sections(result)
         assert [title.split()[1] for title in plots.figures] == ["wide", "spiky", "calm"]
