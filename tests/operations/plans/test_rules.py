@@ -12,6 +12,7 @@ from k8slab.operations.plans.new_nodes.node_kinds import NodeKinds
 from k8slab.operations.plans.settled import Settled
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import node, pod_spec, running
+from tests.support.kubernetes.dumps import container
 from tests.support.kubernetes.plan_text import drained
 from tests.support.mixed_dumps import CAPACITY_TYPE, FEATURES, GPU, TYPE, catalogue, mixed_dump
 
@@ -133,26 +134,27 @@ def test_gpu_machine_is_not_offered_at_the_price_without_its_gpus():
 @pytest.mark.long
 def test_pool_that_requests_four_cores_gets_no_node_of_sixteen():
     """Only types with 16 cores or more hold all 60 pods of the pool."""
-    own = pod_spec("70m", nodeSelector={"pool": "own"}, tolerations=[{"key": "own", "operator": "Exists"}])
-    own["containers"][0]["resources"]["requests"]["memory"] = "90Mi"
-    pool = {"labels": {"pool": "own"}, "taints": [{"key": "own", "effect": "NoSchedule"}]}
-    objects = [machine(zone, "c6a.large", zone=zone, cpu="1930m", **pool) for zone in "abc"]
-    objects += [
-        machine(f"{name}-{zone}", "c6a.2xlarge", zone=zone, cpu="7910m", labels={"pool": name})
-        for name in "xy"
-        for zone in "abc"
-    ]
-    for item in objects:
-        is_small = bool(item["spec"])
-        item["status"]["allocatable"] |= (
-            {"pods": "29", "memory": "3100Mi"} if is_small else {"pods": "58", "memory": "14500Mi"}
-        )
-    agent = pod_spec("70m", tolerations=[{"operator": "Exists"}])
-    agent["containers"][0]["resources"]["requests"]["memory"] = "64Mi"
-    names = [item["metadata"]["name"] for item in objects]
-    objects += [item for number in range(4) for item in running("DaemonSet", f"agent{number}", names, agent)]
+
+    def sized(cpu, memory, **spec):
+        return {"containers": [container(cpu=cpu, memory=memory)], **spec}
+
+    workers = [f"work-{number}" for number in range(54)]
+    objects = []
+    for number, name in enumerate(workers):
+        objects.append(machine(name, "c6a.2xlarge", zone=f"z{number % 3}", labels={"pool": "xy"[number // 3 % 2]}))
+        objects[-1]["status"]["allocatable"] = {"cpu": "7910m", "memory": "14500Mi", "pods": "58"}
+    for number, name in enumerate("abc"):
+        taints = [{"key": "own", "effect": "NoSchedule"}]
+        objects.append(machine(name, "c6a.large", zone=f"z{number}", labels={"pool": "own"}, taints=taints))
+        objects[-1]["status"]["allocatable"] = {"cpu": "1930m", "memory": "3100Mi", "pods": "29"}
+    own = sized("70m", "90Mi", nodeSelector={"pool": "own"}, tolerations=[{"key": "own", "operator": "Exists"}])
     objects += running("Deployment", "proxy", "abc" * 20, own)
-    objects += running("Deployment", "web", [None] * 300, pod_spec("1", **zone_spread("web")))
+    objects += running("Deployment", "web", workers * 3, sized("700m", "1Gi"))
+    for name, cpu, memory in [("api", "1", "2Gi"), ("cache", "300m", "1500Mi")]:
+        objects += running("Deployment", name, workers * 3, sized(cpu, memory, **zone_spread(name)))
+    agent = sized("70m", "64Mi", tolerations=[{"operator": "Exists"}])
+    for number in range(4):
+        objects += running("DaemonSet", f"agent{number}", [*workers, *"abc"], agent)
     sizes = {
         "medium": 1,
         "large": 2,
