@@ -132,7 +132,8 @@ def test_gpu_machine_is_not_offered_at_the_price_without_its_gpus():
 
 
 @pytest.mark.long
-def test_pool_that_requests_four_cores_gets_no_node_of_sixteen():
+@pytest.mark.parametrize("seed", range(3))
+def test_pool_that_requests_four_cores_gets_no_node_of_sixteen(seed):
     """Only types with 16 cores or more hold all 60 pods of the pool."""
 
     def sized(cpu, memory, **spec):
@@ -162,13 +163,15 @@ def test_pool_that_requests_four_cores_gets_no_node_of_sixteen():
         **{f"{size}xlarge": 4 * size for size in (2, 4, 8, 12, 16, 24, 32, 48)},
     }
     types = InstanceCatalogue(
-        listed(f"{family}.{size}", cpu, cpu * price, memory=f"{gib * cpu}Gi")
-        for family, gib, price in [("c6a", 2, 1), ("c7a", 2, 1.34), ("m6a", 4, 1.13), ("r6a", 8, 1.48)]
+        listed(f"{family}.{size}", cpu, round(cpu * price, 4), memory=f"{gib * cpu}Gi")
+        for family, gib, price in [("c6a", 2, 0.03825), ("c7a", 2, 0.0513), ("m6a", 4, 0.0432), ("r6a", 8, 0.0567)]
         for size, cpu in sizes.items()
         if cpu > 1 or family == "c7a"
     )
-    nodes = CheapestNodes(Settled(ask(*objects)._baseline()), types, 0, None, Effort(1, 0, progress=False)).plan().nodes
-    assert 4.2 < nodes.loc[nodes["like"].isin([*"abc"]), "price_per_hour"].sum() <= 8
+    nodes = (
+        CheapestNodes(Settled(ask(*objects)._baseline()), types, 0, None, Effort(1, seed, progress=False)).plan().nodes
+    )
+    assert 0.16 < nodes.loc[nodes["like"].isin([*"abc"]), "price_per_hour"].sum() <= 0.5
 
 
 @pytest.mark.long
