@@ -19,6 +19,7 @@ class Question(StrEnum):
     FIRST_ANSWER = "How long does the first answer take?"
     SECOND_RUN = "How long do the first and the second run of a study take?"
     GROWTH = "How does the time grow?"
+    DUMP = "How long does a question about a dump take?"
     PEER = "How does k8slab compare with a peer?"
 
 
@@ -48,6 +49,11 @@ def publish_duration(case: str, seconds: float, *, limit: float) -> None:
     _publish(Figure(Question.DURATION, case, seconds, calibration_s, limit))
 
 
+def publish_relative(case: str, seconds: float, base_s: float, *, limit: float) -> None:
+    """Publish a time whose limit is a multiple of another time of its benchmark."""
+    _publish(Figure(Question.DURATION, case, seconds, base_s, limit))
+
+
 def publish_first_answer(case: str, seconds: float, imports_s: float, *, limit: float) -> None:
     """Publish the time of a new process with an empty kernel cache, and that of `import numpy, pandas`."""
     _publish(Figure(Question.FIRST_ANSWER, case, seconds, imports_s, limit))
@@ -61,6 +67,11 @@ def publish_second_run(case: str, first_s: float, second_s: float, compiled_s: f
 def publish_growth(case: str, small_s: float, large_s: float, *, limit: float) -> None:
     """Publish the times of a case, and of ten times its nodes and workload."""
     _publish(Figure(Question.GROWTH, case, large_s, small_s, limit))
+
+
+def publish_question(case: str, seconds: float, parse_s: float, *, limit: float) -> None:
+    """Publish the time of a question about a dump, and the time in which `json.loads` parses that dump."""
+    _publish(Figure(Question.DUMP, case, seconds, parse_s, limit))
 
 
 def publish_against(peer: str, case: str, seconds: float, peer_s: float, *, limit: float) -> None:
@@ -101,6 +112,8 @@ def tables(figures: Sequence[Figure]) -> str:
 def _cells(figure: Figure) -> dict[str, str]:
     """Return the cells of a row by column heading."""
     seconds = _seconds(figure.seconds)
+    if figure.seconds > figure.limit * figure.base_s:
+        seconds += f" (**misses** its limit of {_seconds(figure.limit * figure.base_s)})"
     base = _seconds(figure.base_s)
     if figure.question == Question.DURATION:
         cells = {"Study": figure.case, "Time": seconds}
@@ -121,6 +134,8 @@ def _cells(figure: Figure) -> dict[str, str]:
     elif figure.question == Question.GROWTH:
         ratio = f"{figure.seconds / figure.base_s:.1f}"
         cells = {"Study": figure.case, "Time": base, "Ten times as large": seconds, "Ratio": ratio}
+    elif figure.question == Question.DUMP:
+        cells = {"Question": figure.case, "Time": seconds, "`json.loads` of the dump": base}
     else:
         cells = {"Task": figure.case, "k8slab": seconds, "Peer": figure.peer, "Peer's time": base}
     return cells

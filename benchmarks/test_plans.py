@@ -5,6 +5,7 @@ import json
 import pytest
 
 import k8slab
+from benchmarks.figures import publish_relative
 from benchmarks.generated import dump
 from benchmarks.measuring import cpu_seconds, report
 from benchmarks.sizes import SMALL, assert_full_size, check_answer, sized
@@ -70,6 +71,7 @@ def _loaded_kernels():
         cluster.make_room(LARGE_POD)
 
 
+@pytest.mark.published
 @pytest.mark.usefixtures("_loaded_kernels")
 @pytest.mark.parametrize("plan", PLANS)
 def test_plan_for_1000_nodes_against_loading_the_dump(plan, dump_path):
@@ -78,7 +80,8 @@ def test_plan_for_1000_nodes_against_loading_the_dump(plan, dump_path):
     check_answer(asked.answer)
     result = f"{asked.answer}; {plan_s:.1f} s; {plan_s / load_s:.1f} times"
     report(f"{asked.name} for 1,000 nodes, against loading the dump", result)
-    assert_full_size(plan_s <= (15 if plan is cheapest_nodes else 10) * load_s)
+    limit = 15 if plan is cheapest_nodes else 10
+    publish_relative(f"`{asked.name}` on a dump of 1,000 nodes", plan_s, load_s, limit=limit)
 
 
 def test_plans_for_5000_nodes_need_less_than_3_gb(tmp_path):

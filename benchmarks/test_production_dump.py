@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 import k8slab
-from benchmarks.figures import publish_against
+from benchmarks.figures import publish_question
 from benchmarks.generated import ZONES
 from benchmarks.measuring import cpu_seconds
 from benchmarks.production_dump import production_dump, write_dump
@@ -126,7 +126,7 @@ def with_quotas(tmp_path_factory: pytest.TempPathFactory) -> Loaded:
 
 def publish(title: str, seconds: float, parse_s: float, limit: float) -> None:
     case = f"Production dump of {NODES} nodes: {title}"
-    publish_against("`json.loads` of the file", case, seconds, parse_s, limit=limit)
+    publish_question(case, seconds, parse_s, limit=limit)
 
 
 def test_loading(loaded: Loaded) -> None:

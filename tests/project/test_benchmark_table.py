@@ -136,3 +136,11 @@ def test_resumed_run_replaces_only_the_repeated_measurements() -> None:
 def test_plot_without_sweeps_raises() -> None:
     with pytest.raises(ValueError, match=r"nothing to plot: .* benchmarks/test_sweeps"):
         table.picture(results_of(row()))
+
+
+def test_time_above_its_limit_is_shown_as_a_miss():
+    rows = [figures.Figure(figures.Question.DUMP, "Drain", seconds, base_s=2, limit=3) for seconds in (6, 7)]
+    assert figures.tables(rows).splitlines()[-2:] == [
+        "| Drain | 6 s | 2 s |",
+        "| Drain | 7 s (**misses** its limit of 6 s) | 2 s |",
+    ]
