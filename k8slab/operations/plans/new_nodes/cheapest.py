@@ -9,7 +9,7 @@ A kind is an instance type in one zone and node pool (see `node_kinds`), and is 
 3. Each open node shrinks to the cheapest kind that still holds its pods.
 4. The scheduler's filters verify the placement, and further candidates open for the pods that they reject.
 
-If the result is far from its bound, steps 2 to 4 are repeated from the kinds of the current nodes.
+If the result is far from its bound, steps 2 to 4 are repeated from the current kinds, and from the largest ones.
 
 In every `Problem` here, the new nodes come first, and the existing nodes that stay follow them. See `plans.model` for
 the classes and masks of a problem.
@@ -73,8 +73,9 @@ _SIZE_NOISE: Final = (0.0, 0.3, 0.6, 1.0)
 _MAX_REPAIRS: Final = 12
 # With topology spread, each zone starts with at least this fraction of an even share of the demand.
 _BALANCE: Final = 0.95
-# A result that exceeds its bound by a larger factor than this gets a second search.
+# A result that exceeds its bound by a larger factor than this gets a second search, or also a third.
 _NEAR_BOUND: Final = 1.03
+_FAR_FROM_BOUND: Final = 1.3
 _IRREPLACEABLE: Final = "the node stays, because no new node has the size, labels, volume or devices for its pod"
 
 
@@ -193,10 +194,9 @@ class CheapestNodes:
     def plan(self) -> CheapestNodesPlan:
         """Search, and verify the result."""
         found, bound = self._improved(self._first_solution(self._one_of_each))
-        if self._price[found.candidates.kinds[found.chosen]].sum() > _NEAR_BOUND * bound:
-            other, other_bound = self._improved(self._like_current_nodes())
-            if other.rank() < found.rank():
-                return self._answer(other, other_bound)
+        for start, factor in ((self._like_current_nodes, _NEAR_BOUND), (self._largest_first, _FAR_FROM_BOUND)):
+            if self._price[found.candidates.kinds[found.chosen]].sum() > factor * bound:
+                found, bound = min((found, bound), self._improved(start()), key=lambda result: result[0].rank())
         return self._answer(found, bound)
 
     def _improved(self, candidates: _Candidates) -> tuple[_Verified, float]:
@@ -360,6 +360,11 @@ class CheapestNodes:
         needed = current * is_within_limit[self._type]
         kinds = np.repeat(np.arange(len(needed)), np.maximum(needed, self._candidate_counts))
         return self._filled(kinds, needed, self._price)
+
+    def _largest_first(self) -> _Candidates:
+        """Place the pods on the most expensive candidates. Large nodes waste less if the pods are large."""
+        kinds = np.repeat(np.arange(len(self._price)), self._candidate_counts)
+        return self._filled(kinds, np.zeros_like(self._candidate_counts), -self._price)
 
     def _promising_kinds(self, one_of_each: Problem, economy: Floats) -> Mask:
         """Return the most economical and the cheapest kinds, which get candidates even if the cover has none."""

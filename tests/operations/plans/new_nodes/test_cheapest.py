@@ -151,3 +151,11 @@ def test_notice_names_a_job_that_the_drain_would_fail():
     case = case_of("xx")
     plan = what_if(case, *job("ab", backoffLimit=1)).cheapest_nodes(catalogue_of(case), effort=0.1)
     assert "default/train: the eviction makes its Job fail" in said(plan)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("one_order")
+def test_pods_that_fill_over_half_of_a_small_node_share_a_large_one():
+    case = case_of("xxxxx", app("web", 2100, "abcde"))
+    case["types"] = [["small", 4000, 16000, 0.2], ["large", 16000, 64000, 0.81]]
+    assert cheapest(case).nodes["instance_type"].tolist() == ["large"]
