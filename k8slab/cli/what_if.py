@@ -311,6 +311,10 @@ def what_if_command(
         if plan.question is None:
             raise InputError("--script requires --consolidate, --cheapest-nodes or --make-room")
         check_output_file(script)
+        if script.resolve() in [path.resolve() for path in dump]:
+            raise InputError("--script names the dump. Choose another file")
+        # Even after an error, nobody must run the script of an earlier plan by mistake.
+        _write_script(script, ["echo 'The plan is not confirmed.' >&2", "exit 1"])
     report = _report_path(out, no_report=no_report)
     with importing():
         from k8slab.operations.what_if.findings.table import failing_kinds
@@ -328,10 +332,8 @@ def what_if_command(
         answer: Answer
         if plan.question is not None:
             answer = plan.ask(cluster)
-            if script is not None:
-                # The file is always replaced, so that the script of an earlier plan is not run by mistake.
-                commands = answer.commands if answer.ok else ["echo 'The plan is not confirmed.' >&2", "exit 1"]
-                write_text(script, "\n".join(["#!/usr/bin/env bash", *commands, ""]))
+            if script is not None and answer.ok:
+                _write_script(script, answer.commands)
         elif removable:
             answer = cluster.removable_nodes(fail_on=failing)
         else:
@@ -355,6 +357,10 @@ def _findings_help() -> str:
 
 
 what_if_command.__doc__ = f"{cleandoc(what_if_command.__doc__ or '')}\n{_findings_help()}"
+
+
+def _write_script(path: Path, commands: list[str]) -> None:
+    write_text(path, "\n".join(["#!/usr/bin/env bash", *commands, ""]))
 
 
 def _report_path(out: Path, *, no_report: bool) -> Path | None:

@@ -20,7 +20,7 @@ _ROW_DISTANCE: Final = 1.35
 _MAX_SEPARATED: Final = 150
 
 
-def plot_nodes(usage: pd.DataFrame, resource: str, ax: Axes | None = None) -> Axes:
+def plot_nodes(usage: pd.DataFrame, resource: str, ax: Axes | None = None, note: str = "") -> Axes:
     """Draw a row of nodes for each value of `when` in a plan's `usage` frame. The fullest nodes come first."""
     if resource not in _COLUMNS:
         raise UnknownName("resource", resource, _COLUMNS)
@@ -46,9 +46,8 @@ def plot_nodes(usage: pd.DataFrame, resource: str, ax: Axes | None = None) -> Ax
     ax.set_yticks([bottom + 0.5 for bottom in baselines.values()], labels)
     ax.tick_params(axis="y", length=0)
     ax.set_xlim(0, widest * 1.01 or 1)
-    style.finish(
-        ax, f"Requested {style.resource_name(resource)} by node", style.amount_label(resource), "", grid="none"
-    )
+    title = f"Requested {style.resource_name(resource)} by node"
+    style.finish(ax, title, style.amount_label(resource), "", note=note, grid="none")
     style.legend(
         ax, handles=[Patch(color=style.ACCENT, label="requested"), Patch(color=theme.rule, label="allocatable")]
     )

@@ -181,7 +181,9 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
     if "resized" in tables:
         found.append(table_section("New requests", _new_requests(tables["resized"])))
     if "left_alone" in tables:
-        found.append(table_section("Left alone, with the further possible saving", _new_requests(tables["left_alone"])))
+        found.append(
+            table_section("Left alone: further possible changes, not verified", _new_requests(tables["left_alone"]))
+        )
     limits = tables["limits"][["nodes", "example_node", "workload", "reason"]]
     details.append(table_section("What limits the plan", limits))
     if "placements" not in tables:

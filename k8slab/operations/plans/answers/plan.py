@@ -322,7 +322,8 @@ class Plan(Answer):
         """
         from k8slab.analysis.plans.plots import plot_nodes
 
-        return plot_nodes(self._plotted_usage(), resource, ax)
+        note = "All rows show the new requests." if self.resize_steps else ""
+        return plot_nodes(self._plotted_usage(), resource, ax, note)
 
     def __str__(self) -> str:
         failures = [*map(str, self.unevaluated), *self.explanations]
@@ -374,7 +375,7 @@ class Plan(Answer):
             facts.append(Fact("The search was interrupted, so a better plan may exist.", is_optional=True))
         if self.left_alone is not None and len(self.left_alone):
             reasons = self.left_alone.groupby("workload", sort=False)["reason"].unique()
-            facts.append(Fact("Requests left alone", [f"{name} ({joined(own)})" for name, own in reasons.items()]))
+            facts.append(Fact("Some requests left alone", [f"{name} ({joined(own)})" for name, own in reasons.items()]))
         facts += [Fact(notice.message) for notice in self.notices if notice.code == "gpu-prices"]
         if not self._has_commands:
             return facts

@@ -83,3 +83,11 @@ def test_warning_of_the_server_is_quoted_and_leaves_the_plan_unconfirmed(server)
 def test_option_that_would_have_no_effect_is_an_error(options):
     result = CliRunner().invoke(app, ["what-if", "dump.json", *options.split()])
     assert (result.exit_code, f"{options.split()[-2]} requires" in result.output) == (2, True)
+
+
+def test_error_replaces_the_script_of_an_earlier_plan_but_never_the_dump(server):
+    Path("plan.sh").write_text("kubectl drain a\n")
+    assert ask(server, "--consolidate --token-file missing").exit_code == 2
+    assert "kubectl" not in Path("plan.sh").read_text()
+    assert ask(server, "--consolidate --script dump.json").exit_code == 2
+    assert json.loads(Path("dump.json").read_text())["kind"] == "List"
