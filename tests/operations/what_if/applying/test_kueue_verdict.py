@@ -321,3 +321,12 @@ def test_victim_whose_pods_cannot_be_found_is_unevaluated():
     job = manifest("Job", template(), labels={QUEUE: "a", "kueue.x-k8s.io/priority-class": "urgent"})
     answer = what_if.apply([{**urgent, "value": 9}, job])
     assert (decisions(answer)[1], codes(answer)) == (["RayJob default/train", "preempted"], {"kueue-victim"})
+
+
+@pytest.mark.parametrize(("reserving", "is_incomplete"), [(1, True), (0, False)])
+def test_queue_that_reserves_quota_needs_its_workloads_even_if_none_is_admitted(reserving, is_incomplete):
+    flavor, queue, local_queue = queues()
+    queue["status"] = {"reservingWorkloads": reserving, "admittedWorkloads": 0}
+    cluster = ClusterWhatIf([*nodes(), flavor, queue, local_queue])
+    answer = cluster.apply(manifest("Job", template(), labels={QUEUE: "a"}))
+    assert ("kueue-incomplete" in codes(answer)) == is_incomplete
