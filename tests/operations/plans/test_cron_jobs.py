@@ -131,3 +131,17 @@ def test_cheapest_nodes_say_if_no_type_holds_the_next_run():
     case = case_of("xy", app("web", 1000, "a"))
     plan = what_if(case, cron_job()).cheapest_nodes(catalogue_of(case | {"types": case["types"][:1]}), effort=0.1)
     assert "default/nightly" in messages(plan, "no-room-for-cron-jobs")[0]
+
+
+def test_only_the_node_that_the_next_run_needs_stays_empty():
+    plan = what_if(case_of("xxy", app("web", 1000, "a", bare=True)), cron_job(**IN_Y)).consolidate(effort=0.001)
+    assert (plan.drainable, plan.removed) == (["b"], ["b"])
+    assert plan.limits.set_index("workload")["example_node"]["default/nightly"] == "c"
+    assert plan._plotted_usage()["node"].tolist() == ["a", "b", "c", "a", "c"]
+
+
+def test_one_medium_spare_node_is_cheaper_for_a_run_than_two_small_ones():
+    case = case_of("xy", app("web", 1000, "a", zone="x"))
+    plan = what_if(case, cron_job(1900, 2, **IN_Y)).cheapest_nodes(catalogue_of(case), effort=0.001)
+    assert plan.spare[["instance_type", "zone"]].to_numpy().tolist() == [["medium", "y"]]
+    assert "default/nightly" in messages(plan, "nodes-for-cron-jobs")[0]

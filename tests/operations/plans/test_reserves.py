@@ -188,3 +188,7 @@ def test_pod_that_cannot_survive_now_either_is_named_and_not_ok():
 def test_invalid_reserves_are_an_error(options):
     with pytest.raises((InputError, UnknownName)):
         what_if(case_of("xx", app("web", 100, "a"))).consolidate(**options)
+
+
+def test_stranded_pod_blames_the_drained_node_of_another_zone_on_which_its_workload_ran():
+    assert [harm.node for harm in harms(case_of("xyyx", app("web", 100, "bd")), "bcd", survive="zone")] == ["b"]

@@ -130,3 +130,12 @@ def test_service_that_omits_the_defaults_of_its_ports_is_unchanged(port, is_unch
     live = service(ports=[{"port": 80, "targetPort": 80, "protocol": "TCP"}], type="ClusterIP")
     answer = cluster_of(*application(live)).apply(service(ports=[port]))
     assert ("unchanged-object" in {notice.code for notice in answer.notices}) == is_unchanged
+
+
+@pytest.mark.parametrize(("name", "number", "is_lost"), [("p1", 99, True), ("new", 81, True), ("new", 99, False)])
+def test_one_dead_port_is_a_loss_if_its_name_or_number_had_endpoints(name, number, is_lost):
+    changed = service()
+    changed["spec"]["ports"].append({"name": name, "port": number, "targetPort": "absent"})
+    old = service(targets=["http", "http"])
+    answer = cluster_of(*application(stored(old, old))).apply(changed)
+    assert bool(found(answer, "no endpoints")) == is_lost
