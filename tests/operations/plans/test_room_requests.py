@@ -129,3 +129,11 @@ def test_pod_with_several_budgets_is_blocked_once_beside_its_other_causes(allowe
 def test_overcommitted_resource_is_no_cause_for_a_pod_that_does_not_request_it():
     case = case_of("x", app("shell", 100, "a", size=[100, 17000], bare=True), app("new", 100, [""], size=[100, 0]))
     assert planner_of(make_room._named(Settled(what_if(case)._baseline()), "new", None))._causes() == {}
+
+
+@pytest.mark.usefixtures("one_order")
+def test_manifest_asks_for_room_only_for_its_own_pod():
+    cluster = what_if(case_of("xx", app("web", 1000, "aabb"), app("huge", 9000, [""])))
+    main = {"name": "main", "image": "app", "resources": {"requests": {"cpu": "3"}}}
+    plan = cluster.make_room({"kind": "Pod", "metadata": {"name": "new"}, "spec": {"containers": [main]}})
+    assert (plan.ok, plan.placements["pod"].tolist(), len(plan.moves)) == (True, ["default/new"], 1)

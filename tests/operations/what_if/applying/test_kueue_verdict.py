@@ -330,3 +330,10 @@ def test_queue_that_reserves_quota_needs_its_workloads_even_if_none_is_admitted(
     cluster = ClusterWhatIf([*nodes(), flavor, queue, local_queue])
     answer = cluster.apply(manifest("Job", template(), labels={QUEUE: "a"}))
     assert ("kueue-incomplete" in codes(answer)) == is_incomplete
+
+
+def test_lower_quota_refuses_only_the_waiting_workload_that_it_newly_rules_out():
+    waiting = [workload(name, cpu, admitted=False) for name, cpu in [("small", "3"), ("large", "6"), ("huge", "9")]]
+    answer = ClusterWhatIf([*dump(6), *waiting]).apply(queues(5)[1])
+    assert decisions(answer) == [["Job default/large", "not admitted"]]
+    assert "default/large" in answer.headline
