@@ -113,3 +113,10 @@ def test_limit_of_a_node_pool_is_named_as_the_cause():
     assert "NodePool main (cpu: 8)" in finding["cause"]
     assert finding["remedy"] == "cpu: 16 in the limits of NodePool main"
     assert any("NodePool main (cpu: 8)" in notice.message for notice in cluster.apply(larger).caveats)
+
+
+@pytest.mark.usefixtures("one_order")
+def test_drain_begins_before_the_autoscaler_removes_an_empty_node():
+    cluster = k8slab.ClusterWhatIf([*karpenter(), *autoscaled.replicas("web", ["a"], {"cpu": "3"})])
+    answer = cluster.change(drain="a", with_autoscalers=True)
+    assert answer.pods[["outcome", "to_node"]].to_numpy().tolist() == [["moved", "b"]]

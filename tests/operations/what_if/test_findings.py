@@ -202,3 +202,10 @@ def test_running_pod_whose_claim_the_dump_lacks_is_not_evaluated():
     answer = k8slab.ClusterWhatIf([node("a"), node("b"), *running("Deployment", "db", ["a"], template)]).drain("a")
     assert (answer.verdict, answer.untested_findings) == ("not evaluated", [])
     assert "the dump lacks their volumes" in answer.text
+
+
+@pytest.mark.usefixtures("one_order")
+def test_workload_without_pods_has_an_outage_unless_it_is_scaled_to_zero():
+    cluster = what_if(*web("a"), quota({"pods": "0"}))
+    assert cluster.drain("a").workloads["outage"].tolist() == [True]  # The quota refuses the replacement.
+    assert cluster.apply(manifest("Deployment", "web", replicas=0)).workloads["outage"].tolist() == [False]

@@ -66,7 +66,6 @@ def test_stateful_pod_comes_first_only_if_it_stops_at_once():
     assert result.harms == [Harm("default/large-0 stays Pending", "a", lacks_room=True)]
 
 
-@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("order", "shuffles", "waits"), [(1, False, True), (3, True, False), (4, True, True), (5, True, False)]
 )

@@ -139,3 +139,19 @@ def test_one_dead_port_is_a_loss_if_its_name_or_number_had_endpoints(name, numbe
     old = service(targets=["http", "http"])
     answer = cluster_of(*application(stored(old, old))).apply(changed)
     assert bool(found(answer, "no endpoints")) == is_lost
+
+
+def test_renamed_container_does_not_keep_its_old_port():
+    template = spec("web")
+    template["containers"][0]["name"] = "server"
+    controller, *others = application()
+    answer = cluster_of(stored(controller, web()), *others).apply(web(template=template))
+    assert "TCP port named http" in found(answer, "no endpoints")["Service default/web"]
+
+
+@pytest.mark.parametrize(("policy", "never_ready"), [("Always", ["default/task"]), ("Never", []), ("OnFailure", [])])
+def test_pod_that_runs_to_completion_need_not_pass_its_readiness_probe(policy, never_ready):
+    template = pod_spec(restartPolicy=policy)
+    template["containers"][0]["readinessProbe"] = {"httpGet": {"port": "absent"}}
+    answer = cluster_of().apply({"kind": "Pod", "metadata": {"name": "task"}, "spec": template})
+    assert list(found(answer, "never ready")) == never_ready

@@ -42,7 +42,6 @@ def test_apply_cuts_the_pods_of_an_autoscaled_workload(last_applied, existing, c
     assert answer.verdict == ("unsafe" if stopped else "safe")
 
 
-@pytest.mark.long
 def test_lowest_number_of_ready_pods_is_one_although_the_autoscaler_has_a_higher_minimum():
     answer = ask(web(replicas=4), [], [web(), autoscaler(minimum=3)], redact)
     assert "from 4 to 1" in found(answer, "replica drop")["default/web"]
