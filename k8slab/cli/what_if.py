@@ -313,7 +313,7 @@ def what_if_command(
         check_output_file(script)
         if script.resolve() in [path.resolve() for path in dump]:
             raise InputError("--script names the dump. Choose another file")
-        # Even after an error, nobody must run the script of an earlier plan by mistake.
+        # Replace the file now, so that an error does not leave the script of an earlier plan in place.
         _write_script(script, ["echo 'The plan is not confirmed.' >&2", "exit 1"])
     report = _report_path(out, no_report=no_report)
     with importing():
