@@ -65,19 +65,22 @@ def low_utilization_notices(suite: Suite, fillings: Mapping[str, Sequence[Fillin
     for log in dict.fromkeys(suite.inputs[name].log for name in busiest):
         names = [name for name in busiest if suite.inputs[name].log == log]
         windows = [suite.inputs[name] for name in names]
-        busy, load, stay_s, warmup_s = np.transpose([busiest[name] for name in names])
-        if busy.mean() >= _LEAST_SHARE_OF_LOAD * load.mean():
+        runs = [busiest[name] for name in names]
+        busy = np.mean([run.busy_percent for run in runs])
+        load = np.mean([run.load_percent for run in runs])
+        stay_s = np.array([run.stay_s for run in runs])
+        if busy >= _LEAST_SHARE_OF_LOAD * load:
             continue
         # A warm-up is given in the time of the log.
         needed_s = np.mean(stay_s * [window.speedup * window.options.get("load_factor", 1) for window in windows])
         unit, unit_s = ("d", 86_400) if needed_s > 86_400 else ("h", 3600)
         count = math.ceil(needed_s / unit_s)
-        if warmup_s.mean() >= stay_s.mean():
+        if np.mean([run.warmup_s for run in runs]) >= stay_s.mean():
             remedy = "Use longer windows."
         elif count * unit_s > windows[0].max_warmup_s:
             remedy = f"The log is too short for the warm-up of {count}{unit} that they need."
         else:
             remedy = f'Fill the machine first, with warmup="{count}{unit}".'
-        reached = f"The windows of {log} reach only {busy.mean():.0f} % utilization at {load.mean():.0f} % load."
+        reached = f"The windows of {log} reach only {busy:.0f} % utilization at {load:.0f} % load."
         notices.append(Notice(LOW_UTILIZATION, f"{reached} {remedy}", len(names)))
     return notices

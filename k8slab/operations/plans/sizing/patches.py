@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.merging import merged
-from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
+from k8slab.datasets.kubernetes.requests import effective_requests, running_containers
 from k8slab.domain.resources import CPU
 from k8slab.operations.plans.commands.shell import command, quoted
 from k8slab.operations.plans.commands.steps import Patch
@@ -99,8 +99,7 @@ def resources_by_container(pod: ApiObject) -> dict[str, Fields]:
 
 def container_requests(pod: ApiObject) -> Targets:
     """Return the requests of the containers that run as long as a pod does, which includes sidecars."""
-    containers = [*pod.spec.items("containers"), *filter(is_sidecar, pod.spec.items("initContainers"))]
-    return {item.text("name"): effective_requests(item.inside("resources")) for item in containers}
+    return {item.text("name"): effective_requests(item.inside("resources")) for item in running_containers(pod.spec)}
 
 
 def _differences(before: Mapping[str, Any], after: Mapping[str, Any], resources: list[str]) -> dict[str, str]:
