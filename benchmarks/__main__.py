@@ -1,81 +1,94 @@
-"""Run the benchmarks that are marked `published`, and rewrite the figures in docs/performance.md.
+"""Run the benchmarks at their full size, and rewrite the figures in docs/performance.md.
 
-python -m benchmarks             # run them all
-python -m benchmarks --resume    # run those that have not passed yet, and keep the other measurements
+python -m benchmarks                    # run those that are marked `published`
+python -m benchmarks --all              # run the others too
+python -m benchmarks --resume           # run those that have not passed yet, and keep the other measurements
+python -m benchmarks --resume -k raft   # run a part. Other arguments go to pytest, to select benchmarks.
 
-Other arguments go to pytest. The page is written once every published benchmark has passed.
+Each benchmark function runs in a new process, so that it inherits no peak memory or warm cache from another.
+The page is written once every published benchmark has passed.
 """
 
 import argparse
-import json
+import subprocess
 import sys
+from collections.abc import Iterable
+from itertools import groupby
 from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Final
 
 import pytest
 
 from benchmarks import table
-from benchmarks.figures import FIGURES, Figure
+from benchmarks.recording import PASSED, add_results, read_results
 
-ROOT = table.PAGE.parents[1]
-RESULTS = ROOT / ".benchmarks" / "published.json"
-
-
-class Progress:
-    """A pytest plugin that leaves out the benchmarks that passed earlier, and notes those that pass now."""
-
-    def __init__(self, passed: list[str]) -> None:
-        self.passed = set(passed)
-        self.published: set[str] = set()
-
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        self.published = {item.nodeid for item in items if item.get_closest_marker("published")}
-        items[:] = [item for item in items if item.nodeid not in self.passed]
-
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.failed:
-            self.passed.discard(report.nodeid)
-        elif report.passed and report.when == "call":
-            self.passed.add(report.nodeid)
+ROOT: Final = table.PAGE.parents[1]
+RESULTS: Final = ROOT / ".benchmarks" / "published.json"
+NO_RESULT: Final = "Its process ended without a result"
 
 
-def merged(earlier: dict[str, Any], later: dict[str, Any]) -> dict[str, Any]:
-    """Return the results of both runs. A repeated measurement replaces the earlier one, in its place."""
-    benchmarks = {each["fullname"]: each for part in (earlier, later) for each in part.get("benchmarks", [])}
-    figures = [Figure(*values) for part in (earlier, later) for values in part.get("figures", [])]
-    by_row = {(figure.question, figure.case): figure for figure in figures}
-    return earlier | later | {"benchmarks": list(benchmarks.values()), "figures": list(by_row.values())}
+def collected(*pytest_arguments: str) -> list[str]:
+    """Return the names of the benchmarks that the arguments select. Exit if there are none."""
+    command = [sys.executable, "-m", "pytest", "-o", "testpaths=benchmarks", "-n", "0", "--collect-only"]
+    listing = subprocess.run([*command, *pytest_arguments], cwd=ROOT, capture_output=True, text=True)
+    if listing.returncode:
+        sys.exit(f"No benchmarks were collected.\n{listing.stdout}{listing.stderr}")
+    return [line for line in listing.stdout.splitlines() if line.startswith("benchmarks/") and "::" in line]
+
+
+def by_function(names: Iterable[str]) -> dict[str, list[str]]:
+    """Group the cases of each benchmark function."""
+    return {function: list(cases) for function, cases in groupby(names, key=lambda name: name.partition("[")[0])}
+
+
+def not_passed(names: Iterable[str], results: Path) -> list[str]:
+    """Return the benchmarks that failed, were skipped or have not run."""
+    outcomes = read_results(results).get("outcomes", {})
+    return [name for name in names if outcomes.get(name) != PASSED]
+
+
+def run(names: list[str], results: Path) -> None:
+    """Run each benchmark function in its own process, which adds its results to the file."""
+    functions = by_function(names)
+    for number, (function, cases) in enumerate(functions.items(), start=1):
+        print(f"\n== {number} of {len(functions)}: {function}", flush=True)
+        add_results(results, {"outcomes": dict.fromkeys(cases, NO_RESULT)})
+        process = subprocess.run([sys.executable, "-m", "benchmarks.recording", str(results), *cases], cwd=ROOT)
+        if process.returncode == pytest.ExitCode.INTERRUPTED:
+            raise KeyboardInterrupt
 
 
 def main() -> None:
     """Run the command."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(
+        prog="python -m benchmarks", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--all", action="store_true", help="also run the benchmarks that are not published")
     parser.add_argument("--resume", action="store_true", help="run only the benchmarks that have not passed yet")
-    options, pytest_arguments = parser.parse_known_args()
-    if "--small" in pytest_arguments:
+    parser.add_argument("--results", type=Path, default=RESULTS, help="the file for the measurements")
+    options, selection = parser.parse_known_args()
+    results = options.results.resolve()
+    if "--small" in selection:
         parser.error("the page needs the full size. For the small one, run `pytest benchmarks --small`.")
-    if options.resume and not RESULTS.exists():
-        parser.error(f"there is no run to resume: {RESULTS} does not exist")
-    earlier = json.loads(RESULTS.read_text()) if options.resume else {}
-    progress = Progress(earlier.get("passed", []))
-    with TemporaryDirectory() as folder:
-        output = Path(folder, "run.json")
-        output.touch()
-        # If no benchmark of the run uses the fixture `benchmark`, its plugin warns and leaves the file empty.
-        arguments = ["-m", "published", "-s", "-rfEs", f"--benchmark-json={output}", "-W", "ignore:Not saving anything"]
-        status = pytest.main([str(ROOT / "benchmarks"), *arguments, *pytest_arguments], plugins=[progress])
-        later = json.loads(output.read_text() or "{}") | {"figures": FIGURES, "passed": sorted(progress.passed)}
-    RESULTS.parent.mkdir(exist_ok=True)
-    RESULTS.write_text(json.dumps(merged(earlier, later)))
-    missing = progress.published - progress.passed
-    if missing or status not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
-        sys.exit(
-            f"{len(missing)} benchmarks have not passed, so the page is unchanged. The measurements are in {RESULTS}. "
-            "Continue with `python -m benchmarks --resume`."
-        )
-    table.main([str(RESULTS), "--picture", str(ROOT / "docs" / "images" / "speed.png")])
+    if options.resume and not results.exists():
+        parser.error(f"there is no run to resume: {results} does not exist")
+    selected = collected("-m", "" if options.all else "published", *selection)
+    results.parent.mkdir(exist_ok=True)
+    if not options.resume:
+        results.unlink(missing_ok=True)
+    resume = f"The measurements are in {results}. Continue with --resume."
+    try:
+        run(not_passed(selected, results), results)
+    except KeyboardInterrupt:
+        sys.exit(f"Interrupted. {resume}")
+
+    if missing := not_passed(collected("-m", "published"), results):
+        print(f"{len(missing)} published benchmarks have not passed, so the page is unchanged. {resume}")
+    else:
+        table.main([str(results), "--picture", str(ROOT / "docs" / "images" / "speed.png")])
+    if failed := not_passed(selected, results):
+        outcomes = read_results(results)["outcomes"]
+        sys.exit("\n".join(f"FAILED {name}: {outcomes[name]}" for name in failed))
 
 
 if __name__ == "__main__":

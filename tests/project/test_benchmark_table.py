@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from benchmarks import figures, table
-from benchmarks.__main__ import merged
+from benchmarks.recording import merged
 from benchmarks.figures import Figure, Question
 
 MACHINE = {"python_version": "3.11.7", "machine": "x86_64", "cpu": {"brand_raw": "CPU X", "count": 2}, "numpy": "2.4"}
