@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import pandas as pd
 
 from k8slab._results import DropsCachedValues
-from k8slab.application.workloads.rollouts import STUCK
+from k8slab.application.workloads.rollouts import COMPLETE, STUCK
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.files.output import write_text
@@ -22,7 +22,15 @@ from k8slab.operations.what_if.applying import descheduling, kueue
 from k8slab.operations.what_if.applying.kueue import decisions_table, describe_decisions
 from k8slab.operations.what_if.autoscaling import Autoscaling
 from k8slab.operations.what_if.checks.verdict import is_refusal
-from k8slab.operations.what_if.findings.kinds import BY_NAME, DEFAULT_FAILURES, NOT_ADMITTED, OUTAGE, ROWS, Kind
+from k8slab.operations.what_if.findings.kinds import (
+    BY_NAME,
+    DEFAULT_FAILURES,
+    NEVER_READY,
+    NOT_ADMITTED,
+    OUTAGE,
+    ROWS,
+    Kind,
+)
 from k8slab.operations.what_if.findings.table import Finding, as_frame, findings_of, outcomes_of
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.rollouts import as_table, describe_rollouts
@@ -403,7 +411,7 @@ class ChangeAnswer(Answer):
     @property
     def text(self) -> str:
         sentences = _describe_outcomes(self.pods)
-        rollouts = describe_rollouts(self.rollouts)
+        rollouts = describe_rollouts(self._credible_rollouts)
         sentences = [*rollouts, *sentences] if len(self.stuck) else [*sentences, *rollouts]
         if self._leaves_no_failure:
             sentences.insert(0, "The change leaves no pod Pending.")
@@ -450,7 +458,7 @@ class ChangeAnswer(Answer):
         sentences = describe_decisions(self.admissions[self.admissions["decision"] != kueue.NOT_ADMITTED])
         if self.later_cycles is not None:
             sentences += descheduling.describe(self.evictions, self.later_cycles)
-        sentences += describe_rollouts(self.rollouts.drop(self.stuck.index))
+        sentences += describe_rollouts(self._credible_rollouts.drop(self.stuck.index))
         moved = [item for item in outcomes_of(self) if item.outcome == outcomes.MOVED]
         for cause, what in _SIDE_EFFECTS.items():
             if pods := [item for item in moved if cause in item.reason.causes]:
@@ -458,6 +466,12 @@ class ChangeAnswer(Answer):
                 sentences.append(f"{what}: {counted(len(pods), 'pod')} of {_listed(names)}.")
         sentences += self._describe_acceptance()
         return [*sentences, *self._describe_time_and_nodes(), *caveats.notes(self.notices)]
+
+    @property
+    def _credible_rollouts(self) -> pd.DataFrame:
+        """The rollouts, without those that complete only because the simulation makes every new pod ready."""
+        unready = [item.workload for item in self.untested_findings if item.finding == NEVER_READY]
+        return self.rollouts[(self.rollouts["rollout"] != COMPLETE) | ~self.rollouts["workload"].isin(unready)]
 
     @property
     def outages(self) -> list[str]:

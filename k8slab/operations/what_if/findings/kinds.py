@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 STUCK_ROLLOUT: Final = "stuck rollout"
 NOT_ADMITTED: Final = "not admitted"
 EVICTION_LOOP: Final = "eviction loop"
+NEVER_READY: Final = "never ready"
 OUTAGE: Final = "outage"
 UNDRAINABLE: Final = "undrainable"
 OTHER_OS: Final = "other os"
@@ -87,7 +88,7 @@ ROWS: Final = (
         advice="roll out pods with both the old and the new labels and ports, and change the Service afterward",
     ),
     Kind(
-        "never ready",
+        NEVER_READY,
         fails=True,
         wording="{pods} that cannot become ready",
         help="A probe names a port that its container lacks.",
@@ -99,7 +100,7 @@ ROWS: Final = (
         "missing key",
         fails=True,
         wording="{pods} unable to start or restart",
-        help="An applied Secret or ConfigMap lacks a required key.",
+        help="A Secret or ConfigMap lacks a required key.",
         headline="Pods of {names} require a missing key.",
         module="findings.missing_keys",
         advice="add the key, or mark the reference with optional: true",

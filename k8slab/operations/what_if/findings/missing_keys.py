@@ -1,4 +1,4 @@
-"""Find the pods that require a key which a Secret or a ConfigMap of the same change lacks.
+"""Find the pods that require a key which an applied Secret or ConfigMap, or a ConfigMap of the dump, lacks.
 
 The kubelet starts no container of such a pod. A pod that already runs fails when it is next restarted or replaced.
 """
@@ -29,7 +29,7 @@ _UNNAMED: Final = "a key that the snapshot records only as a hash"
 
 
 class _Source(NamedTuple):
-    """An applied Secret or ConfigMap. Its keys are hashed references, since a snapshot has only those.
+    """A Secret or a ConfigMap. Its keys are hashed references, since a snapshot has only those.
 
     before         : the key of each reference that the existing object serves; None if that object is unknown
     after          : the same after the change
@@ -55,6 +55,11 @@ def find(change: SimulatedChange) -> Iterator[Harm]:
     """Yield each workload, and each pod without one, that requires a missing key."""
     # By namespace, and then by the hash of the kind and the name.
     sources: defaultdict[str, dict[str, _Source]] = defaultdict(dict)
+    namespaces = {entry.namespace for entry in change.manifests}
+    for obj in change.before.dump.config_maps():
+        # Without keys, it may be pruned, or wait for a controller.
+        if obj.namespace in namespaces and (keys := _served(obj, obj.content)):
+            sources[obj.namespace][source_hash(obj.kind, obj.name)] = _Source(obj.title, keys, keys, False)
     for entry in change.manifests:
         if entry.kind in _KEY_FIELDS and not entry.group and entry.obj.content.get("type") != _TOKEN_TYPE:
             source = _source(entry, entry.existing(change.before.dump))
@@ -88,8 +93,8 @@ def _source(entry: Manifest, live: ApiObject | None) -> _Source:
     return _Source(title, before, after, is_placeholder)
 
 
-def _served(entry: Manifest, content: Body) -> dict[str, str]:
-    """Return the key of each hashed reference that a version of an applied object satisfies."""
+def _served(entry: Manifest | ApiObject, content: Body) -> dict[str, str]:
+    """Return the key of each hashed reference that a version of an object satisfies."""
     served: dict[str, str] = {}
     for field in _KEY_FIELDS[entry.kind]:
         keys = content.get(field)

@@ -103,3 +103,19 @@ def test_empty_data_keeps_the_keys_that_a_controller_has_written():
 def test_new_pod_may_read_an_empty_object_that_is_marked_for_a_controller(label, is_missing):
     empty = merged(source(data=""), {"metadata": {"labels": {label: "true"}}})
     assert bool(found(cluster_of().apply([empty, web(env("ca"))]), "missing key")) == is_missing
+
+
+@pytest.mark.parametrize(
+    ("keys", "before", "is_missing"),
+    [
+        ("bucket", "bucket", True),
+        ("bucket region", "bucket", False),
+        ("bucket", "region", False),  # The key was missing before.
+        ("", "bucket", False),  # The keys are unknown.
+    ],
+)
+def test_new_reference_needs_its_key_in_a_config_map_of_the_dump(keys, before, is_missing):
+    workload = running("Deployment", "web", ["a"], env(before, "configMapKeyRef"))
+    answer = cluster_of(stored(source("ConfigMap", data=keys)), *workload).apply(web(env("region", "configMapKeyRef")))
+    expected = {"default/web": "ConfigMap default/settings lacks the key region"} if is_missing else {}
+    assert found(answer, "missing key") == expected

@@ -5,7 +5,7 @@ import pytest
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.pruning import redact
 from tests.support.kubernetes.applications import cluster_of, found, named, stored
-from tests.support.kubernetes.cluster_objects import manifest, pod_spec
+from tests.support.kubernetes.cluster_objects import manifest, pod_spec, running
 
 pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("one_order")]
 SECRET = named("Secret", "db", data={"new": "eA=="})
@@ -70,3 +70,9 @@ def test_finished_job_and_earlier_revision_need_no_key():
         manifest("ReplicaSet", "web-1", reading("old"), replicas=0), {"metadata": {"ownerReferences": [owner]}}
     )
     assert cluster_of(stored(job), stored(old)).apply(SECRET).verdict == "safe"
+
+
+@pytest.mark.parametrize(("probe", "completes"), [("readinessProbe", False), ("livenessProbe", True)])
+def test_rollout_of_pods_that_never_become_ready_is_not_called_complete(probe, completes):
+    answer = cluster_of(*running("Deployment", "web", ["a"])).apply(manifest("Deployment", "web", probing(probe)))
+    assert ["replaces all old pods" in text for text in (answer.text, " ".join(answer.notes))] == [completes] * 2
