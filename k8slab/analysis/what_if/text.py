@@ -23,6 +23,8 @@ _TITLES: Final = {
     "already pending": "Pods that are Pending with or without the change",
 }
 _MAX_NODES: Final = 5
+# The reason in `Plan.left_alone` of a request that exceeds every node. Unlike the others, it is no possible change.
+FITS_NO_NODE: Final = "fits no node"
 
 
 class FindingGroup(NamedTuple):
@@ -180,10 +182,9 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
         details.append(table_section("What the new requests change in the replay", _replay_changes(tables["replay"])))
     if "resized" in tables:
         found.append(table_section("New requests", _new_requests(tables["resized"])))
-    if "left_alone" in tables:
-        found.append(
-            table_section("Left alone: further possible changes, not verified", _new_requests(tables["left_alone"]))
-        )
+    if (left_alone := tables.get("left_alone")) is not None:
+        possible = left_alone[left_alone["reason"] != FITS_NO_NODE]
+        found.append(table_section("Left alone: further possible changes, not verified", _new_requests(possible)))
     limits = tables["limits"][["nodes", "example_node", "workload", "reason"]]
     details.append(table_section("What limits the plan", limits))
     if "placements" not in tables:

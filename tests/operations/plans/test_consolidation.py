@@ -277,7 +277,7 @@ def test_decimal_comma_or_unknown_usage_is_an_error(tmp_path, row, message):
 def test_requests_that_outgrow_their_nodes_are_left_alone():
     plan = what_if(HALF_EMPTY).consolidate(requests=pd.DataFrame({"workload": ["web"], "cpu": [5]}))
     assert (plan.patches, len(plan.drainable)) == ([], 2)
-    assert plan.left_alone[["cpu_milli", "reason"]].to_numpy().tolist() == [[5000, "no room for the rollout"]]
+    assert plan.left_alone[["cpu_milli", "reason"]].to_numpy().tolist() == [[5000, "fits no node"]]
 
 
 @pytest.mark.mostly_long

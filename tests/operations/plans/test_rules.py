@@ -110,6 +110,22 @@ def test_cheapest_nodes_only_drain_if_new_nodes_save_no_more():
     assert ("default/web" in risk(plan, "one-node"), "default/bare" in risk(plan, "no-requests")) == (True, True)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("hosts", "limits", "shortfall"),
+    [
+        (["a", None], {}, "leave 1 pod Pending"),
+        (["a"], {"headroom": 0.3}, "lack the headroom"),
+        (["a"], {"survive": "node"}, "do not survive the loss of a node"),
+    ],
+)
+def test_opening_says_why_new_nodes_cost_more_than_the_current_ones(hosts, limits, shortfall):
+    cluster = ask(machine("a"), *running("Deployment", "web", hosts, pod_spec("3")))
+    plan = cluster.cheapest_nodes(InstanceCatalogue([listed(), listed("eight", 8, 2.0)]), effort=0.01, **limits)
+    assert (plan.drain_cost_per_hour, plan.consolidation_shortfall) == (2, shortfall)
+    assert shortfall in plan.text
+
+
 def test_cluster_in_which_no_gpu_has_a_price_is_left_alone():
     cluster = ask(machine("x", "a2-highgpu-1g", gpus=1), machine("y", "g2-standard-4", gpus=1))
     plan = cluster.cheapest_nodes(InstanceCatalogue([listed("a2-highgpu-1g"), listed("g2-standard-4", price=2)]))

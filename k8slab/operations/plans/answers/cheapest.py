@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import pandas as pd
 
@@ -97,6 +97,8 @@ class CheapestNodesPlan(Plan):
         these nodes; `nodes`, `moves` and `cost_per_hour` are the rejected replacement.
     remaining : mapping, optional
         With `consolidation`, the price per hour of each node that stays in place of new ones.
+    consolidation_shortfall : str, default ""
+        If the new nodes save no more than a consolidation, the requirement that the current nodes miss.
     """
 
     nodes: pd.DataFrame
@@ -121,6 +123,7 @@ class CheapestNodesPlan(Plan):
     max_types_cost_per_hour: float | None = field(default=None, kw_only=True)
     consolidation: ConsolidationPlan | None = field(default=None, kw_only=True)
     remaining: Mapping[str, float] | None = field(default=None, kw_only=True)
+    consolidation_shortfall: str = field(default="", kw_only=True)
 
     @property
     def creates_nodes(self) -> bool:
@@ -213,7 +216,9 @@ class CheapestNodesPlan(Plan):
         if not self.creates_nodes:
             return super()._changes() if self.drain_order else []
         facts = [*(Fact(line, is_optional=True) for line in self._costs()), *super()._changes()]
-        if pending := int((self.moves["from_node"] == "").sum()):
+        if self.consolidation_shortfall:
+            facts.append(Fact(f"Keeping current nodes costs no more, but they {self.consolidation_shortfall}."))
+        elif pending := int((self.moves["from_node"] == "").sum()):
             facts.append(Fact(f"The new nodes also hold {counted(pending, 'Pending pod')}.", is_optional=True))
         if not self.group_names:  # The groups are then the instance types.
             return facts
@@ -257,6 +262,12 @@ class CheapestNodesPlan(Plan):
         if saving > -_TOLERANCE:
             return f"{change} saves {money(max(saving, 0))}."
         return f"{change} costs {money(-saving)} more."
+
+    def _gains_nothing_over(self, other: Self) -> bool:
+        if self.current_cost_per_hour is None or other.current_cost_per_hour is None:
+            return False
+        saving = other.current_cost_per_hour - other.drain_cost_per_hour
+        return saving > max(self.current_cost_per_hour - self.drain_cost_per_hour - _TOLERANCE, _TOLERANCE)
 
     def _failures(self) -> list[str]:
         return self._stranded_failure(self.stranded, self.survive)

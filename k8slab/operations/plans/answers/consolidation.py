@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import pandas as pd
 
@@ -108,6 +108,11 @@ class ConsolidationPlan(Plan):
 
     def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
         return before[~before["like"].isin(self.drainable)]
+
+    def _gains_nothing_over(self, other: Self) -> bool:
+        if self.drain_saving_per_hour is None or other.drain_saving_per_hour is None:
+            return not (self.unpriced or other.unpriced) and len(other.drainable) >= max(len(self.drainable), 1)
+        return bool(other.drainable) and other.drain_saving_per_hour > self.drain_saving_per_hour - _TOLERANCE
 
     def _failures(self) -> list[str]:
         return self._stranded_failure(self.stranded, self.survive)

@@ -13,7 +13,7 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from pathlib import Path
 from textwrap import shorten
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import pandas as pd
 
@@ -403,6 +403,9 @@ class Plan(Answer):
             return []
         count = self.resized["workload"].nunique()
         facts = [Fact(f"The requests of {counted(count, 'workload')} change.")]
+        current = self.with_current_requests
+        if current is not None and current.ok and self._gains_nothing_over(current):
+            facts.append(Fact("The current requests allow at least the same saving."))
         if self.replayed is not None:
             facts += [Fact(line, is_optional=True) for line in (*self.replayed.peaks, self.replayed.verdict)]
         return facts
@@ -434,6 +437,10 @@ class Plan(Answer):
     def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
         """Return the nodes after the commands. Like `before`, they have the columns like and instance_type."""
         return before
+
+    def _gains_nothing_over(self, other: Self) -> bool:
+        """Return whether the commands of another plan save something, and at least as much as these."""
+        return False
 
     def _failures(self) -> list[str]:
         """Return at most one further sentence on why the plan is not `ok`."""

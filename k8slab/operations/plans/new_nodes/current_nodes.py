@@ -18,6 +18,7 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.stranded import with_accepted
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from k8slab.units import counted
 
 QUESTION: Final = "Which new nodes are the cheapest for all pods?"
 _NODE_COLUMNS: Final = ["node", "instance_type", "zone", "price_per_hour", "like", "group", "capacity_type"]
@@ -57,8 +58,10 @@ class CurrentNodes:
         saving = self._prices[np.isin(self._names, plan.replaced)].sum() - plan.drain_cost_per_hour
         saves_more = saving > self._prices[is_drained].sum() + TOLERANCE
         only_removal_works = bool(removal.commands) and not plan.commands
-        if np.isnan(saving) or (not only_removal_works and (saves_more or self._meets_more(plan))):
+        if np.isnan(saving) or (saves_more and not only_removal_works):
             return plan
+        if not only_removal_works and (shortfall := self._shortfall(plan)):
+            return replace(plan, consolidation_shortfall=shortfall)
         nodes = np.flatnonzero(remains | is_drained)
         unpriced = self._cluster.unpriced(self._catalogue, nodes)
         plan = replace(
@@ -106,10 +109,13 @@ class CurrentNodes:
             keeps_current=True,
         )
 
-    def _meets_more(self, plan: CheapestNodesPlan) -> bool:
-        """Return whether new nodes hold a Pending pod, or the current ones miss a requirement."""
+    def _shortfall(self, plan: CheapestNodesPlan) -> str:
+        """Return a requirement that the current nodes miss, or ""."""
         removal = self._removal
-        strands_more = not set(removal.stranded) <= {*plan.stranded, *self._accepted}
-        fails_replay = removal.replayed is not None and bool(removal.replayed.harm)
-        places_pending_pods = bool((plan.moves["from_node"] == "").any())
-        return places_pending_pods or strands_more or fails_replay or not self._has_headroom
+        if pending := int((plan.moves["from_node"] == "").sum()):
+            return f"leave {counted(pending, 'pod')} Pending"
+        if not set(removal.stranded) <= {*plan.stranded, *self._accepted}:
+            return f"do not survive the loss of a {removal.survive}"
+        if removal.replayed is not None and removal.replayed.harm:
+            return "fail the replay"
+        return "" if self._has_headroom else "lack the headroom"

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.what_if.text import FITS_NO_NODE
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
@@ -118,12 +119,14 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
     uses_vpa = isinstance(requests, str) and requests == VPA
     if uses_vpa and rule != SizingRule.of():
         raise InputError("percentile, margin and floor apply to usage, and not to the recommendations of a VPA")
-    kept = _kept_workloads(baseline, exclude, uses_vpa=uses_vpa)
+    cluster = Settled(baseline, move_local_data=True)
+    kept = _kept_workloads(cluster, exclude, uses_vpa=uses_vpa)
     found = _from_vpa(baseline.dump, workloads) if uses_vpa else _from_usage(baseline, requests, rule)
     hpas = {name: as_version_2(hpa) for hpa, name in _targeted(baseline.dump, workloads, _HPA) if name}
     # Without measurements, the status of each HPA gives the load.
     load = measure(baseline, WORKLOADS) if uses_vpa and hpas else found.measured
     admission = Admission(baseline.dump.copy())
+    largest = dict(zip(cluster.nodes.schema.names, cluster.nodes.allocatable.max(axis=1), strict=True))
     proposals = {}
     for name, autoscaler in found.autoscalers.items():
         workload = workloads[name]
@@ -140,6 +143,8 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
             is_read = name in hpas and not proposal.grows(resource)
             if is_read and holds_at_maximum(hpas[name], proposal.result, resource, load.by_workload.get(name, [])):
                 proposal.keep("HPA at its maximum", resource)
+            if amount(resource, pod_total(proposal.result).get(resource, 0)) > largest[resource]:
+                proposal.keep(FITS_NO_NODE)
         if admission.rejection(proposal.result):
             proposal.keep("rejected by admission")
     changed = _with_finished_rollouts(baseline, proposals)
@@ -155,10 +160,10 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None, e
     )
 
 
-def _kept_workloads(baseline: Baseline, exclude: Names, *, uses_vpa: bool) -> dict[str, str]:
+def _kept_workloads(cluster: Settled, exclude: Names, *, uses_vpa: bool) -> dict[str, str]:
     """Return the workloads that keep all their requests, each with the reason."""
+    baseline = cluster.baseline
     workloads = baseline.adoption.workloads_by_name
-    cluster = Settled(baseline, move_local_data=True)
     kept = {cluster.subject(item.pod): "disruption budget" for item in cluster.blockers if item.cause in _NO_EVICTION}
     for autoscaler, name in _targeted(baseline.dump, workloads):
         if name and not uses_vpa and not only_recommends(autoscaler):

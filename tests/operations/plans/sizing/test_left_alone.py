@@ -6,9 +6,11 @@ import pandas as pd
 import pytest
 
 import k8slab
+from k8slab.analysis.what_if.text import sections
 from k8slab.errors import InputError
 from k8slab.operations.plans.sizing.resizing import resized
 from k8slab.operations.plans.sizing.rule import SizingRule
+from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import budget, live_pod, node, pod_spec, running
 from tests.support.kubernetes.parsed import api_object
 from tests.support.simulation.measured_usage import GIB, MIB, autoscaler, deployment, series
@@ -62,6 +64,27 @@ def test_request_that_the_commands_do_not_reach_gets_no_patch(objects, reason):
 @pytest.mark.parametrize(("margin", "patches"), [(0, 1), (0.15, 0)])
 def test_request_must_fit_a_node(margin, patches):
     assert len(result_of(database(), HALF.assign(cpu="3700m"), margin=margin).steps) == patches
+
+
+def test_request_that_fits_no_node_is_named_but_not_printed():
+    cluster = k8slab.ClusterWhatIf([node("ash"), *database()], progress=False)
+    plan = cluster.consolidate(requests=HALF.assign(cpu="4001m"), effort=0.01)
+    assert "default/db (fits no node)" in plan.text
+    assert plan.left_alone["cpu_milli"].tolist() == [4001]
+    assert "4001" not in str([plan.commands, *sections(plan)])
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("question", ["consolidate", "cheapest_nodes"])
+@pytest.mark.parametrize(("cpu", "gains_nothing"), [("1", True), ("3", False)])
+def test_opening_says_if_the_current_requests_save_as_much(question, cpu, gains_nothing):
+    """One of three nodes is empty. The two pods share a node of 4 cores if each requests at most 2."""
+    nodes = [node(name, labels={"node.kubernetes.io/instance-type": "four"}) for name in "abc"]
+    types = InstanceCatalogue([InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1)])
+    cluster = k8slab.ClusterWhatIf([*nodes, *running("StatefulSet", "db", "ab", pod_spec(cpu))], progress=False)
+    plan = getattr(cluster, question)(types, requests=HALF, effort=0.01)
+    assert "saves 2.000" in plan.headline
+    assert ("the same saving" in plan.text) == gains_nothing
 
 
 def test_rollout_must_not_preempt():
