@@ -303,7 +303,8 @@ def analysis_sentences(trials: Trials, compared: str) -> str:
             f"Differences between {compared} are paired by sample, and count as significant if the "
             "corresponding two-sided test gives p ≤ 0.05 after Holm's correction within each metric. "
             "The ranking counts the samples in which each one beat the baseline. An order stands if the trace itself "
-            "has it too, and if the relative differences pass a stricter test or all samples show a large lead."
+            "has it too, and if the relative differences pass a stricter test, or if at least 20 samples are "
+            "unanimous and the means differ by a factor of 2 or more."
         )
     seeds = int(trials.finished.all(axis=0).sum())
     return statistics_sentences(seeds, compared=compared if len(trials.keys) > 1 else "")
