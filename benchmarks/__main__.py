@@ -47,13 +47,13 @@ def not_passed(names: Iterable[str], results: Path) -> list[str]:
     return [name for name in names if outcomes.get(name) != PASSED]
 
 
-def run(names: list[str], results: Path) -> None:
+def run(names: list[str], results: Path, folder: Path = ROOT) -> None:
     """Run each benchmark function in its own process, which adds its results to the file."""
     functions = by_function(names)
     for number, (function, cases) in enumerate(functions.items(), start=1):
         print(f"\n== {number} of {len(functions)}: {function}", flush=True)
         add_results(results, {"outcomes": dict.fromkeys(cases, NO_RESULT)})
-        process = subprocess.run([sys.executable, "-m", "benchmarks.recording", str(results), *cases], cwd=ROOT)
+        process = subprocess.run([sys.executable, "-m", "benchmarks.recording", str(results), *cases], cwd=folder)
         if process.returncode == pytest.ExitCode.INTERRUPTED:
             raise KeyboardInterrupt
 

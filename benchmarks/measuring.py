@@ -24,6 +24,8 @@ from benchmarks.sizes import SMALL, check_answer, sized
 # The keys of the rates (pods per second) in `extra_info`, slowest first.
 PATHS: Final = ("plain Python", "numpy", "full scan", "engine")
 ROUNDS: Final = 3
+# What the running benchmark has passed to `report`.
+REPORTED: Final[list[str]] = []
 
 
 class Baseline(NamedTuple):
@@ -36,9 +38,10 @@ class Baseline(NamedTuple):
 
 
 def report(measurement: str, result: str) -> None:
-    """Print a measurement that docs/performance.md does not show. Call this after asserting the computed answer."""
+    """Print a measurement, after asserting the computed answer. docs/performance.md shows it only if a limit fails."""
     if not SMALL:
-        print(f"\n{measurement}: {result}")
+        REPORTED.append(f"{measurement}: {result}")
+        print(f"\n{REPORTED[-1]}")
 
 
 def data_path(*parts: str) -> Path:

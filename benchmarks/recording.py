@@ -13,6 +13,8 @@ import pytest
 from filelock import FileLock
 
 from benchmarks.figures import FIGURES, Figure
+from benchmarks.measuring import REPORTED
+from benchmarks.sizes import UNNAMED_LIMIT
 
 PASSED: Final = "passed"
 
@@ -23,11 +25,17 @@ class Outcomes:
     def __init__(self) -> None:
         self.by_name: dict[str, str] = {}
 
+    def pytest_runtest_logstart(self) -> None:
+        REPORTED.clear()
+
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
             crash = getattr(report.longrepr, "reprcrash", None)
             message = crash.message if crash else str(report.longrepr)
-            self.by_name[report.nodeid] = message.partition("\n")[0].removeprefix("AssertionError: ")
+            message = message.removeprefix("AssertionError: ")
+            if message == UNNAMED_LIMIT and REPORTED:
+                message = REPORTED[-1]
+            self.by_name[report.nodeid] = message.partition("\n")[0]
         elif report.skipped:
             self.by_name[report.nodeid] = report.longrepr[-1] if isinstance(report.longrepr, tuple) else "Skipped"
         elif report.when == "call":

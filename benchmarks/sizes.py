@@ -17,6 +17,7 @@ T = TypeVar("T")
 SMALL: Final = os.environ.get("K8SLAB_SMALL_BENCHMARKS") == "1"
 # The parts of the running benchmark's answer.
 ANSWER: Final[list[str]] = []
+UNNAMED_LIMIT: Final = "a limit or an answer of the full size does not hold"
 
 
 def sized(full: T, small: T) -> T:
@@ -24,7 +25,7 @@ def sized(full: T, small: T) -> T:
     return small if SMALL else full
 
 
-def assert_full_size(holds: bool, message: str = "a limit or an answer of the full size does not hold") -> None:
+def assert_full_size(holds: bool, message: str = UNNAMED_LIMIT) -> None:
     """Assert what applies only at the full size: a limit on time or memory, or that size's own answer."""
     assert SMALL or holds, message
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import argparse
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from benchmarks import figures as published
 from benchmarks.measuring import PATHS
+from benchmarks.recording import PASSED
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -67,7 +68,24 @@ def figures(results: dict[str, Any]) -> str:
     """Return the hardware and versions, and the tables of the published figures."""
     if not results["figures"]:
         raise ValueError("the results have no published figure. Measure with `python -m benchmarks`.")
-    return f"{machine(results)}\n{published.tables([published.Figure(*values) for values in results['figures']])}"
+    tables = published.tables([published.Figure(*values) for values in results["figures"]])
+    return f"{machine(results)}\n{tables}{failures(results.get('outcomes', {}))}"
+
+
+def failures(outcomes: Mapping[str, str]) -> str:
+    """Return the section on the benchmarks of a run that did not pass."""
+    if not outcomes:
+        return ""
+    rows = [
+        f"| `{name.removeprefix('benchmarks/')}` | {outcome} |"
+        for name, outcome in sorted(outcomes.items())
+        if outcome != PASSED
+    ]
+    lines = ["", "## Which benchmarks miss their limits?", ""]
+    lines.append(f"Of {len(outcomes)} benchmarks at their full size, {len(outcomes) - len(rows)} passed.")
+    if rows:
+        lines += ["", "| Benchmark | Result |", "| --- | --- |", *rows]
+    return "\n".join([*lines, ""])
 
 
 def _cells(info: Info) -> list[str]:

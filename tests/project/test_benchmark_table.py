@@ -3,18 +3,37 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from benchmarks import figures, table
-from benchmarks.recording import merged
+from benchmarks.__main__ import NO_RESULT, by_function, not_passed, run
 from benchmarks.figures import Figure, Question
+from benchmarks.recording import PASSED, add_results, merged, read_results
+from tests.support.paths import ROOT
 
 MACHINE = {"python_version": "3.11.7", "machine": "x86_64", "cpu": {"brand_raw": "CPU X", "count": 2}, "numpy": "2.4"}
 RATES = {"plain Python": 8.34, "numpy": 812.4, "full scan": 16_349.0, "engine": 1_503_211.0}
 DURATION = Figure(Question.DURATION, "A week", 40.4, 0.1, 800)
+CASES = """
+import os
+import pytest
+from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size
+
+@pytest.mark.parametrize("seconds", [0, 1, 3])
+def test_limit(seconds):
+    if not seconds:
+        pytest.skip("no data")
+    report("Drain", f"{seconds} s")
+    assert_full_size(seconds < 2)
+
+def test_crash():
+    os._exit(9)
+"""
 
 
 def results_of(*infos: dict[str, Any], name: str | None = None) -> dict[str, Any]:
@@ -130,7 +149,29 @@ def test_resumed_run_replaces_only_the_repeated_measurements() -> None:
     day = DURATION._replace(case="A day")
     repeated = DURATION._replace(seconds=30.0)
     earlier = {"machine_info": MACHINE, "benchmarks": [{"fullname": "week"}], "figures": [list(DURATION), list(day)]}
-    assert merged(earlier, {"figures": [repeated]}) == earlier | {"figures": [repeated, day]}
+    assert merged(earlier, {"figures": [repeated]}) == earlier | {"figures": [repeated, day], "outcomes": {}}
+
+
+def test_parts_of_a_run_leave_the_benchmarks_that_have_not_passed(tmp_path):
+    results = tmp_path / "results.json"
+    add_results(results, {"outcomes": {"a[1]": "too slow", "a[2]": "too slow", "b": PASSED}})
+    add_results(results, {"outcomes": {"a[1]": PASSED, "c": "Skipped: no data"}})
+    remaining = not_passed(["a[1]", "a[2]", "a[3]", "b", "c", "d"], results)
+    assert by_function(remaining) == {"a": ["a[2]", "a[3]"], "c": ["c"], "d": ["d"]}
+
+
+@pytest.mark.long
+def test_run_records_the_value_of_a_miss_and_counts_no_skip_or_crash_as_passed(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    (tmp_path / "test_cases.py").write_text(CASES)
+    results = tmp_path / "results.json"
+    run([f"test_cases.py::test_{name}" for name in ("limit[1]", "limit[3]", "limit[0]", "crash")], results, tmp_path)
+    assert list(read_results(results)["outcomes"].values()) == [PASSED, "Drain: 3 s", "Skipped: no data", NO_RESULT]
+
+
+def test_page_lists_the_benchmarks_that_did_not_pass():
+    lines = table.failures({"benchmarks/a.py::b": "Drain: 3 s", "benchmarks/a.py::c": PASSED}).splitlines()
+    assert (re.findall(r"\d+", lines[3]), lines[-1]) == (["2", "1"], "| `a.py::b` | Drain: 3 s |")
 
 
 def test_plot_without_sweeps_raises() -> None:
