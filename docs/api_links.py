@@ -1,4 +1,4 @@
-"""A Sphinx extension that links names in backticks, and the types in docstrings, to their API pages."""
+"""A Sphinx extension that links names in backticks, and the types in docstrings and signatures, to their API pages."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any
 from docutils import nodes
 from sphinx import addnodes
 from sphinx.application import Sphinx
+from sphinx.environment import BuildEnvironment
 from sphinx.util.nodes import make_refnode
 
 # A dotted name, which may be a decorator or a call.
@@ -54,7 +55,7 @@ def target_of(literal: nodes.literal, names: dict[str, str]) -> str | None:
     # The signatures of the enclosing method and class, innermost first.
     signatures = [parent[0] for parent in parents if isinstance(parent, addnodes.desc)]
     if signatures:
-        if re.search(rf"[(*\s]{re.escape(name)}[=,)]", signatures[0].astext()):  # It is a parameter.
+        if re.search(rf"[(*\s]{re.escape(name)}[:=,)]", signatures[0].astext()):  # It is a parameter.
             return None
         if member := names.get(f"{signatures[-1].get('fullname')}.{name}"):
             return member
@@ -64,24 +65,38 @@ def target_of(literal: nodes.literal, names: dict[str, str]) -> str | None:
     return names.get(f"{VARIABLES.get(owner, owner)}.{rest}" if dot else name)
 
 
+def link(app: Sphinx, page: str, name: str, content: nodes.Node) -> nodes.reference:
+    """Return a link from a page to the object with this full name."""
+    entry = app.env.domains.python_domain.objects[name]
+    return make_refnode(app.builder, page, entry.docname, entry.node_id, content, name)
+
+
 def link_names(app: Sphinx, tree: nodes.document, page: str) -> None:
     names = full_names(app)
-
-    def link(name: str, content: nodes.Node) -> nodes.reference:
-        entry = app.env.domains.python_domain.objects[name]
-        return make_refnode(app.builder, page, entry.docname, entry.node_id, content, name)
-
     for literal in list(tree.findall(nodes.literal)):
         if target := target_of(literal, names):
-            literal.parent.replace(literal, link(target, literal.deepcopy()))
+            literal.parent.replace(literal, link(app, page, target, literal.deepcopy()))
     # numpydoc writes the type of a parameter as a classifier, and that of a result as a term.
     for text in list(tree.findall(nodes.Text)):
         if isinstance(text.parent, nodes.classifier | nodes.term):
             pieces: list[nodes.Node] = []
             for word in filter(None, CLASS_NAME.split(text)):
                 is_class = word[0].isupper() and word in names
-                pieces.append(link(names[word], nodes.Text(word)) if is_class else nodes.Text(word))
+                pieces.append(link(app, page, names[word], nodes.Text(word)) if is_class else nodes.Text(word))
             text.parent.replace(text, pieces)
+
+
+def link_annotation(
+    app: Sphinx, environment: BuildEnvironment, reference: addnodes.pending_xref, content: nodes.Node
+) -> nodes.reference | None:
+    """Link a class in a signature. Sphinx knows only the module that defines it, or only its name."""
+    if reference.get("refdomain") != "py":
+        return None
+    module, _, short = reference["reftarget"].rpartition(".")
+    name = full_names(app).get(short)
+    if name is None or not short[0].isupper() or module.partition(".")[0] not in ("", "k8slab"):
+        return None
+    return link(app, reference.get("refdoc", environment.docname), name, content)
 
 
 def add_property_type(app: Sphinx, kind: str, name: str, value: Any, options: Any, lines: list[str]) -> None:
@@ -93,4 +108,5 @@ def add_property_type(app: Sphinx, kind: str, name: str, value: Any, options: An
 
 def setup(app: Sphinx) -> None:
     app.connect("autodoc-process-docstring", add_property_type)
+    app.connect("missing-reference", link_annotation)
     app.connect("doctree-resolved", link_names)
