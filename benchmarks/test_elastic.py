@@ -128,7 +128,7 @@ def test_cluster_autoscaler_with_steady_load(share, record_property):
     assert_full_size(run.metrics["pods_never_placed"][0] < 0.01 * run.metrics["pods_arrived"][0])
     # Booting nodes are billed too, so the node hours are at least those of the ready nodes.
     assert run.metrics["node_hours"][0] >= run.metrics["nodes_ready_mean"][0] * 7 * DAY_S / 3600 * share * 0.999
-    assert_full_size(seconds < MAX_WEEK_S)
+    assert_full_size(seconds < MAX_WEEK_S, f"{seconds:.0f} s, against a limit of {MAX_WEEK_S} s")
 
 
 @pytest.mark.published
@@ -197,7 +197,7 @@ def test_cluster_autoscaler_with_daily_cycle(days, joined, removed, record_prope
     assert_full_size(run.metrics["nodes_launched"][0] > joined)
     assert_full_size(run.metrics["nodes_removed"][0] > removed)
     assert_full_size(run.frames.node_groups.groupby("start_ns")["nodes"].sum().between(1_000, 8_000).all())
-    assert_full_size(seconds < MAX_WEEK_S)
+    assert_full_size(seconds < MAX_WEEK_S, f"{seconds:.0f} s, against a limit of {MAX_WEEK_S} s")
 
 
 def full_autoscaled_simulation() -> Simulation:
@@ -230,7 +230,7 @@ def test_cluster_autoscaler_with_all_controllers(record_property):
     assert_full_size(run.metrics["nodes_removed"][0] > 4_000)
     assert_full_size({"restart", "evict", "drain"} <= set(run.frames.healing["action"]))
     assert_full_size(run.frames.scaling["workload"].nunique() == 200)
-    assert_full_size(seconds < MAX_WEEK_S)
+    assert_full_size(seconds < MAX_WEEK_S, f"{seconds:.0f} s, against a limit of {MAX_WEEK_S} s")
 
 
 @pytest.mark.parametrize("days", [0.2, 1, pytest.param(7, marks=pytest.mark.long)])
