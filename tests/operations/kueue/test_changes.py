@@ -2,9 +2,15 @@
 
 import pytest
 
-from k8slab.operations.kueue.changes import Applied, _unsimulated_effects, applied_objects, why_evicted
+from k8slab.operations.kueue.changes import (
+    Applied,
+    _unsimulated_effects,
+    applied_objects,
+    report_unsimulated,
+    why_evicted,
+)
 from tests.support.kubernetes.cluster_objects import live_pod
-from tests.support.kubernetes.parsed import api_object, dump_of, parsed
+from tests.support.kubernetes.parsed import api_object, dump_of, parsed, reported
 from tests.support.kueue.manifests import configuration, kueue_object
 
 STORED = {"metadata": {"uid": "1"}}
@@ -85,3 +91,25 @@ def test_deactivation_and_draining_evict_an_admitted_workload():
     assert not reason("ClusterQueue", "pool", stopPolicy="Hold")
     assert not reason("ClusterQueue", "other", stopPolicy="HoldAndDrain")
     assert not reason("LocalQueue", "team", evicted=api_object("Workload", queueName="team"), stopPolicy="HoldAndDrain")
+
+
+def test_objects_that_were_not_applied_are_left_out():
+    before = dump_of(kueue_object("Cohort", "c"))
+    assert applied_objects(before, before.copy()) == []
+
+
+def test_report_names_the_object_with_an_unsimulated_change():
+    dump = dump_of()
+    old, new = (parsed(kueue_object("LocalQueue", "team", clusterQueue=name)) for name in "ab")
+    report_unsimulated(Applied(new, None), dump_of(), dump)
+    assert not dump.report.notices()
+    report_unsimulated(Applied(new, old), dump_of(), dump)
+    assert list(reported(dump.report, "kueue-change")) == ["LocalQueue default/team (clusterQueue is immutable)"]
+
+
+def test_removal_of_a_field_that_is_not_modeled_is_reported():
+    dump = dump_of()
+    old = parsed(kueue_object("ClusterQueue", "pool", admissionChecks=["capacity"]))
+    report_unsimulated(Applied(parsed(kueue_object("ClusterQueue", "pool")), old), dump_of(), dump)
+    (notice,) = dump.report.notices()
+    assert "spec.admissionChecks" in notice.message

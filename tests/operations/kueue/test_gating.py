@@ -126,3 +126,24 @@ def test_admission_accounts_for_new_controllers_unless_their_nodes_may_be_lost(l
     for name, nodes in (("plain", None), ("free", []), ("placed", [{}])):
         dump.put(api_object("Job", name, **{ASSIGNED_NODES: nodes}))
     assert admitted_controllers(before, dump, loses_nodes=loses_nodes) == {f"Job default/{name}" for name in names}
+
+
+@pytest.mark.parametrize(("namespace", "expected"), [("lab", True), ("shop", False), ("absent", None)])
+def test_selector_of_the_configuration_chooses_the_managed_namespaces(namespace, expected):
+    settings = configuration(managedJobsNamespaceSelector={"matchLabels": {"team": "lab"}})
+    namespaces = [api_object("Namespace", name, metadata={"labels": {"team": name}}) for name in ("lab", "shop")]
+    assert Scope(dump_of(settings, *namespaces)).manages_namespace(namespace) is expected
+
+
+def test_queued_job_with_an_owner_may_be_managed_through_that_owner():
+    owner = {"apiVersion": "example.com/v1", "kind": "Workflow", "name": "nightly", "controller": True}
+    job = api_object("Job", metadata={**QUEUED, "ownerReferences": [owner]})
+    assert "its owner" in _why_job_is_gated(job, "default", "batch/job", Scope(dump_of()))
+
+
+def test_replacement_pod_of_a_job_with_assigned_nodes_is_gated():
+    dump = dump_of()
+    dump.put(api_object("Job", metadata=QUEUED, template={"spec": pod_spec()}, **{ASSIGNED_NODES: [{}]}))
+    report = Report()
+    report_gated_pods([("", "default/x")], dump, report)
+    assert list(reported(report, "kueue-gated")) == ["Job default/x (its topology assignment)"]

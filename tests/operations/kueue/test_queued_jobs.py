@@ -75,3 +75,38 @@ def test_manifest_with_pods_is_gated_by_its_label_or_namespace(kind, version, me
     dump = dump_of(DEFAULT)
     report_gated_manifests([Item(kind, version, {"metadata": metadata, "spec": spec})], "default", dump)
     assert [detail.partition(" (")[0] for detail in reported(dump.report, "kueue-gated")] == expected
+
+
+@pytest.mark.parametrize("version", ["batch/v1", ""])
+def test_queued_job_is_not_gated_because_its_admission_is_simulated(version):
+    dump = dump_of()
+    job = {"metadata": {"name": "x", "labels": {QUEUE_LABEL: "a"}}, "spec": POD}
+    report_gated_manifests([Item("Job", version, job)], "default", dump)
+    assert reported(dump.report, "kueue-gated") == {}
+
+
+def test_new_job_gets_the_label_of_the_default_queue_in_the_dump():
+    before = dump_of(DEFAULT)
+    dump = before.copy()
+    dump.put(controller())
+    queued_controllers(before, dump)
+    assert dump.get("Job", "default/x").labels == {QUEUE_LABEL: "default"}
+
+
+@pytest.mark.parametrize(
+    ("templates", "expected"), [({}, {"main": [1, 3]}), ({"leaderTemplate": POD}, {"leader": [1], "worker": [3]})]
+)
+@pytest.mark.parametrize("groups", [1, 2])
+def test_each_group_of_a_leader_worker_set_has_its_share_of_the_pods(groups, templates, expected):
+    dump = dump_of()
+    dump.expanded = {"t": api_object("LeaderWorkerSet", replicas=groups, leaderWorkerTemplate=templates)}
+    leaders = api_object("Deployment", "leader", replicas=groups)
+    workers = api_object("Deployment", "worker", replicas=3 * groups)
+    jobs = list(workloads_of("t", [leaders, workers], dump))
+    assert len(jobs) == groups
+    assert {name: [part.size for part in parts] for name, parts in jobs[-1].pod_sets.items()} == expected
+
+
+def test_worker_group_without_replicas_is_an_empty_pod_set():
+    (job,) = workloads_of("t", [api_object("Deployment", replicas=0)], dump_of())
+    assert job.pod_sets["x"][0].size == 0

@@ -7,9 +7,10 @@ from k8slab.datasets.kubernetes.templates import ASSIGNED_NODES
 from k8slab.datasets.kueue.manifests import read_config
 from k8slab.datasets.kueue.topology import annotated_request
 from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.operations.kueue.job_pods import Admitted, resume, stop_pods
+from k8slab.errors import InputError
+from k8slab.operations.kueue.job_pods import Admitted, resume, stop_pods, suspend
 from k8slab.operations.kueue.queues import DumpQueues
-from k8slab.operations.kueue.workloads import holds_quota
+from k8slab.operations.kueue.workloads import holds_quota, owned_objects, pod_counts
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec
 from tests.support.kubernetes.parsed import api_object, dump_of, parsed, reported
 from tests.support.kueue.manifests import configuration, group, kueue_object, team, topology_queue
@@ -39,6 +40,7 @@ def admission(flavor="std", **assignment):
         ({}, 0, 4000),
         ({"count": 4, "resourceUsage": {"cpu": 6}}, 1, 4500),
         ({"count": 2, "resourceUsage": {"cpu": 6}}, 0, 6000),
+        ({"count": 1, "resourceUsage": {"cpu": 6}}, 0, 6000),
         ({"count": 0, "resourceUsage": {"cpu": 0}}, 0, 0),
     ],
 )
@@ -172,3 +174,80 @@ def test_pod_uses_its_node_directly_unless_an_assignment_holds_it(flavor, has_do
     held = workload(1, admission(flavor, topologyAssignment=domains), active=active)
     nodes = queues_of(node("a"), pod, *topology_queue(HOSTNAME), held).scheduler.nodes
     assert nodes._unclaimed[0, nodes._nodes.resources.index("cpu")] == free
+
+
+def test_pod_set_has_one_pod_by_default_and_may_be_empty():
+    made = workload(podSets=[{"name": "driver"}, {"name": "idle", "count": 0}])
+    assert pod_counts(parsed(made)) == {"driver": 1, "idle": 0}
+
+
+def test_pods_belong_to_a_workload_through_their_controllers():
+    stateful_set = api_object("StatefulSet", "db", metadata={"ownerReferences": [{"kind": "Job", "name": "x"}]})
+    dump = dump_of(stateful_set, live_pod("db-0", "a", owner=("StatefulSet", "db")), live_pod("other", "a"))
+    assert [obj.name for obj in owned_objects([parsed(workload())], dump)] == ["db", "db-0"]
+
+
+def test_workloads_are_numbered_with_their_titles_and_objects():
+    queues = queues_of(*PLAIN)
+    objects = [parsed(workload()), parsed(workload(priority=5))]
+    added = [queues.add_workload(obj) for obj in objects]
+    assert [(item.number, item.priority, item.created_ns) for item in added] == [(0, 0, 0), (1, 5, 0)]
+    assert (queues.titles, queues.objects) == (["Job default/x"] * 2, objects)
+    assert [event.workload for event in queues.scheduler.log] == added
+
+
+def test_admission_without_flavors_holds_no_quota():
+    status = {"admission": {"clusterQueue": "a", "podSetAssignments": [{"name": "main"}]}}
+    assert queues_of(*PLAIN).add_workload(parsed(workload(status=status))).usage == {}
+
+
+def test_invalid_topology_request_blocks_only_a_pending_workload():
+    # A group must have two pod sets.
+    request = {"required": HOSTNAME, "podSetGroupName": "pair"}
+    pod_sets = [{"count": 2, "template": {"spec": pod_spec()}, "topologyRequest": request}]
+    dump = dump_of(node("a"), *topology_queue(HOSTNAME))
+    queues = DumpQueues(dump, read_config(dump, Report()))
+    assert queues.add_workload(parsed(workload(podSets=pod_sets))) is None
+    (detail,) = reported(dump.report, "kueue-gated")
+    assert detail.startswith("Job default/x (the group pair")
+    admitted = queues.add_workload(parsed(workload(status=admission("tas"), podSets=pod_sets)))
+    assert (admitted.usage, admitted.pod_sets[0].topology) == ({0: 2000}, None)
+
+
+def test_topology_assignment_of_an_unknown_pod_set_is_an_error():
+    domains = {"levels": [HOSTNAME], "domains": [{"values": ["a"], "count": 1}]}
+    held = workload(1, admission("tas", name="workers", topologyAssignment=domains))
+    with pytest.raises(InputError, match="admitted pod set workers"):
+        queues_of(node("a"), *topology_queue(HOSTNAME)).add_workload(parsed(held))
+
+
+def test_running_pod_holds_only_the_resources_that_its_node_has_allocated():
+    machine = node("a")
+    machine["status"]["allocatable"]["example.com/fpga"] = "2"
+    machine["status"]["conditions"] = [{"type": "Ready", "status": "True"}]
+    # The pod is being resized from 3 cores to 1.
+    pod = live_pod("p", "a")
+    held = {"cpu": "3", "memory": "1Gi"}
+    pod["status"]["containerStatuses"] = [{"name": "main", "allocatedResources": held, "resources": {"requests": held}}]
+    nodes = queues_of(machine, pod, *topology_queue(HOSTNAME)).scheduler.nodes
+    free = dict(zip(nodes._nodes.resources, nodes._unclaimed[0].tolist(), strict=True))
+    assert (free["cpu"], free["example.com/fpga"]) == (1000, 2)
+    assert nodes._nodes.is_ready.tolist() == [True]
+
+
+def test_job_is_suspended_and_a_deployment_is_scaled_to_zero():
+    dump = dump_of(manifest("Job", "x"), manifest("Deployment", "x", replicas=3))
+    for kind in ("Job", "Deployment"):
+        suspend(*dump.of(kind), dump)
+    assert dump.get("Job", "default/x").spec.get("suspend") is True
+    assert dump.get("Deployment", "default/x").spec.get("replicas") == 0
+
+
+def test_resumed_job_keeps_its_selector_where_a_flavor_adds_no_labels():
+    flavors = [kueue_object("ResourceFlavor", "any"), kueue_object("ResourceFlavor", "x", nodeLabels={"pool": "x"})]
+    dump = dump_of(manifest("Job", "x", pod_spec(nodeSelector={"disk": "ssd"}), suspend=True), *flavors)
+    resume(*dump.of("Job"), [Admitted(1, ["any"], []), Admitted(1, ["x"], [])], dump)
+    spec = dump.get("Job", "default/x").spec
+    assert spec.get("suspend") is False
+    selectors = [item["nodeSelector"] for item in spec.get(ASSIGNED_NODES)]
+    assert selectors == [{"disk": "ssd"}, {"disk": "ssd", "pool": "x"}]
