@@ -7,7 +7,7 @@ import k8slab
 from k8slab.operations.plans.sizing.resizing import resized
 from tests.support.simulation.measured_usage import GIB, autoscaler, container, deployment, item, node, reply, series
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 POD = "web-5c8d7-bcdf4"
 WHOLE = {"cpu": "1", "memory": "1Gi"}
 HALF = pd.DataFrame({"workload": ["web"], "cpu": "500m"})

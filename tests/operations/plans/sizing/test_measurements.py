@@ -15,7 +15,7 @@ from k8slab.operations.plans.sizing.rule import SizingRule
 from tests.support.kubernetes.cluster_objects import running
 from tests.support.simulation.measured_usage import GIB, MIB, container, deployment, node, reply, series
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 POD = "web-5c8d7-bcdf4"
 
 

@@ -3,14 +3,21 @@
 from dataclasses import replace
 
 import numpy as np
+import pandas as pd
 import pytest
 
 import k8slab
 from k8slab.operations.plans.sizing.assumed_usage import sampled
-from k8slab.operations.plans.sizing.autoscaled import _constant_usage, _with_usage, with_sync_period
+from k8slab.operations.plans.sizing.autoscaled import (
+    _constant_usage,
+    _with_usage,
+    with_absolute_usage,
+    with_sync_period,
+)
 from k8slab.operations.plans.sizing.cpu_shortage import CpuShortage
-from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Series
+from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series
 from k8slab.operations.plans.sizing.replay import DAY_NS, adopt_for_replay, replay_inputs
+from k8slab.simulation import RecordedUsage
 from k8slab.simulation.pod_autoscaling.horizontal import ScalingBehavior
 from k8slab.simulation.runtime.assembly import assemble
 from k8slab.simulation.workloads.usage import Load, Usage
@@ -89,3 +96,39 @@ def test_shortage_is_that_of_the_pod_on_the_fullest_node():
     # The two pods of node a want 5 of its 4 cores.
     found = shortage.by_subject(np.array(world.workloads.names)[world.state.pod_owner])
     assert found.to_dict() == pytest.approx({"default/web": 20, "default/api": 0})
+
+
+@pytest.mark.parametrize("step_s", [0, 149])
+def test_short_step_keeps_the_sync_period_of_kubernetes(step_s, adoption):
+    assert with_sync_period(adoption, step_s * 10**9) is adoption
+
+
+def test_containers_without_a_request_have_no_share_of_the_usage():
+    assert _constant_usage([series("p", [2])], "cpu", {"main": {"cpu": 0.25}, "log": {"cpu": 0.25}, "shell": {}}) == (
+        2,
+        0.5,
+    )
+    assert _constant_usage([series("p", [2])], "cpu", {"main": {}}) == (2, 0)
+
+
+def test_pod_without_a_memory_request_uses_no_share_of_it(adoption):
+    (part,) = adoption.parts
+    unsized = replace(part, requests={"cpu": "1"})
+    assert _with_usage(unsized, part, [], {}).usage.memory == _with_usage(part, unsized, [], {}).usage.memory == 0
+
+
+def test_only_an_autoscaled_workload_without_a_history_gets_its_constant_usage():
+    objects = [node("a"), *running("Deployment", "web", "aa"), *running("Deployment", "api", "a"), stored(autoscaler())]
+    current = adopt_for_replay(dump_of(*objects))
+    measured = Measurements([series("p", [3]), series("p", [3])._replace(workload="default/api")])
+    parts = {part.name: part for part in with_absolute_usage(current, current, measured).parts}
+    assert parts["default/web"].load == Load("6000m")
+    assert any(part is parts["default/api"] for part in current.parts)
+    history = RecordedUsage(pd.DataFrame({"workload": "web", "time": [0, 300], "cpu": 3}))
+    replayed = with_absolute_usage(current, current, replace(measured, history=history))
+    assert [part.load for part in replayed.parts] == [part.load for part in current.parts]
+
+
+def test_behavior_without_rate_limits_allows_a_longer_sync_period(adoption):
+    unlimited = replace(adoption.autoscalers[0], scale_up=ScalingBehavior(select="Max"))
+    assert with_sync_period(replace(adoption, autoscalers=(unlimited,)), DAY_NS).autoscalers[0].flags.period == 60

@@ -12,7 +12,7 @@ from k8slab.operations.plans.sizing.rule import SizingRule
 from tests.support.kubernetes.cluster_objects import node, pod_spec, running
 from tests.support.kubernetes.parsed import api_object
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 
 
 @pytest.fixture(scope="module")

@@ -44,3 +44,23 @@ def test_likely_mistake_is_an_error(arguments, message):
 def test_shares_add_up_to_the_total(total):
     shares = divided(total, {"a": 3, "b": 7, "c": 11}, {"a": 50})
     assert (sum(shares.values()), shares["a"]) == (total, min(total // 7, 50))
+
+
+def test_bounds_of_the_settings_are_allowed():
+    rule = SizingRule.of({"memory": 1.5}, {"cpu": 4}, {"memory": "1Mi"})
+    assert rule == SizingRule({"cpu": 100, "memory": 1.5}, {"cpu": 4, "memory": 0}, {"cpu": 0, "memory": 2**20})
+
+
+@pytest.mark.parametrize("arguments", [{"percentile": 1}, {"floor": {"memory": 1}}, {"floor": {"cpu": "-1m"}}])
+def test_value_just_beyond_a_bound_is_an_error(arguments):
+    with pytest.raises(InputError, match=next(iter(arguments))):
+        SizingRule.of(**arguments)
+
+
+def test_default_rule_says_that_it_has_no_margin():
+    assert "without a margin" in SizingRule.of().describe()
+
+
+def test_share_that_reaches_its_limit_first_leaves_the_rest_to_the_others():
+    # In proportion, b would get 90. Its limit is the higher one, but is reached first.
+    assert divided(100, {"a": 1, "b": 9}, {"a": 45, "b": 60}) == {"a": 40, "b": 60}
