@@ -79,6 +79,7 @@ def test_current_nodes_that_stay_have_no_commands_and_their_own_cost():
     assert (plan.creates_nodes, plan.commands, plan.drain_cost_per_hour) == (False, [], 0.6)
     assert (plan._changes(), plan._details(), len(plan.to_create)) == ([], [], 0)
     assert "max_types_cost_per_hour" not in plan.summary
+    assert plan._lists()["remaining"] == []
     assert replacement(keeps_current=True, current_cost_per_hour=None).drain_cost_per_hour == 0.2
 
 

@@ -103,13 +103,11 @@ def test_harm_in_the_replay_is_explained():
     assert_says(replace(plan, replayed=replace(EVICTING, grown=())).explanations, "--margin")
 
 
-def test_new_requests_are_stated_with_their_replay_and_their_patches():
+def test_new_requests_are_stated_with_their_replay():
     left_alone = pd.DataFrame({"workload": ["web", "web", "api"], "reason": ["VPA", "quota", "VPA"]})
-    current = consolidation(drainable=["a"])
-    plan = consolidation(replayed=SHORT_OF_CPU, left_alone=left_alone, with_current_requests=current, **RESIZED)
-    document = plan.to_dict()
+    plan = consolidation(replayed=SHORT_OF_CPU, left_alone=left_alone, **RESIZED)
     assert_says(
-        document["overview"],
+        plan.overview,
         "With the new requests: 2 of 3",
         "web (VPA and quota), api (VPA).",
         "from 3 to 1",
@@ -118,11 +116,20 @@ def test_new_requests_are_stated_with_their_replay_and_their_patches():
         "add no wait",
         "up to 20%",
     )
-    assert_says(document["notes"], "CPU percentile", "No plan removes more", "1 node can be drained.", "Every move")
-    assert (document["patches"], document["with_current_requests"]["drainable"]) == ([PATCH], 1)
-    assert document["patches"][0]["spec"] is not PATCH["spec"]
     assert list(plan.tables) == ["limits", "moves", "usage", "resized", "replay", "node_groups", "left_alone"]
     assert [fact.is_optional for fact in plan._new_requests()] == [False, True, True]
+
+
+def test_document_has_copies_of_the_patches_and_the_plan_with_the_current_requests():
+    document = consolidation(with_current_requests=consolidation(drainable=["a"]), **RESIZED).to_dict()
+    assert (document["patches"], document["with_current_requests"]["drainable"]) == ([PATCH], 1)
+    assert document["patches"][0]["spec"] is not PATCH["spec"]
+    assert_says(document["notes"], "No plan removes more", "1 node can be drained.", "Every move")
+
+
+def test_notes_start_with_the_replay():
+    notes = consolidation(drainable=[], removed=[], replayed=SHORT_OF_CPU).notes
+    assert_says(notes, "peaks at 2 replicas", "add no wait", "CPU percentile", "upper bound", "Every move")
 
 
 def test_empty_tables_of_new_requests_are_not_mentioned():

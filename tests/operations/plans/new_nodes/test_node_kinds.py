@@ -245,3 +245,9 @@ def test_pod_leaves_a_spot_node_only_if_its_price_is_known(spot_price, allowed, 
     model = problem.model
     by_pod = model.allowed[model.mask_of[model.class_of]][problem.order.argsort()]
     assert by_pod.tolist() == [[True, False], allowed]
+
+
+def test_azure_type_attaches_two_disks_per_core():
+    drivers = [{"name": "disk.csi.azure.com"}]
+    found = node_kinds._with_limits({"kind": "CSINode", "spec": {"drivers": drivers}}, listed("Standard_D4s_v5"))
+    assert found["spec"]["drivers"][0]["allocatable"] == {"count": 8}

@@ -158,13 +158,8 @@ def test_node_keeps_room_for_the_pods_of_any_one_lost_domain(domain, expected, s
     assert shrunk(search, [2, 2, 2], [0, 1, 2], fallback=(-1, 0, 0), domain=domain) == expected
 
 
-def test_second_search_finds_the_large_node_and_its_saving_is_known_only_for_the_same_pods():
-    # A medium node holds one pod, so three cost 0.57, although the total demand suggests two.
-    search = search_of(case_of("xxx", app("web", 2100, "abc")), types=[MEDIUM, replace(LARGE, price_per_hour=0.5)])
-    assert _saving(replacement(cost_per_hour=0.57, spare=new_nodes(("spare", "small", 1))), search) == pytest.approx(
-        0.07
-    )
-    assert math.isnan(_saving(replacement(kept=["a"]), search))
+def test_saving_of_another_search_is_unknown_if_it_keeps_other_nodes(search):
+    assert math.isnan(_saving(replacement(kept=["a"]), copy(search)))
 
 
 def test_pod_that_is_tied_to_its_zone_is_the_only_one_stranded():
@@ -186,6 +181,7 @@ def test_types_are_counted_by_group_or_else_by_role_and_not_by_zone():
     ]
     groups = GroupTypes(kinds)
     assert groups.like(ints(0)).tolist() == [True, True, False, False, False]
+    assert groups.like(ints(3)).tolist() == [False, False, False, True, False]
     assert [groups.most_types(used) for used in (ints(), ints(0, 1, 3, 4), ints(1, 2))] == [0, 1, 2]
 
 
@@ -206,3 +202,17 @@ def test_group_gets_the_cheapest_types_for_six_cpus(max_types, most, allowed, ex
     supply = np.array([[2], [4], [8]]) / 6
     found = groups.cheapest(price, supply, np.array(most, dtype=float), np.array(allowed, dtype=bool), max_types)
     assert found.tolist() == expected
+
+
+def test_each_group_chooses_its_own_type():
+    groups = GroupTypes([Offer(listed, "x", "a", group=group) for group in ("db", "web") for listed in (SMALL, LARGE)])
+    # The pods of db need 2 CPUs, and those of web 8.
+    supply = np.array([[1, 0], [4, 0], [0, 1 / 4], [0, 1]])
+    found = groups.cheapest(np.array([0.1, 0.36] * 2), supply, np.full(4, 4.0), np.ones((1, 4), dtype=bool), 1)
+    assert found.tolist() == [True, False, False, True]
+
+
+def test_limit_that_the_plan_meets_costs_nothing_if_the_prices_are_known(crowded, answer):
+    limited = crowded.with_type_limit(answer, 2, None, None)
+    assert (limited.max_types, limited.max_types_cost_per_hour, limited.bound) == (2, 0, 0.25)
+    assert crowded.with_type_limit(replace(answer, harm="db fails"), 2, None, None).max_types_cost_per_hour is None
