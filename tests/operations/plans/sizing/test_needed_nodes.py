@@ -89,3 +89,9 @@ def test_each_harmed_workload_in_turn_gets_a_node_that_it_may_use():
         objects += running("StatefulSet", pool, [f"{pool}1"], pod_spec("4", nodeSelector={"pool": pool}))
     order = _most_useful_first(Settled(baseline_of(*objects)), list(pools), ["default/x", "default/y", "default/gone"])
     assert order == ["x1", "y1", "x2", "x3", "spare"]
+
+
+def test_history_without_further_pods_keeps_no_node(baseline):
+    trial = trial_of(baseline, 1)
+    assert trial.needed_nodes(Settled(baseline), ["b"], ["b"]) == []
+    assert (trial.result(0).harm, trial.result(0).grown, trial.notices) == ("", (), [])
