@@ -44,6 +44,7 @@ STORED_HOOK = merged(HOOK, {"clientConfig": {"caBundle": "Y2E=", "service": {"po
 STORED_HOOK |= {"failurePolicy": "Fail", "namespaceSelector": {}, "rules": [RULE | {"scope": "*"}]}
 SECRET = named("v1", "Secret", stringData={"key": "a"})
 STORED_SECRET = stored(SECRET, {"stringData": None, "data": {"key": "YQ=="}, "type": "Opaque"})
+STORED_SERVICE = named("v1", "Service", spec={"ports": [{"port": 80, "targetPort": 80, "protocol": "TCP"}]})
 HELM = {"labels": {"app.kubernetes.io/managed-by": "Helm"}, "annotations": {"meta.helm.sh/release-name": "web"}}
 WEB = manifest("Deployment", "web", pod_spec(schedulerName="other"))
 STRATEGY = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": "25%", "maxUnavailable": "25%"}}
@@ -96,6 +97,8 @@ CASES = {
     "version label": (stored(SCALER), merged(SCALER, VERSION), True),
     "version label that pods may get": (stored(GATEWAY), merged(GATEWAY, VERSION), False),
     "secret as text": (STORED_SECRET, SECRET, True),
+    "key named like a default": (stored(SECRET), SECRET | {"data": {"type": "Opaque"}}, False),
+    "service with defaults": (STORED_SERVICE, named("v1", "Service", spec={"ports": [{"port": 80}]}), True),
     "other secret": (STORED_SECRET, SECRET | {"stringData": {"key": "b"}}, False),
     "deployment with defaults": (STORED_WEB, with_spec(WEB, template={"spec": {"dnsPolicy": "ClusterFirst"}}), True),
     "other replicas": (STORED_WEB, with_spec(WEB, replicas=4), False),
@@ -150,6 +153,8 @@ def test_object_stays_if_a_changed_workload_acts_through_it():
     rollout = named("argoproj.io/v1alpha1", "Rollout", spec={"workloadRef": {"kind": "Deployment", "name": "web"}})
     assert left_out([stored(rollout)], rollout, WEB) == [False, False]
     assert left_out([stored(rollout)], rollout, DB) == [True, False]
+    assert left_out([stored(rollout)], rollout, WEB, DB) == [False, False, False]
+    assert left_out([stored(rollout), stored(WEB)], rollout, WEB) == [True, True]
     policy = named("v1", "ConfigMap", data={"policy": "apiVersion: descheduler/v1alpha2\nkind: DeschedulerPolicy"})
     descheduler = manifest("Deployment", "evictor", {"containers": [{"name": "main", "image": "descheduler:2"}]})
     assert left_out([stored(policy)], policy, descheduler) == [False, False]

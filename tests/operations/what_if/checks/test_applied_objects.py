@@ -3,7 +3,7 @@
 import pytest
 
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.operations.what_if.checks.applied_objects import check_update
+from k8slab.operations.what_if.checks.applied_objects import check_update, is_open_label
 from k8slab.operations.what_if.checks.pod_security import ENFORCE_LABEL
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, pod_spec
 from tests.support.kubernetes.parsed import api_object, dump_of, parsed, reported
@@ -21,6 +21,15 @@ def horizontal(**spec):
 
 def top_level(kind, **fields):
     return parsed({"kind": kind, "metadata": {"name": "x"}, **fields})
+
+
+def volume(policy):
+    return api_object("PersistentVolume", persistentVolumeReclaimPolicy=policy)
+
+
+def devices(**fields):
+    request = {"name": "gpu", "exactly": {"deviceClassName": "gpu", **fields}}
+    return api_object("ResourceClaim", devices={"requests": [request]})
 
 
 def namespace(labels):
@@ -48,6 +57,9 @@ def namespace(labels):
         (api_object("Pod", **pod_spec("2")), [live_pod("x", "n")], "an existing pod"),
         (api_object("Pod", **pod_spec()), [live_pod("x", "n")], ""),
         (api_object("Pod", **pod_spec("2")), [live_pod("x", "n") | {"status": {"phase": "Failed"}}], ""),
+        (volume("Delete"), [volume("Retain")], ""),
+        (devices(allocationMode="ExactCount", count=1), [devices()], ""),
+        (devices(count=2), [devices()], "(changes devices)"),
         (namespace({"istio-injection": "on"}), [], "changes istio-injection"),
         (namespace({"example.com/tier": "a"}), [], "changes example.com/tier"),
         (namespace({"team": "a", "helm.sh/chart": "a"}), [], ""),
@@ -60,3 +72,15 @@ def test_update_is_reported_with_its_consequence(new, old, text):
     report = Report()
     check_update(new, dump_of(*old), report)
     assert [text in detail for detail in reported(report, "unsimulated-change")] == ([True] if text else [])
+
+
+def test_label_on_which_a_dry_run_has_decided_is_not_reported():
+    report = Report()
+    check_update(namespace({"example.com/tier": "a", "example.com/zone": "b"}), dump_of(), report, ["example.com/tier"])
+    (detail,) = reported(report, "unsimulated-change")
+    assert "(changes example.com/zone; admission" in detail
+
+
+def test_label_is_open_unless_it_is_inert_or_read_by_a_known_component():
+    keys = ["team", "example.com/tier", "helm.sh/chart", "istio-injection", "istio.io/rev", "volcano.sh/queue"]
+    assert list(filter(is_open_label, keys)) == ["team", "example.com/tier"]

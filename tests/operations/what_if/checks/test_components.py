@@ -85,3 +85,20 @@ def test_reloader_restarts_a_workload_that_does_not_roll_out_anyway(kind, namesp
     source = api_object(kind, metadata={"namespace": namespace})
     check_reloads([source], dump_of(workload("app", automatic)), after)
     assert bool(reported(after.report, "unsimulated-change")) == expected
+
+
+@pytest.mark.parametrize(("names", "count"), [("other, x", 1), ("other", 0)])
+def test_reloader_restarts_a_workload_for_the_sources_that_it_lists(names, count):
+    dump = dump_of(workload(metadata={"annotations": {"configmap.reloader.stakater.com/reload": names}}))
+    check_reloads([api_object(kind, metadata={"namespace": "default"}) for kind in ("Secret", "ConfigMap")], dump, dump)
+    details = reported(dump.report, "unsimulated-change")
+    assert [detail.partition(";")[0] for detail in details] == [
+        "ConfigMap x (Reloader may restart Deployment default/x"
+    ] * count
+
+
+@pytest.mark.parametrize(("image", "count"), [("descheduler", 0), ("kured", 1)])
+def test_applied_policy_explains_only_the_descheduler(image, count):
+    after = dump_of({"apiVersion": "descheduler/v1alpha2", "kind": "DeschedulerPolicy", "profiles": []})
+    check_components(workload(image), dump_of(), after)
+    assert len(reported(after.report, "unsimulated-change")) == count

@@ -1,4 +1,4 @@
-"""The manifests whose labels hand their pods to a scheduler with queues."""
+"""What is checked in a manifest before it is read: its version, its fields, and the queues that it names."""
 
 import pytest
 
@@ -26,3 +26,20 @@ def test_queue_label_is_reported_for_kinds_that_lose_it(kind, version, spec, exp
     report = Report()
     check_manifest(Item(kind, version, obj.content), obj, report)
     assert bool(reported(report, "other-queue")) == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "version", "spec", "code", "detail"),
+    [
+        ("Deployment", "apps/v1beta2", {}, "refused-manifest", "(apps/v1beta2 is no longer served)"),
+        ("CronJob", "batch/v1", {"colour": "red"}, "unknown-field", "spec.colour in CronJob default/x"),
+        ("Job", "batch.volcano.sh/v1alpha1", {}, "other-queue", "(the queues of batch.volcano.sh)"),
+    ],
+)
+def test_removed_version_unknown_field_and_queueing_group_are_reported(kind, version, spec, code, detail):
+    obj = api_object(kind, **spec)
+    report = Report()
+    check_manifest(Item(kind, version, obj.content), obj, report)
+    (notice,) = report.notices()
+    assert notice.code == code
+    assert detail in notice.message

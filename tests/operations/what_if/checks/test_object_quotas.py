@@ -33,7 +33,10 @@ def limit_range(kind="PersistentVolumeClaim", **limits):
         ([quota({"persistentvolumeclaims": 0}), claim("data-db-0")], [database(1)], False),
         ([quota({"persistentvolumeclaims": 1}), claim("data-db-0")], [database(0), claim("new")], True),
         ([quota({"services": 5}) | {"status": {"used": {"services": 5}}}], [api_object("Service").content], True),
+        ([quota({"count/persistentvolumeclaims": 1})], [database(2)], True),
+        ([quota({"count/persistentvolumeclaims": 1})], [database(None)], False),  # The default is one replica.
         ([quota({SETS: 0})], [manifest("Deployment", "web")], True),
+        ([quota({SETS: 1})], [manifest("Deployment", "web")], False),
         ([quota({SETS: 0})], [manifest("Deployment", "web", namespace="other")], False),
         ([quota({SETS: 0}), manifest("Deployment", "web")], [manifest("Deployment", "web", replicas=2)], False),
         ([quota({SETS: 0}), manifest("Deployment", "web")], [manifest("Deployment", "web", pod_spec("2"))], True),

@@ -170,7 +170,8 @@ def test_objects_that_the_dump_may_lack_count_against_quotas(existing, applied, 
 
 
 @pytest.mark.parametrize(
-    ("kind", "plural"), [("NetworkPolicy", "networkpolicies"), ("Gateway", "gateways"), ("Endpoints", "endpoints")]
+    ("kind", "plural"),
+    [("NetworkPolicy", "networkpolicies"), ("Gateway", "gateways"), ("Endpoints", "endpoints"), ("Mesh", "meshes")],
 )
 def test_resource_is_the_plural_of_the_kind(kind, plural):
     assert count_resources(kind, "") == (f"count/{plural}",)

@@ -3,6 +3,7 @@
 import pytest
 
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
+from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.operations.what_if.checks.workloads import check_new_pods, refusal
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, pod_spec
 from tests.support.kubernetes.parsed import api_object, dump_of, parsed, reported
@@ -115,3 +116,23 @@ def test_bare_pod():
         dump = dump_of(api_object("Namespace", name))
         check_new_pods([api_object("Pod", **pod_spec())], dump, dump, [])
         assert reported(dump.report, "new-namespace") == expected
+
+
+@pytest.mark.parametrize(
+    ("spec", "code", "detail"),
+    [
+        ({"priority": 5}, "preset-field", "StatefulSet default/db (priority is 5"),
+        ({"tolerations": [{"key": "sla", "operator": "Gt", "value": "9"}]}, "numeric-toleration", "default/db"),
+        ({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "home"}}]}, "volumes", "home"),
+    ],
+)
+def test_template_is_reported_for_what_its_pods_need(spec, code, detail):
+    dump = dump_of()
+    check_new_pods([template_pod(parsed(manifest("StatefulSet", "db", pod_spec(**spec))))], dump, dump, [])
+    (notice,) = dump.report.notices()
+    assert notice.code == code
+    assert detail in notice.message
+
+
+def test_bare_pod_may_not_set_its_priority():
+    assert codes(api_object("Pod", **pod_spec(priority=5))) == ["preset-field"]

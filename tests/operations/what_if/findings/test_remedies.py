@@ -2,6 +2,7 @@
 
 import pytest
 
+from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.admission.quota import ExceededQuota
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.experiments.progress import progress_bar
@@ -17,6 +18,8 @@ from tests.support.kubernetes.parsed import api_object, dump_of
 TYPE = "node.kubernetes.io/instance-type"
 NODES = [node(name, name, labels={TYPE: "m4"}) for name in "abc"]
 WEB = running("Deployment", "web", "a")
+OS = "kubernetes.io/os"
+ARCH = "kubernetes.io/arch"
 BUDGET = Reason(budget="default/web")
 
 
@@ -194,3 +197,99 @@ def test_search_tries_each_proposal_once_and_stops_at_the_first_that_works():
     assert found._trials_left == 250_000 // 2 - 2
     found._trials_left = 0
     assert found._test({("default/web", "pending"): Remedy("fix")}, trial) == {}
+
+
+def edited_by(objects, *remedies):
+    dump = dump_of(*objects)
+    for remedy in remedies:
+        remedy.edit(dump)
+    return dump
+
+
+def test_limits_of_the_first_node_pool_are_doubled():
+    pool = api_object("NodePool", "main", limits={"cpu": "1200u", "memory": "1Gi"})
+    (remedy,) = proposals([pool], [finding("not created")], Reason(node_pools=("main", "other")))
+    assert remedy.text.endswith("limits of NodePool main")
+    # 2.4 millicores are rounded up.
+    assert edited_by([pool], remedy).of("NodePool")[0].spec.get("limits") == {"cpu": "3m", "memory": "2048Mi"}
+
+
+def test_quota_and_pool_that_the_dump_lacks_have_no_remedy():
+    reason = Reason(quota=ExceededQuota("compute", ("pods",)), node_pools=("main",))
+    assert texts([], [finding("not created")], reason) == []
+
+
+def test_pod_of_unknown_size_is_taken_to_fill_a_node():
+    without_capacity = [node("a") | {"status": {"allocatable": {"cpu": "4"}}}]
+    assert texts([], [finding("pending", 4)], nodes=without_capacity)[1] == "4 more nodes"
+
+
+def test_only_terminating_pods_are_deleted_by_force():
+    (remedy,) = proposals([], [finding("terminating")])
+    assert remedy.force_deletes
+    assert "node.kubernetes.io/out-of-service" in remedy.text
+
+
+def test_outage_of_a_rollout_is_prevented_by_one_surge_pod():
+    (remedy,) = proposals(WEB, [finding("outage")], Reason(causes=(Cause.WORKLOAD_CHANGED,)))
+    strategy = edited_by(WEB, remedy).of("Deployment")[0].spec.get("strategy")
+    assert strategy == {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
+
+
+@pytest.mark.parametrize("replicas", [None, 0, 1, 2])
+def test_outage_of_a_drain_is_prevented_by_two_replicas_and_a_budget(replicas):
+    web = running("Deployment", "web", "a", replicas=replicas, selector=None)
+    (remedy,) = proposals(web, [finding("outage")])
+    dump = edited_by(web, remedy)
+    assert dump.of("PodDisruptionBudget")[0].spec.content == budget("web", maxUnavailable=1)["spec"]
+    (deployment,) = dump.of("Deployment")
+    assert deployment.spec.get("replicas") == 2
+    assert (deployment.previous is None) == (replicas == 2)
+
+
+@pytest.mark.parametrize(
+    ("kind", "nodes", "expected"),
+    [
+        ("other architecture", ["arm"], [f"{ARCH}: arm64 in its nodeSelector"]),
+        ("other architecture", [None], [f"{ARCH}: amd64 in its nodeSelector"]),
+        ("other architecture", ["arm", "a"], []),
+        ("other os", ["arm", "a"], [f"{OS}: linux in its nodeSelector"]),
+        ("virtual node", ["a"], []),
+    ],
+)
+def test_selector_asks_for_the_one_platform_on_which_a_workload_runs(kind, nodes, expected):
+    objects = [node("arm", labels={ARCH: "arm64"}), *running("Deployment", "web", nodes)]
+    assert texts(objects, [finding(kind)]) == expected
+
+
+def test_selector_is_tested_with_those_that_other_findings_turn_out_to_need():
+    objects = [*WEB, *running("Deployment", "api", "a")]
+    selectors = []
+
+    def trial(remedies):
+        deployments = edited_by(objects, *remedies).of("Deployment")
+        selectors.append([template_pod(obj).spec.get("nodeSelector") for obj in deployments])
+        return [finding("other os", name="api"), finding("other architecture")] if len(selectors) == 1 else []
+
+    found = search(objects, [finding("other os")])
+    with progress_bar("", len(found.rules), show=False) as bar:
+        (resolved,) = found.run(trial, bar)
+    assert selectors == [[{OS: "linux"}, None], [{OS: "linux", ARCH: "amd64"}, {OS: "linux"}]]
+    assert resolved.remedy.split("; ") == [
+        f"{OS}: linux in its nodeSelector",
+        f"for default/api also {OS}: linux in its nodeSelector",
+        f"for default/web also {ARCH}: amd64 in its nodeSelector",
+    ]
+
+
+def test_other_remedy_that_moves_pods_to_another_platform_is_dropped():
+    tried = []
+
+    def trial(remedies):
+        tried.append([remedy.text for remedy in remedies])
+        return [finding("other os")] if len(tried) == 1 else [finding("pending")]
+
+    findings = [finding("pending"), finding("pending", name="api")]
+    confirmed = search(WEB, findings)._test({item.key: Remedy(f"fix {item.workload}") for item in findings}, trial)
+    assert tried == [["fix default/web", "fix default/api"], ["fix default/api"]]
+    assert list(confirmed) == [("default/api", "pending")]

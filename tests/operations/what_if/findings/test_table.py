@@ -1,12 +1,27 @@
 """The findings that the outcomes of pods give."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pandas as pd
 import pytest
 
-from k8slab.operations.what_if.findings.table import _of_pods, _outages, failing_kinds, findings_of, lacking_volumes
-from k8slab.operations.what_if.outcomes import Outcome
+from k8slab.errors import InputError, UnknownName
+from k8slab.operations.what_if.answers import ChangeAnswer
+from k8slab.operations.what_if.applying.descheduling import LaterCycles
+from k8slab.operations.what_if.applying.kueue import Decision, decisions_table
+from k8slab.operations.what_if.findings.kinds import DEFAULT_FAILURES
+from k8slab.operations.what_if.findings.table import (
+    Finding,
+    _of_pods,
+    _outages,
+    as_frame,
+    failing_kinds,
+    findings_of,
+    lacking_volumes,
+    outcomes_of,
+)
+from k8slab.operations.what_if.outcomes import Outcome, outcome_table
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.policies.plugins.base import RejectionKind
 
@@ -81,3 +96,55 @@ def test_failing_findings_come_first_and_a_stopped_series_has_a_blocker(is_block
     answer = SimpleNamespace(pod_outcomes=rows, stopped_at="a", fail_on=["deleted"], later_cycles=None, **tables)
     expected = [("bare", "deleted"), ("web" if is_blocked else "", "blocked"), ("db", "terminating")]
     assert [item.key for item in findings_of(answer)] == expected
+
+
+def test_list_that_starts_with_a_removal_starts_from_the_defaults():
+    assert failing_kinds("-pending,outage") == (*DEFAULT_FAILURES[1:], "outage")
+
+
+@pytest.mark.parametrize(
+    ("fail_on", "error", "message"), [([], InputError, "fail_on is empty"), ("pending,-outgae", UnknownName, "outgae")]
+)
+def test_empty_list_and_unknown_kind_are_errors(fail_on, error, message):
+    with pytest.raises(error, match=message):
+        failing_kinds(fail_on)
+
+
+def answer_with(**fields):
+    tables = {"pods": outcome_table([]), "workloads": pd.DataFrame(), "nodes": pd.DataFrame()}
+    return ChangeAnswer(question="", inputs={}, notices=(), settled_s=0, **tables | fields)
+
+
+def test_findings_of_controllers_outages_and_modules_are_merged_in_the_order_of_their_kinds():
+    decisions = [
+        Decision("held", "a", "not admitted", reason="No quota."),
+        Decision("back", "a", "preempted"),
+        Decision("back", "a", "admitted"),
+    ]
+    workloads = {"workload": ["down", "up"], "outage": [True, False], "ready_before": 2, "ready_after": 2}
+    answer = answer_with(
+        stopped_at="a",
+        workloads=pd.DataFrame(workloads),
+        admissions=decisions_table(decisions),
+        later_cycles=LaterCycles(repeating=("restless",)),
+        other_findings={Finding("iis", "other os", 3, "b", "its images"): Reason("its images")},
+    )
+    found = findings_of(answer)
+    assert [item[:4] for item in found] == [
+        ("", "blocked", 0, "a"),
+        ("held", "not admitted", 0, ""),
+        ("restless", "eviction loop", 0, ""),
+        ("iis", "other os", 3, "b"),
+        ("down", "outage", 2, ""),
+    ]
+    assert [reason.text for reason in found.values()] == [item.cause for item in found]
+    assert as_frame(list(found), ["outage"])["fails"].tolist() == [False, False, False, False, True]
+
+
+def test_answer_of_an_earlier_release_has_its_outcomes_only_in_tables():
+    moved = Outcome("p", "web", "moved", "a", "b", reason=Reason.of(Cause.NODE_DRAINED))
+    blocked = Outcome("q", "db", "blocked", "b")
+    answer = answer_with(pods=outcome_table([moved]), workloads=pd.DataFrame({"workload": ["web"]}))
+    assert outcomes_of(answer) == [moved]
+    assert findings_of(answer) == {}
+    assert outcomes_of(replace(answer, later_blockers=outcome_table([blocked]))) == [moved, blocked]
