@@ -312,3 +312,11 @@ def test_first_five_decisions_get_a_sentence_each():
     longer = describe_decisions(decisions_table([*decisions, *decisions[:2]]))
     assert longer == [*sentences, "It decides on 2 other workloads too."]
     assert describe_decisions(decisions_table()) == []
+
+
+def test_each_part_of_an_admitted_job_set_starts():
+    parts = [{"name": name, "template": {"spec": {"template": {"spec": one_core()}}}} for name in ("driver", "worker")]
+    job_set = named("JobSet", "set", "jobset.x-k8s.io/v1alpha2", spec={"suspend": True, "replicatedJobs": parts})
+    result = admit(queues(2), merged(job_set, {"metadata": {"labels": {QUEUE: "a"}}}))
+    assert result.verdicts == [("set", "admitted")]
+    assert len(result.started) == 2
