@@ -214,6 +214,8 @@ def outcomes(world: World, shortage: CpuShortage) -> pd.DataFrame:
     frame["cpu_shortage_percent"] = shortage.by_subject(subjects)
     events = world.sink.columns("events")
     rejected = Counter(detail.partition(": ")[0] for detail in events["detail"][events["event"] == "FailedCreate"])
+    # A workload whose pods were all rejected has no row yet.
+    frame = frame.reindex(sorted({*frame.index, *(rejected.keys() & world.workloads.names)}), fill_value=0)
     frame["rejections"] = [rejected[name] for name in frame.index]
     frame["peak_replicas"] = _peak_replicas(world).reindex(frame.index, fill_value=0)
     return frame

@@ -151,3 +151,8 @@ def test_outcomes_count_evictions_kills_and_rejections_by_workload():
     assert found.loc["default/hog", "last_ns"] == 300 * SECOND_NS
     assert found.loc["default/shell"].tolist() == [0] * 8
     assert found["rejections"].loc[lambda counts: counts > 0].index.tolist() == ["lab/refused"]
+
+
+def test_rejection_counts_for_a_workload_that_never_had_a_pod():
+    world = world_of([node("a"), quota({"pods": "0"}), *running("Deployment", "web", "")])
+    assert replayed(world, [], 600, [(10, 0, 2)])["rejections"].to_dict() == {"default/web": 1}
