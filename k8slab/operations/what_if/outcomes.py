@@ -20,7 +20,7 @@ from k8slab.domain.health.node_lifecycle import node_taints
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.state_codes import CORDONED
+from k8slab.domain.state_codes import CORDONED, UNKNOWN
 from k8slab.operations.what_if.reasons import Cause, Reason, released_reason
 from k8slab.operations.what_if.steady_state import SteadyState, evicting_nodes, eviction_refusal
 from k8slab.operations.what_if.untouched import untouched_rows
@@ -328,12 +328,21 @@ class Comparison:
         """Yield the evicted pods that kubectl waits for in vain, because their node was unreachable in the dump."""
         state = self._after.world.state
         names = self._after.world.workloads.names
-        rows = state.pods_on(np.setdiff1d(self._after.drained, self._after.lost))
-        rows = rows[is_terminating(state, rows) & ~is_node_bound(state.pod_specs(rows))]
+        drained = np.setdiff1d(self._after.drained, self._after.lost)
+        rows = state.pods_on(drained)
+        rows = rows[is_terminating(state, rows)]
+        node_of = dict(zip(rows.tolist(), state.pod_node[rows].tolist(), strict=True))
+        # The simulation ends a pod without a workload at once, so only its eviction shows where it was.
+        unreachable = np.flatnonzero(self._before.world.state.node_state == UNKNOWN)
+        healing = self._after.world.sink.columns("healing")
+        is_stuck = (healing["action"] == "evict") & np.isin(healing["node_row"], np.intersect1d(drained, unreachable))
+        evicted = zip(healing["pod_row"][is_stuck].tolist(), healing["node_row"][is_stuck].tolist(), strict=True)
+        node_of |= {row: node for row, node in evicted if state.pod_owner[row] < 0}
+        rows = np.array(list(node_of), dtype=np.int64)
         reason = Reason.of(Cause.DRAIN_AWAITS_KUBELET)
-        for row, owner in zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True):
-            node = state.node_name(int(state.pod_node[row]))
-            yield Outcome(state.pod_name(row), names[owner] if owner >= 0 else "", BLOCKED, node, reason=reason)
+        for row in rows[~is_node_bound(state.pod_specs(rows))].tolist():
+            workload = names[state.pod_owner[row]] if state.pod_owner[row] >= 0 else ""
+            yield Outcome(state.pod_name(row), workload, BLOCKED, state.node_name(node_of[row]), reason=reason)
 
     def _rejected_pods(self) -> Iterator[Outcome]:
         """Yield the Pod manifests that a quota or a LimitRange rejects."""

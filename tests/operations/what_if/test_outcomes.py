@@ -243,3 +243,14 @@ def test_pods_of_a_mostly_unhealthy_zone_are_not_evicted():
     objects = [*map(node, "abcd"), *running("Deployment", "web", "a")]
     answer = k8slab.ClusterWhatIf(objects).change(lose_node=["a", "b", "c"])
     assert outcomes(answer) == [("web", "unreachable", Cause.ZONE_UNHEALTHY)]
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("owner", [None, ("Database", "db")])
+def test_drain_of_an_unreachable_node_waits_for_a_pod_without_a_simulated_controller(owner):
+    dead = node("dead", taints=[{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}])
+    dead["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    pods = [live_pod("stuck", "dead", owner=owner), live_pod("other", "a", owner=owner)]
+    answer = cluster(dead, *pods, nodes="ab").drain(["dead", "a"])
+    blocked = answer.pods.loc[answer.pods["outcome"] == "blocked", ["pod", "from_node"]]
+    assert (answer.verdict, blocked.to_numpy().tolist()) == ("unsafe", [["default/stuck", "dead"]])
