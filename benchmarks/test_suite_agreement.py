@@ -23,8 +23,9 @@ from k8slab.experiments.suites.queues import SUITE_QUEUES
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
-# Logs of the Parallel Workloads Archive to which the models of queues-v2 were not fitted. The last is the file
-# experiments/data/CEA-curie_sample/swf_unfiltered/log.swf of github.com/jad-darrous/predictsim.
+# Logs of the Parallel Workloads Archive to which the models of queues-v2 were not fitted. The repository
+# github.com/jad-darrous/predictsim has the second in simulation/pyss/src/jad/logs/new, and the last as
+# experiments/data/CEA-curie_sample/swf_unfiltered/log.swf.
 LOGS: Final = ("nasa.swf.zip", "LLNL-Atlas-2006-2.1-cln.swf", "UniLu-Gaia-2014-2.swf.gz", "CEA-Curie-sample.swf")
 # At most this many weeks of each log, evenly spaced.
 WEEKS: Final = sized(4, 1)
