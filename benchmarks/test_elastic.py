@@ -233,6 +233,7 @@ def test_cluster_autoscaler_with_all_controllers(record_property):
     assert_full_size(seconds < MAX_WEEK_S, f"{seconds:.0f} s, against a limit of {MAX_WEEK_S} s")
 
 
+@pytest.mark.filterwarnings("ignore:Karpenter is in a consolidation loop")
 @pytest.mark.parametrize("days", [0.2, 1, pytest.param(7, marks=pytest.mark.long)])
 def test_karpenter_with_daily_cycle(days, record_property):
     """The pods of `daily_cycle`. The full week takes minutes."""
