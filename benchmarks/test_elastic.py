@@ -236,12 +236,13 @@ def test_cluster_autoscaler_with_all_controllers(record_property):
 @pytest.mark.filterwarnings("ignore:Karpenter is in a consolidation loop")
 @pytest.mark.parametrize("days", [0.2, 1, pytest.param(7, marks=pytest.mark.long)])
 def test_karpenter_with_daily_cycle(days, record_property):
-    """The pods of `daily_cycle`. The full week takes minutes."""
+    """The pods of `daily_cycle`. The full week can take half an hour."""
     types = ["general-16", "general-32", "memory-16", "memory-32", "compute-16", "compute-36"]
     pool = NodePool(instance_types=types, initial={"general-16": 1_000 // SHRINK}, consolidate_after="5m")
     karpenter = Karpenter(node_pools=[pool])
     simulation = daily_cycle(500_000, 7).replaced(cluster=cluster_of(karpenter.groups), autoscalers=[karpenter])
     _, run = timed(simulation, days, record_property)
-    assert_full_size(run.metrics["nodes_launched"][0] > 2_500 * days)
+    launched = run.metrics["nodes_launched"][0]
+    assert_full_size(launched > 2_500 * days, f"{launched:,} launches, where over {2_500 * days:,.0f} are expected")
     # The 1,000 initial nodes are idle at night and are consolidated.
     assert_full_size(run.metrics["nodes_removed"][0] > 900)

@@ -1,4 +1,4 @@
-"""The time and memory of plans on large generated dumps. The largest takes about 10 minutes."""
+"""The time and memory of plans on large generated dumps. The largest can take an hour."""
 
 import json
 
@@ -86,5 +86,10 @@ def test_plan_for_1000_nodes_against_loading_the_dump(plan, dump_path):
 
 def test_plans_for_5000_nodes_need_less_than_3_gb(tmp_path):
     load, *plans = ask_in_new_process(ask_for_every_plan, tmp_path)
-    assert_full_size(max(step.gigabytes for step in plans) < 3)
-    assert_full_size(max(step.seconds for step in plans) <= 10 * load.seconds)
+    slowest = max(plans, key=lambda step: step.seconds)
+    gigabytes = max(step.gigabytes for step in plans)
+    limit_s = 10 * load.seconds
+    result = f"{slowest.seconds:,.0f} s and {gigabytes:.1f} GB, against limits of {limit_s:,.0f} s and 3 GB"
+    report(f"`{slowest.name}`", result)
+    assert_full_size(gigabytes < 3)
+    assert_full_size(slowest.seconds <= limit_s)

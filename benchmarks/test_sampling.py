@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, digest
+from benchmarks.measuring import cpu_seconds, digest, report
 from benchmarks.objects import HARD, HOSTNAME, SOFT, ZONE, deployments, no_constraints, spread
 from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.experiments.scheduling.placement import build_columns
@@ -55,8 +55,10 @@ def test_sampling_speedup(benchmark: Any, name: str) -> None:
     benchmark.extra_info.update(nodes=NODES, pods=PODS, digest=digest(placement.node_rows), rates=rates)
     check_answer(placement.node_rows)
     summary = ", ".join(f"{way} {rate:,.0f}" for way, rate in rates.items())
-    print(f"\n{name}: {summary} pods/s; sampled is {rates['sampled'] / rates['full scan']:.1f} times the full scan")
-    assert_full_size(rates["sampled"] > min_speedup * rates["full scan"])
+    report(name, f"{summary} pods/s")
+    speedup = rates["sampled"] / rates["full scan"]
+    report("Sampling", f"{speedup:.1f} times as fast as the full scan, against a limit of {min_speedup:g}")
+    assert_full_size(speedup > min_speedup)
 
 
 def test_cost_grows_with_sample_size() -> None:
