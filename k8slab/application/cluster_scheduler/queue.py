@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import heapq
 from dataclasses import dataclass
-from itertools import count
 from typing import NamedTuple
 
 from k8slab.domain.object_store import ObjectKey, StoredObject
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
+from k8slab.domain.serial_numbers import serial_numbers
 
 
 class Rank(NamedTuple):
@@ -62,7 +62,7 @@ class PendingQueue:
         self._backoff: set[ObjectKey] = set()
         self._unschedulable: set[ObjectKey] = set()
         self._gated: set[ObjectKey] = set()
-        self._sequence = count()
+        self._sequence = serial_numbers()
 
     def __getitem__(self, key: ObjectKey) -> QueuedPod:
         return self._pods[key]

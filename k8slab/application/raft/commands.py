@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -14,6 +13,7 @@ from k8slab.domain.models import ConsensusRole
 from k8slab.domain.ports import TimePort
 from k8slab.domain.ports.storage import StoredPartPort
 from k8slab.domain.raft.errors import IncompatibleLog, MemberStopped, NotCommitted, NotLeader
+from k8slab.domain.serial_numbers import serial_numbers
 
 if TYPE_CHECKING:
     from k8slab.application.raft.consensus_manager import ConsensusManager
@@ -58,7 +58,7 @@ class CommandLog:
         self._parts: dict[str, tuple[Callable[[], Any], Callable[[Any], object]]] = {}
         self._committed: deque[Command | _Restore] = deque()
         self._outcomes: dict[tuple[str, int], tuple[Any, Exception | None]] = {}
-        self._serials = itertools.count(1)
+        self._serials = serial_numbers(1)
         self._at_ns: int | None = None
         self._depth = 0
         self._leader_term = 0

@@ -13,7 +13,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Set
 from copy import deepcopy
 from dataclasses import replace
-from itertools import count
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -51,6 +50,7 @@ from k8slab.datasets.kubernetes.sources import (
     split_sources,
 )
 from k8slab.domain.columns import NOT_STARTED
+from k8slab.domain.serial_numbers import serial_numbers
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
 
@@ -186,7 +186,7 @@ class Dump:
         # The names of the inputs.
         self._names: list[str] = []
         # Gives each object its position in the input.
-        self._numbers = count()
+        self._numbers = serial_numbers()
         self._snapshot_ns: int | None = None
         # By KIND.GROUP: how to expand a custom workload. WorkloadKind objects add entries.
         self._custom_kinds = WORKLOAD_KINDS
@@ -215,7 +215,7 @@ class Dump:
         other._summaries = dict(self._summaries)
         other._reusable = self._reusable
         other._names = list(self._names)
-        other._numbers = count(next(self._numbers))
+        other._numbers = serial_numbers(next(self._numbers))
         other._snapshot_ns = self._snapshot_ns
         other._kueue = dict(self._kueue)
         other._config_maps = dict(self._config_maps)

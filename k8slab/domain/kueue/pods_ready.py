@@ -9,13 +9,13 @@ from collections import Counter
 from collections.abc import Iterable
 from enum import Enum, auto
 from heapq import heappop, heappush
-from itertools import count
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import WaitForPodsReady
 from k8slab.domain.kueue.flavors import may_ever_fit
 from k8slab.domain.kueue.quota import Workload
 from k8slab.domain.kueue.scheduler import NODE_FAILURES, Event, EventKind, KueueScheduler
+from k8slab.domain.serial_numbers import serial_numbers
 
 # The reasons of the evictions. A workload is deactivated at the timeout after its last permitted requeue.
 TIMEOUT, DEACTIVATED = TIMEOUT_REASONS = ("PodsReadyTimeout", "Deactivated")
@@ -53,7 +53,7 @@ class PodsReadyTimers:
         self._timers: dict[Workload, _Timer] = {}
         # Also holds the timers that have been cancelled or replaced.
         self._heap: list[_Timer] = []
-        self._sequence = count()
+        self._sequence = serial_numbers()
         # Kueue does not reset this count when the pods become ready.
         self._requeues: Counter[Workload] = Counter()
 

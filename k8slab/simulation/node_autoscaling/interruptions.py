@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Mapping, Sequence
-from itertools import count
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -23,6 +22,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.serial_numbers import serial_numbers
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.custom_controllers import ensure_components
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING, SpotInterruptions, UnavailableOfferings
@@ -129,7 +129,7 @@ class SpotInterrupter:
         self._karpenter = world.find_controller(Karpenter)
         self._replacements = _ensure_replacements(world, nodes)
         self._steps: list[_Step] = []
-        self._sequence = count()
+        self._sequence = serial_numbers()
         # With `together`, the times of the events that can interrupt the nodes of each offering, drawn on first use.
         self._events_ns: dict[_Offering, Ints] = {}
         # A key of `rates` is an instance type, a zone, or "type/zone".

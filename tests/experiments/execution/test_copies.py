@@ -1,7 +1,6 @@
 """Each run of an experiment has its own copy of the user's objects, so results do not depend on the workers."""
 
 import functools
-import itertools
 import threading
 import time
 import types
@@ -77,7 +76,7 @@ def test_copy_owns_its_attributes_and_keeps_its_parts_connected():
         history = []  # noqa: RUF012
 
         def __init__(self):
-            self.rng, self.steps, self.weights = np.random.default_rng(0), itertools.count(), {"w": np.zeros(2)}
+            self.rng, self.steps, self.weights = np.random.default_rng(0), iter(range(9)), {"w": np.zeros(2)}
             self.itself = self
 
     agent = Agent()
