@@ -55,4 +55,4 @@ def test_placement_steps():
     }.items():
         report(measurement, result)
     assert_full_size(cost <= 5)
-    assert_full_size(speedup >= 10)
+    assert_full_size(speedup >= 10, f"256 copies are {speedup:.2f} times as fast as one, against a limit of 10")

@@ -68,4 +68,5 @@ def test_week_of_3000_pods_takes_two_minutes_and_2_gb():
     assert_full_size(45 < nodes - summary["drainable"] <= at_peak + 1)
     result = f"{summary['drainable']} nodes saved; {seconds:.0f} s; {gigabytes:.2f} GB"
     report("Requests from a week of 3,000 pods on 100 nodes", result)
-    assert_full_size(seconds <= 120 and gigabytes <= 2)
+    miss = f"{seconds:.0f} s and {gigabytes:.1f} GB, against limits of 120 s and 2 GB"
+    assert_full_size(seconds <= 120 and gigabytes <= 2, miss)
