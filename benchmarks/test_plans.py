@@ -1,4 +1,4 @@
-"""The time and memory of plans on large generated dumps. The largest can take an hour."""
+"""The time and memory of plans on large generated dumps. The largest can take over 40 minutes."""
 
 import json
 
