@@ -13,7 +13,7 @@ import sys as _sys
 from k8slab import _compat, _symbols
 from k8slab._lazy import lazy_exports
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 __all__, __getattr__, __dir__ = lazy_exports(__name__)
 __all__.insert(0, "__version__")
