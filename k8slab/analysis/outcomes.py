@@ -21,6 +21,7 @@ from k8slab.analysis.frames.run_metrics import (
     outcome_of,
 )
 from k8slab.domain.arrays import Floats
+from k8slab.domain.directions import HIGHER, direction_of
 
 MAX_OUTCOMES: Final = 3
 MAX_WORDS: Final = 80
@@ -143,7 +144,7 @@ def _matters(metric: str, by_metric: Mapping[str, Floats], share: float) -> bool
         return False
     if len(values) == 1:
         return outcome.is_harm and bool(values[0] >= outcome.least)
-    if outcome.higher_is_better and metric.endswith("_percent"):
+    if direction_of(metric) == HIGHER and metric.endswith("_percent") and outcome.topic != "cost":
         values = 100 - values  # An availability of 96 % has four times the outages of 99 %.
     # A variant has no value for a harm that did not happen, such as the time to recover if nothing failed.
     return _moved(np.nan_to_num(values) if outcome.is_harm else values, outcome.least, share)

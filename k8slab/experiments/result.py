@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from k8slab._aliases import FrameResult, TextFromAnswer
 from k8slab._html import without_math
 from k8slab.analysis.cautions import with_cautions
+from k8slab.analysis.dropped_work import dropped_work_columns
 from k8slab.analysis.latex import TextTable, latex_table
 from k8slab.files.output import OutputFolder, write_text
 
@@ -54,8 +55,9 @@ class TrialResult(FrameResult, TextFromAnswer):
         return self.trials
 
     def _table_metrics(self, count: int | None = None) -> list[str]:
-        """Return the first `count` of `main_metrics`, and then the other `leading_metrics`."""
-        return list(dict.fromkeys([*self.main_metrics[:count], *self.leading_metrics]))
+        """Return the first `count` of `main_metrics`, the other `leading_metrics`, and any dropped work."""
+        dropped = dropped_work_columns(self.trials)
+        return list(dict.fromkeys([*self.main_metrics[:count], *self.leading_metrics, *dropped]))
 
     def _plot_metrics(self) -> list[str]:
         """Return `leading_metrics`, and then the other `main_metrics`."""

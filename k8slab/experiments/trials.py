@@ -10,6 +10,7 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.dropped_work import barred
 from k8slab.analysis.runtime.metric_text import LOWER_LIMITS, RECOVERY_TIMES, UNFINISHED_RECOVERIES, possible_range
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice, emit_warnings
@@ -36,6 +37,7 @@ class Omissions:
     unfinished : the number of recoveries that a run's value leaves out because the run ended first
     limits     : a run's value if these recoveries count with their elapsed time, which is a lower limit. It is the
                  value itself if there are none, and NaN if the limit is unknown
+    barred     : bool[variants]: the means that would win through an impossible placement
     """
 
     runs: Mask
@@ -45,6 +47,7 @@ class Omissions:
     failed: Mask
     unfinished: Ints
     limits: Floats
+    barred: Mask
 
     @property
     def lost(self) -> Mask:
@@ -61,7 +64,7 @@ class Omissions:
         lost_by_all = (self.lost | ~self.runs).all(axis=0)
         lost_another_seed = (self.lost & ~lost_by_all).any(axis=1)
         has_value = self.used.any(axis=1)
-        ranked: Mask = has_value & ~self.understated & ~lost_another_seed
+        ranked: Mask = has_value & ~self.understated & ~lost_another_seed & ~self.barred
         if ranked.any() and self.bounded.any():
             means = self.mean_limits
             ranked = ranked | (self.bounded & (means > means[ranked].max()))
@@ -186,6 +189,7 @@ class Trials:
             failed=runs & failed,
             unfinished=unfinished,
             limits=np.where(runs, limits, np.nan),
+            barred=barred(self, metric, values),
         )
 
     def warn(self, metrics: str | Iterable[str] | None = None) -> None:

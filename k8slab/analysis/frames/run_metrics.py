@@ -16,7 +16,6 @@ class Outcome(NamedTuple):
     topic            : a result leads with at most one outcome of each topic
     least            : the smallest amount that matters, in the unit of the metric
     is_harm          : whether that amount is bad in a single run. A cost is not; only its change matters
-    higher_is_better : the direction
     rank             : the position in `OUTCOMES`
     is_tail          : whether it is a high percentile or a maximum, which can move against the mean of its topic
     is_minor         : whether it often only restates a setting, so that no size of a change moves it forward
@@ -25,7 +24,6 @@ class Outcome(NamedTuple):
     topic: str
     least: float
     is_harm: bool = True
-    higher_is_better: bool = False
     rank: int = 0
     is_tail: bool = False
     is_minor: bool = False
@@ -432,8 +430,8 @@ _CAUSES: Final = {
     "violations": Outcome("safety", 0.001),
     "leaderless": Outcome("store", 10),
     "without_leader_max_ms": Outcome("store", 10),
-    "availability_percent": Outcome("availability", 1, is_harm=False, higher_is_better=True),
-    "availability_after_start_percent": Outcome("availability", 1, is_harm=False, higher_is_better=True),
+    "availability_percent": Outcome("availability", 1, is_harm=False),
+    "availability_after_start_percent": Outcome("availability", 1, is_harm=False),
     "rollouts_stuck": Outcome("rollout", 0.5),
     "blocked_drains": Outcome("drain", 0.5),
     "failed_jobs": Outcome("failed jobs", 0.5),
@@ -446,7 +444,7 @@ _CAUSES: Final = {
     "pods_refused": Outcome("admission", 1),
     "pods_never_placed": Outcome("unscheduled", 1),
     "jobs_unfinished": Outcome("unscheduled", 1, is_harm=False),
-    "placed_percent": Outcome("unscheduled", 0.2, is_harm=False, higher_is_better=True),
+    "placed_percent": Outcome("unscheduled", 0.2, is_harm=False),
 }
 _HARMS: Final = {
     "cpu_throttled_percent": Outcome("overload", 1),
@@ -458,7 +456,7 @@ _HARMS: Final = {
     "recovery_max": Outcome("recovery", 10, is_harm=False, is_tail=True),
     "undetected_outages": Outcome("undetected outages", 1, is_harm=False, is_minor=True),
     "deadline_misses": Outcome("deadlines", 1),
-    "useful_work_percent": Outcome("useful work", 5, is_harm=False, higher_is_better=True),
+    "useful_work_percent": Outcome("useful work", 5, is_harm=False),
     "lost_gpu_hours": Outcome("lost work", 0.1),
     "lost_cpu_hours": Outcome("lost work", 0.1),
     "spot_work_lost": Outcome("lost work", 60),
@@ -487,7 +485,7 @@ _HARMS: Final = {
     "write_latency_median_ms": Outcome("commit latency", 1, is_harm=False),
     "leader_losses": Outcome("store", 1, is_harm=False),
     "leaders_elected": Outcome("elections", 1, is_harm=False),
-    "jain_slowdown": Outcome("fairness", 0.05, is_harm=False, higher_is_better=True),
+    "jain_slowdown": Outcome("fairness", 0.05, is_harm=False),
 }
 _COSTS: Final = {
     "cost": Outcome("cost", 0.01, is_harm=False),

@@ -23,10 +23,6 @@ OVERLOAD: Final = "overload_percent"
 # Only backtests on a fixed cluster have this metric. It takes the place of the unknown cost.
 REQUESTED: Final = "cpu_requested_percent"
 UNITS: Final[Mapping[str, str]] = {**METRICS, OVERLOAD: "percent of CPU demand", REQUESTED: "percent of CPU"}
-# Apart from these two, lower is better for all metrics of backtests and of the reporters in `k8slab.analysis`.
-HIGHER_IS_BETTER: Final = ("traffic_within_nodes",)
-# The end of the names of the metrics that are better the closer they are to 0, from either side.
-ZERO_IS_BEST: Final = "elasticity_jitter"
 
 # metric -> (name, display unit)
 LABELS: Final[Mapping[str, tuple[str, str]]] = {

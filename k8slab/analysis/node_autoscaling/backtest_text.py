@@ -9,7 +9,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.methods import paragraph
-from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED, ZERO_IS_BEST
+from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.trials.effects import (
@@ -22,6 +22,7 @@ from k8slab.analysis.trials.effects import (
     subject_of,
 )
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
+from k8slab.domain.directions import ZERO, direction_of
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ def drawbacks(result: Backtest) -> list[Effect]:
 
 def elasticity_reporters(result: Backtest) -> list[str]:
     """Return the names of the `Elasticity` reporters whose metrics a backtest has."""
-    names = [column.removesuffix("_jitter") for column in result.frame.columns if column.endswith(ZERO_IS_BEST)]
+    names = [column.removesuffix("_jitter") for column in result.frame.columns if direction_of(column) == ZERO]
     # A user's own reporter may have a metric that ends in "_jitter", but not the other metrics of `Elasticity`.
     return [name for name in names if {f"{name}_under_timeshare", f"{name}_over_accuracy"} <= set(result.frame)]
 

@@ -11,12 +11,12 @@ from matplotlib.axes import Axes
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.scheduling.metric_text import number
+from k8slab.domain.directions import LOWER, direction_of
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
 
-_LOWER_IS_BETTER: Final = ("nodes_used", "workload_nodes", "imbalance_percent", "stranded_")
 _ALLOCATED: Final = "_allocated_percent"
 _ARRIVED: Final = "Arrived demand (% of allocatable)"
 _PANELS: Final = 4  # per row
@@ -176,7 +176,7 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
         If the metric is unknown.
     """
     summary, metric = _summary_and_metric(comparison, metric)
-    lower = metric.startswith(_LOWER_IS_BETTER)
+    lower = direction_of(metric, "compare") == LOWER
     rows = summary[summary["metric"] == metric].sort_values("mean", ascending=lower, kind="stable")
     y = np.arange(len(rows))
     ax = style.new_axes(ax, 7.2, 1.5 + 0.36 * len(rows))
@@ -204,7 +204,7 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
     ax.margins(x=0.06)
     seeds = int(rows["seeds"].max())
     method = f"Mean of {seeds} seeds with 95 % confidence interval" if seeds > 1 else "One seed"
-    note = f"{method}; {_better(metric)} is better."
+    note = f"{method}; {_better(metric)} is better." if _better(metric) else f"{method}."
     title = f"Policies by {metric_name(metric, unit=False)}"
     style.finish(ax, title, style.sentence(metric_name(metric)), "", note=note, grid="x")
     style.names_on_y(ax)
@@ -310,10 +310,10 @@ def metric_name(metric: str, unit: bool = True) -> str:
     return name if unit else name.partition(" (")[0]
 
 
-def _better(metric: str) -> str:
+def _better(metric: str) -> str | None:
     if metric in ("nodes_used", "workload_nodes"):
         return "if all pods are placed, lower"
-    return "lower" if metric.startswith(_LOWER_IS_BETTER) else "higher"
+    return direction_of(metric, "compare")
 
 
 def _curve_column(curves: pd.DataFrame, resource: str | None) -> str:

@@ -10,7 +10,7 @@ from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software
 from k8slab.application.jobs.papers import paper_sentences
-from k8slab.datasets.suites.directions import HIGHER, LOWER, direction_of
+from k8slab.domain.directions import HIGHER, LOWER, direction_of
 from k8slab.units import comment, counted, joined
 
 if TYPE_CHECKING:

@@ -6,8 +6,9 @@ from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from k8slab.analysis.frames.run_metrics import definition_of, outcome_of
+from k8slab.analysis.frames.run_metrics import definition_of
 from k8slab.analysis.trials.text import NumberFormat
+from k8slab.domain.directions import HIGHER, direction_of
 from k8slab.units import joined
 
 if TYPE_CHECKING:
@@ -111,8 +112,7 @@ def ranges_sentence(
         ends = dict.fromkeys([int(means.idxmin()), int(means.idxmax())])
         amounts = {end: ("at least " if omissions.bounded[end] else "") + number(means[end]) for end in ends}
         texts = [amount + (f" with {describe(end)}" if describe(end) else "") for end, amount in amounts.items()]
-        outcome = outcome_of(metric)
-        if outcome and outcome.higher_is_better:
+        if direction_of(metric) == HIGHER:
             texts.reverse()
         clauses.append(f"the {subject_of(result, metric)} is {' and '.join(texts)}")
     text = f"{opening} {'; '.join(clauses)}.".lstrip()

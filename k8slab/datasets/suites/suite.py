@@ -10,10 +10,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal, Protocol
 
 from k8slab.datasets.cluster import Cluster
-from k8slab.datasets.suites.directions import DIRECTIONS, HIGHER, LOWER, direction_of
 from k8slab.datasets.suites.draws import Draws
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.workload import Workload
+from k8slab.domain.directions import DIRECTIONS, HIGHER, LOWER, direction_of
 from k8slab.domain.notices import Notice, collected_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted

@@ -16,13 +16,11 @@ from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAU
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.methods import backtest_methods
 from k8slab.analysis.node_autoscaling.backtest_metrics import (
-    HIGHER_IS_BETTER,
     LABELS,
     METRICS,
     OVERLOAD,
     REQUESTED,
     UNITS,
-    ZERO_IS_BEST,
 )
 from k8slab.analysis.node_autoscaling.backtest_text import answer
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
@@ -31,6 +29,7 @@ from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.text import run_heading
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.directions import LOWER, as_cost, direction_of
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
 from k8slab.errors import InputError
@@ -366,7 +365,8 @@ class Backtest(TrialResult):
     def pareto(self, x: str = "pending_p95", y: str = "cost") -> list[str]:
         """Return the autoscalers on the Pareto front of two mean metrics.
 
-        Lower is better, except for `traffic_within_nodes`, and for `elasticity_jitter`, whose absolute value counts.
+        A built-in metric has its own direction: higher is better for `useful_work_percent`, for example, and a value
+        closer to 0 for `elasticity_jitter`. For a metric of your own, lower is better.
         An autoscaler with missing values is not on the front.
 
         Parameters
@@ -388,11 +388,9 @@ class Backtest(TrialResult):
         """
         x, y = (self.cost_metric if metric == "cost" else metric for metric in (x, y))
         means = self.trials.ranked_means([x, y]).dropna()
-        # Convert both metrics so that lower is better.
-        means *= [-1 if metric in HIGHER_IS_BETTER else 1 for metric in means]
-        for metric in (x, y):
-            if metric.endswith(ZERO_IS_BEST):
-                means[metric] = means[metric].abs()
+        for metric in means:
+            is_users = metric in self._custom_units and not is_reported(metric)
+            means[metric] = as_cost(means[metric].to_numpy(), LOWER if is_users else direction_of(metric))
         points = {str(name): (float(row[x]), float(row[y])) for name, row in means.iterrows()}
         # A point is dominated by another point that is at least as good in both metrics.
         return [

@@ -7,8 +7,8 @@ from typing import Any
 
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy, as_queue, as_queues
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite
-from k8slab.datasets.suites.directions import HIGHER, LOWER
 from k8slab.datasets.suites.suite import Suite
+from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.errors import InputError
 from k8slab.experiments.manifest import versions
 

@@ -36,6 +36,8 @@ from k8slab.simulation.raft.setting_text import describe_lab
 from k8slab.units import counted, shortened
 
 CustomMetrics = Mapping[str, Callable[[Any], float]]
+# These follow the custom metrics and the allocation of the scarcest resource.
+FEATURED_OF_PLACEMENTS: Final = ("nodes_used", "placed", "imbalance_percent")
 _NUMBER_TYPES: Final = ("int", "float", "bool")
 # The seed is an input, and the duration of a computation differs between equal runs.
 _NOT_METRICS: Final = ("seed", "first_seed", "seconds")
@@ -210,7 +212,7 @@ def _measure_placement(placement: Placement) -> Outcome:
     return Outcome(
         {name: _number(name, value) for name, value in row.items() if name not in ("policy", "seed", "path")},
         "placement",
-        featured=[allocated, "nodes_used", "placed", "imbalance_percent"],
+        featured=[allocated, *FEATURED_OF_PLACEMENTS],
         sources=[short_source(placement.cluster.source), short_source(placement.workload.source)],
         setup_sentences=[
             f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')}.",

@@ -31,6 +31,7 @@ from k8slab.experiments.effects import certainty_of, find_effects
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import INDEX, MANIFEST, ResultReader, ResultWriter
 from k8slab.experiments.sweeps.grid import ERROR
+from k8slab.experiments.sweeps.outcome import FEATURED_OF_PLACEMENTS
 from k8slab.experiments.sweeps.parameter_effects import GridEffects, ParameterEffect, effects_frame
 from k8slab.experiments.sweeps.run_table import parameter_columns
 from k8slab.experiments.trials import Trials, with_keys
@@ -188,10 +189,10 @@ class Sweep(TrialResult):
             defaults = (*RELEASED_DEFAULTS["sweep"], *RELEASED_DEFAULTS["sweep of jobs"])
             return [name for name in self.featured if name not in defaults and not is_reported(name)]
         if self.kind == "placement":
-            # The custom metrics precede four built-in ones. As in `compare`, the first of these, which is the
-            # allocation of the scarcest resource, decides if the workload does not fit.
+            # As in `compare`, the allocation of the scarcest resource decides if the workload does not fit.
+            *custom, allocated = (name for name in self.featured if name not in FEATURED_OF_PLACEMENTS)
             fits = (self.frame["placed_percent"] == 100).any()
-            return list(self.featured[: -4 if fits else -3])
+            return custom if fits else [*custom, allocated]
         if self._is_of_labs:
             return [name for name in self.metrics if not outcome_of(name) and name != "ended_ns"]
         # A built-in metric has a unit, as in `Run.metrics` or the result of a replay.

@@ -1,0 +1,172 @@
+"""The work that a variant gave up against a baseline, which every text states beside the claim that favors the variant.
+
+Most metrics improve if a variant places fewer pods, evicts running pods, finishes fewer jobs or serves less load. An
+amount is a mean difference over the seeds that both sides have. It needs no test, because it describes the very runs
+on which the claim rests. Variants are given by their numbers in `Trials`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.runtime.result_names import DISPLACED
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.directions import HIGHER, LOWER, as_cost, direction_of
+from k8slab.units import joined, shortened
+
+if TYPE_CHECKING:
+    from k8slab.experiments.trials import Trials
+
+OVERFILLED: Final = "nodes_over_capacity"
+UNREQUESTED_LOAD: Final = "unrequested_load_percent"
+UNSTARTED_WAIT: Final = "unstarted_wait_max"
+
+# One entry per kind of work, with the wording for each metric. The first metric that differs measures the kind.
+_KINDS: Final = (
+    {"placed": "places {amount} fewer pod{s}", "pods_never_placed": "leaves {amount} more pod{s} unscheduled"},
+    {"pods_refused": "has {amount} more admission rejection{s}"},
+    dict.fromkeys(("pods_evicted", "evictions", "memory_evictions"), "evicts {amount} more running pod{s}"),
+    {"job_preemptions": "preempts jobs {amount} more time{s}"},
+    {"jobs_unfinished": "leaves {amount} more job{s} unfinished", "failed_jobs": "has {amount} more failed job{s}"},
+    {UNSTARTED_WAIT: "never starts a job that has waited {amount}"},
+    {
+        "unserved_percent": "leaves a further {amount} % of the load unserved",
+        "overload_percent": "leaves a further {amount} % of the load unserved by CPU requests",
+    },
+    {"cpu_throttled_percent": "throttles a further {amount} % of the CPU demand"},
+    {UNREQUESTED_LOAD: "requests no CPU for a further {amount} % of the load (which the overload leaves out)"},
+)
+_WORDING: Final = {metric: wording for kind in _KINDS for metric, wording in kind.items()}
+# A smaller difference is a rounding error.
+_TOLERANCE: Final = 1e-6
+_MAX_NAMES: Final = 3
+
+
+class Loss(NamedTuple):
+    """The amount by which a variant is worse in one metric than the variant with the number `reference`."""
+
+    metric: str
+    amount: float
+    reference: int
+
+
+def dropped_work_columns(trials: Trials) -> list[str]:
+    """Return the metrics that a default table must have: one for each kind of work in which the variants differ."""
+    overfilled = [_built_in(trials, OVERFILLED)] if impossible(trials).any() else []
+    return [*_differing(trials), *overfilled]
+
+
+def losses(trials: Trials, variant: int, baselines: Ints | int) -> list[Loss]:
+    """Return what a variant gave up. `baselines` is one number, or the number of each variant's baseline.
+
+    The baseline itself is measured against the best of the variants that are compared with it. Otherwise a design could
+    hide its losses by coming first.
+    """
+    baseline_of = np.broadcast_to(baselines, len(trials.keys))
+    references = baseline_of[[variant]]
+    if baseline_of[variant] == variant or impossible(trials)[baseline_of[variant]]:
+        references = np.flatnonzero((baseline_of == baseline_of[variant]) & ~excluded(trials))
+    found = []
+    for metric in _differing(trials):
+        costs = as_cost(trials.used_values(metric), direction_of(metric.removeprefix(DISPLACED)))
+        amounts = np.nan_to_num(_means(costs[variant] - costs[references]))
+        if amounts.max(initial=0) > _TOLERANCE:
+            found.append(Loss(metric, float(amounts.max()), int(references[amounts.argmax()])))
+    return found
+
+
+def dropped_work_text(
+    trials: Trials, variants: Iterable[int], baselines: Ints | int, describe: Callable[[int], str]
+) -> str:
+    """Say what each of the favored `variants` gave up; empty if nothing. `describe` gives the name of a variant."""
+    sentences = []
+    for variant in dict.fromkeys(variants):
+        by_reference: dict[int, list[str]] = {}
+        for loss in losses(trials, variant, baselines):
+            by_reference.setdefault(loss.reference, []).append(_clause(trials, variant, loss))
+        for reference, clauses in by_reference.items():
+            sentences.append(f"Against {describe(reference)}, {describe(variant)} {joined(clauses)}.")
+    return " ".join(sentences)
+
+
+def favored(trials: Trials, metrics: Iterable[str]) -> list[int]:
+    """Return the variant with the best mean of each metric that differs. Without a direction, both ends count."""
+    variants = []
+    for metric in metrics:
+        means = np.where(trials.omissions(metric).ranked, _means(trials.used_values(metric)), np.nan)
+        known = direction_of(metric)
+        if _differ(means):
+            variants += [int(np.nanargmin(as_cost(means, end))) for end in ([known] if known else [LOWER, HIGHER])]
+    return variants
+
+
+def impossible(trials: Trials) -> Mask:
+    """Return bool[variants]: whether the policy put more requests on a node than its capacity, in any run."""
+    column = _built_in(trials, OVERFILLED)
+    is_impossible = np.zeros(len(trials.keys), dtype=np.bool_)
+    if column in trials.metrics:
+        is_impossible[trials.variants[trials.runs[column].to_numpy() > 0]] = True
+    return is_impossible
+
+
+def excluded(trials: Trials) -> Mask:
+    """Return bool[variants]: the `impossible` variants, unless the whole study overcommits, which favors none."""
+    is_impossible = impossible(trials)
+    return np.zeros_like(is_impossible) if is_impossible.all() else is_impossible
+
+
+def barred(trials: Trials, metric: str, values: Floats) -> Mask:
+    """Return the `excluded` variants that would win a metric. A text may still give the harm that one has caused."""
+    is_excluded = excluded(trials)
+    if not is_excluded.any() or not direction_of(metric):
+        return is_excluded
+    costs = as_cost(_means(values), direction_of(metric))
+    return is_excluded & ~(costs > np.nanmin(costs[~is_excluded], initial=np.inf))
+
+
+def impossible_text(trials: Trials, describe: Callable[[int], str]) -> str:
+    """Name the `impossible` variants and the filter that they lack; empty if there are none."""
+    names = [describe(variant) or "the policy" for variant in np.flatnonzero(impossible(trials)).tolist()]
+    if not names:
+        return ""
+    return (
+        f"With {shortened(names, _MAX_NAMES)}, requests exceed the capacity of nodes, because the filter "
+        "NodeResourcesFit does not check them. Such a placement is impossible, and is no win."
+    )
+
+
+def _built_in(trials: Trials, metric: str) -> str:
+    """Return the column of a built-in metric, whose own name a user's metric may have taken."""
+    return DISPLACED + metric if DISPLACED + metric in trials.metrics else metric
+
+
+def _differing(trials: Trials) -> list[str]:
+    metrics = []
+    for kind in _KINDS:
+        columns = [_built_in(trials, name) for name in kind if name in trials.metrics]
+        metrics += [name for name in columns if _differ(_means(trials.used_values(name)))][:1]
+    return metrics
+
+
+def _means(values: Floats) -> Floats:
+    return np.asarray(np.ma.masked_invalid(values).mean(axis=1).filled(np.nan))
+
+
+def _differ(means: Floats) -> bool:
+    known = means[np.isfinite(means)]
+    return len(known) > 1 and bool(np.ptp(known) > _TOLERANCE)
+
+
+def _clause(trials: Trials, variant: int, loss: Loss) -> str:
+    metric = loss.metric.removeprefix(DISPLACED)
+    if metric == UNSTARTED_WAIT:  # the two sides mean different jobs, so a difference would describe neither
+        amount = format_metric(_means(trials.used_values(loss.metric))[variant], "s")
+    elif loss.amount < 1:
+        amount = np.format_float_positional(loss.amount, precision=2, fractional=False, trim="-")
+    else:
+        amount = f"{loss.amount:,.1f}".removesuffix(".0")
+    return _WORDING[metric].format(amount=amount, s="" if amount == "1" else "s")
