@@ -251,7 +251,10 @@ def record(checkout, release):
 
 
 def broken_calls(then, now):
-    """Why a call that worked with the recorded parameters might fail, or mean something else."""
+    """Why a call that worked with the recorded parameters might fail, or mean something else.
+
+    A default may become None, to mark an omitted argument. The recorded programs check what omitting it does.
+    """
     if then is None:
         return
     if now is None:
@@ -259,7 +262,7 @@ def broken_calls(then, now):
         return
     before, after = ({one.partition("=")[0]: one for one in side} for side in (then, now))
     for name, text in before.items():
-        if name != "*" and (name not in after or ("=" in text and after[name] != text)):
+        if name != "*" and (name not in after or ("=" in text and after[name] not in (text, f"{name}=None"))):
             yield f"parameter {text} is {after.get(name, 'gone')}"
     for name, text in after.items():
         if name not in before and "=" not in text and not name.startswith("*"):

@@ -14,6 +14,7 @@ FILES = {
     "8833b5fc": surface.FILE.with_name("8833b5fc") / "surface.json",
     "172458c9": surface.FILE.with_name("172458c9") / "surface.json",
     "f4086616": surface.FILE.with_name("f4086616") / "surface.json",
+    "21f6301c": surface.FILE.with_name("21f6301c") / "surface.json",
 }
 
 
@@ -56,6 +57,7 @@ def test_released_commands_require_no_new_arguments(released, lists):
     [
         (["a", "b=1", "c=2"], True),
         (["a=0", "b=1"], True),
+        (["a", "b=None"], True),
         (["a"], False),
         (["a", "b=2"], False),
         (["a", "*", "b=1"], False),

@@ -25,7 +25,7 @@ def stored(release):
     return pickle.loads(lzma.decompress(pickled_results.file_of(release).read_bytes()))
 
 
-RELEASES = ("8833b5fc", "172458c9", "f4086616")
+RELEASES = ("8833b5fc", "172458c9", "f4086616", "21f6301c")
 CASES = [(release, kind) for release in RELEASES for kind in stored(release)]
 
 
@@ -41,6 +41,8 @@ def test_pickled_result_keeps_its_members_and_rows(release, kind, undrawn, monke
         for name in members:
             pickled_results.read(result, name)
         assert repr(result) == repr(read)
+        printed = [pickled_results.read(result, name) for name in {"text", "table", "methods"} & set(members)]
+        assert all(str(text).isascii() for text in (result, repr(result), *printed))
         if recorded["rows"] is not None:
             columns = recorded["rows"].partition("\n")[0].rstrip().split(",")[1:]
             assert result.to_frame()[columns].to_csv(lineterminator="\n") == recorded["rows"]
