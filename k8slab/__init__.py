@@ -8,9 +8,7 @@
 Names are imported on first use, so `import k8slab` is fast.
 """
 
-import sys as _sys
-
-from k8slab import _compat, _symbols
+from k8slab import _compat
 from k8slab._lazy import lazy_exports
 
 __version__ = "0.8.0"
@@ -18,5 +16,3 @@ __version__ = "0.8.0"
 __all__, __getattr__, __dir__ = lazy_exports(__name__)
 __all__.insert(0, "__version__")
 _compat.install()
-_symbols.fall_back_to_ascii(_sys.__stdout__)
-_symbols.fall_back_to_ascii(_sys.__stderr__)

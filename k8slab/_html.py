@@ -7,17 +7,21 @@ from functools import wraps
 from html import escape
 from typing import ParamSpec
 
+from k8slab._typography import typeset_html
+
 P = ParamSpec("P")
 
 
 def without_math(render: Callable[P, str]) -> Callable[P, str]:
-    """Mark the HTML that a function returns, so that a notebook reads no formula between two dollar signs."""
+    """Typeset the HTML that a function returns, and keep a notebook from reading formulas between its dollar signs."""
 
     @wraps(render)
     def marked(*args: P.args, **keywords: P.kwargs) -> str:
         html = render(*args, **keywords)
-        # pandas returns None if its HTML display is turned off.
-        return f'<div class="tex2jax_ignore mathjax_ignore">{html}</div>' if html and "$" in html else html
+        if not html:  # pandas returns None if its HTML display is turned off.
+            return html
+        html = typeset_html(html)
+        return f'<div class="tex2jax_ignore mathjax_ignore">{html}</div>' if "$" in html else html
 
     return marked
 

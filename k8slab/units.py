@@ -200,7 +200,7 @@ def format_duration(span_ns: int) -> str:
 
 def _format_short_duration(seconds: float) -> str:
     """Format a positive duration as a decimal, in the largest unit in which it is at least 1."""
-    for unit, per_second in (("s", 1.0), ("ms", 1e3), ("µs", 1e6)):
+    for unit, per_second in (("s", 1.0), ("ms", 1e3), ("us", 1e6)):
         if seconds * per_second >= 1:
             return f"{_format_number(seconds * per_second)}{unit}"
     return f"{_format_number(seconds * 1e9)}ns"

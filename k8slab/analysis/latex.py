@@ -10,6 +10,7 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab._html import without_math
+from k8slab._typography import typeset_flowing
 from k8slab.files.output import write_text
 
 _COMMANDS: Final = {
@@ -32,7 +33,7 @@ def escape(text: object) -> str:
     >>> print(escape("gpu_50% of α"))
     gpu\_50\% of $\alpha$
     """
-    escaped = "".join(map(_escape_character, str(text)))
+    escaped = "".join(map(_escape_character, typeset_flowing(str(text))))
     return re.sub(r"-(?=-)", "-{}", escaped)  # LaTeX would join the hyphens of an option into a dash
 
 

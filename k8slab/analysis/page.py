@@ -17,6 +17,7 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_svg import FigureCanvasSVG
 from matplotlib.figure import Figure
 
+from k8slab._typography import typeset_html
 from k8slab.analysis import style
 from k8slab.analysis.table_layout import column_groups, has_long_word, is_long
 
@@ -42,10 +43,10 @@ _INVALID_IN_XML: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 class _Report(jinja2.Template):
-    """A template whose pages get a table of contents, and whose folded sections become `details` elements."""
+    """A template whose pages are typeset, with a table of contents and with `details` for folded sections."""
 
     def render(self, *args: Any, **values: Any) -> str:
-        return _FOLDED.sub(_FOLD, _with_contents(super().render(*args, **values)))
+        return _FOLDED.sub(_FOLD, _with_contents(typeset_html(super().render(*args, **values))))
 
 
 def _with_contents(page: str) -> str:

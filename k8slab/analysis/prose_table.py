@@ -6,6 +6,8 @@ from typing import Final
 
 import pandas as pd
 
+from k8slab._typography import typeset_html
+
 # A notebook aligns cells right, and reads text between dollar signs as a formula.
 _OPENING: Final = '<div class="tex2jax_ignore mathjax_ignore">'
 _CELL: Final = '<td style="text-align: left; vertical-align: top">'
@@ -21,4 +23,4 @@ class ProseTable(pd.DataFrame):
     def _repr_html_(self) -> str | None:
         with pd.option_context("display.max_colwidth", None, "display.colheader_justify", "left"):
             html: str | None = super()._repr_html_()
-        return html and f"{_OPENING}{html.replace('<td>', _CELL)}</div>"
+        return html and f"{_OPENING}{typeset_html(html).replace('<td>', _CELL)}</div>"

@@ -20,6 +20,7 @@ from matplotlib.text import Text
 from matplotlib.ticker import FixedFormatter, FuncFormatter, MaxNLocator
 from matplotlib.transforms import ScaledTranslation
 
+from k8slab._typography import typeset
 from k8slab.analysis.duration_ticks import with_duration_ticks
 from k8slab.analysis.frames import stem_of
 from k8slab.domain.resources import unit_of
@@ -353,8 +354,9 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
 
 
 def show_literally(*texts: Text) -> None:
-    """Keep matplotlib from parsing a name such as `$x_$` as a formula."""
+    """Typeset texts, and keep matplotlib from parsing a name such as `$x_$` as a formula."""
     for text in texts:
+        text.set_text(typeset(text.get_text()))
         text.set_parse_math(False)
 
 

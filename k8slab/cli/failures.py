@@ -14,7 +14,6 @@ from typing import Any, ParamSpec, TextIO
 
 import typer
 
-from k8slab._symbols import fall_back_to_ascii
 from k8slab.cli.console import print_message, warn
 from k8slab.errors import K8slabError, OutputError
 
@@ -64,7 +63,6 @@ def _checked_stdout() -> Iterator[None]:
         raise OutputError(f"cannot write to stdout: it is closed. Redirect it to {os.devnull} instead")
     if hasattr(sys.stdout, "reconfigure"):
         sys.stdout.reconfigure(errors="backslashreplace")
-        fall_back_to_ascii(sys.stdout)
     stdout: Any = _CheckedStream(sys.stdout)
     with redirect_stdout(stdout):
         try:

@@ -183,10 +183,10 @@ def test_samples_that_disagree_with_the_trace_are_reported_everywhere(night_jobs
     assert night_jobs.answer().endswith("is uncertain.")
     assert len(night_jobs.answer().split()) <= 80
     table = night_jobs.table(["wait_mean", "jobs_too_large"])
-    assert [cell.endswith(") †") for cell in table.iloc[0, 1:3]] == [True, False]
+    assert [cell.endswith(") (*)") for cell in table.iloc[0, 1:3]] == [True, False]
     assert table.columns[3].endswith("trace itself")
     assert float(table.iloc[0, 3]) == 0
-    assert table["note"][1].startswith("† Unreliable intervals: for wait_mean under sjf, the samples disagree")
+    assert table["note"][1].startswith("(*) Unreliable intervals: for wait_mean under sjf, the samples disagree")
     assert "note" not in night_jobs.table("jobs_too_large")
     latex = night_jobs.to_latex(metrics="wait_mean")
     assert r") \dag{} \\" in latex

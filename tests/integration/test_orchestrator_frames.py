@@ -119,7 +119,7 @@ def test_card_text_and_frames_agree_that_the_ready_nodes_are_full():
     service.run(40)
     shares = "cpu 100.0 %, memory 100.0 %, gpu 100.0 %"
     assert f"Allocated on 1 ready node: {shares}" in service.placement().text
-    assert shares in service._repr_html_()
+    assert shares in service._repr_html_().replace("\u00a0", " ")
     assert service.frames.utilization.filter(like="percent").iloc[-1].tolist() == [100, 100, 100]
     assert service.frames.nodes["failed"].tolist() == [True, False]
     assert service.get_cluster_stats()["cpu_utilization"] == 50

@@ -11,7 +11,6 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab._symbols import fall_back_to_ascii
 from k8slab.datasets.kubernetes.kinds.components import AUTOSCALER, find_container
 from k8slab.errors import InputError, UnknownName
 from tests.support.paths import ROOT
@@ -33,7 +32,7 @@ def test_workers_stop_quietly_without_pgrep(tmp_path):
 
 
 @pytest.mark.long
-def test_command_and_script_print_a_negative_difference_in_cp1252(tmp_path):
+def test_command_prints_a_negative_difference_in_cp1252(tmp_path):
     nodes, pods, out = (str(tmp_path / name) for name in ("nodes.csv", "pods.csv", "out"))
     pd.DataFrame({"node": ["a", "b"], "cpu": 4, "memory": "16Gi"}).to_csv(nodes, index=False)
     pd.DataFrame({"pod": ["p", "q"], "cpu": 1, "memory": "1Gi"}).to_csv(pods, index=False)
@@ -41,38 +40,13 @@ def test_command_and_script_print_a_negative_difference_in_cp1252(tmp_path):
     printed = python("-m", "k8slab", "compare", *options, "--no-report", PYTHONIOENCODING="cp1252")
     assert " -1" in printed
     assert "\\u" not in printed
-    assert python("-c", r"import k8slab; print('\u22121')", PYTHONIOENCODING="cp1252").strip() == "-1"
 
 
-@pytest.mark.parametrize(
-    ("encoding", "text", "written"),
-    [
-        ("cp1252", "(−0.06 ± 1), p ≤ 0.05", "(-0.06 ± 1), p <= 0.05"),
-        ("ascii", "3 × 5\u00a0µs†", "3 x 5 us*"),
-        ("ascii", "8×A100 µservice 节 −节", r"8\xd7A100 \xb5service \u8282 -\u8282"),
-        ("utf-8", "−1", "−1"),
-    ],
-)
-def test_only_own_symbols_that_cannot_be_encoded_are_replaced(encoding, text, written):
-    stream = io.TextIOWrapper(io.BytesIO(), encoding, "backslashreplace", write_through=True)
-    fall_back_to_ascii(stream)
-    stream.write(text)
-    assert stream.buffer.getvalue().decode(encoding) == written
-
-
-@pytest.mark.parametrize("method", ["close", "detach"])
-def test_stream_that_the_program_has_replaced_is_left_alone(method):
-    stream = io.TextIOWrapper(io.BytesIO(), "cp1252")
-    getattr(stream, method)()
-    fall_back_to_ascii(stream)
-    assert stream.errors == "strict"
-
-
-def test_strict_stream_still_rejects_other_characters():
-    stream = io.TextIOWrapper(io.BytesIO(), "ascii")
-    fall_back_to_ascii(stream)
-    with pytest.raises(UnicodeEncodeError):
-        stream.write("−1 节")
+@pytest.mark.long
+def test_import_leaves_the_standard_streams_alone():
+    program = r"import sys, k8slab; print(sys.stdout.errors, sys.stderr.errors, '\u22125')"
+    printed = python("-c", program, PYTHONIOENCODING="ascii:xmlcharrefreplace")
+    assert printed.split() == ["xmlcharrefreplace", "backslashreplace", "&#8722;5"]
 
 
 @pytest.mark.parametrize(

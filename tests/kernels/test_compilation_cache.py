@@ -58,7 +58,6 @@ def package(tmp_path: Path) -> Path:
         "_compat.toml",
         "_lazy.py",
         "_public.py",
-        "_symbols.py",
         "kernels/__init__.py",
         "kernels/__init__.pyi",
     ):

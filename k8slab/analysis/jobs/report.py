@@ -10,6 +10,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab._collector import infrequent_gc
+from k8slab._typography import typeset
 from k8slab.analysis import style
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.jobs import job_plots
@@ -59,7 +60,8 @@ class ReplayPlots(TrialPlots):
         rows = np.arange(len(trace_summary))
         ax.scatter(trace_summary[metric], rows - 0.28, s=22, marker="D", color=style.COLORS[1], linewidths=0)
         doubts = self._result.doubts(metric)
-        ax.set_yticks(rows, [f"{queue} {MARK}" if queue in doubts else queue for queue in trace_summary["queue"]])
+        labels = [f"{queue} {typeset(MARK)}" if queue in doubts else queue for queue in trace_summary["queue"]]
+        ax.set_yticks(rows, labels)
         samples = counted(len(self._result.trials.seeds), "sample")
         return f"95 % intervals from {samples} (gray). Diamonds: {OWN}." + (f" {MARK} Unreliable." if doubts else "")
 

@@ -15,7 +15,7 @@ from k8slab.analysis.trials.text import NumberFormat, table
 if TYPE_CHECKING:
     from k8slab.experiments.jobs.comparison import QueueComparison
 
-MARK: Final = "†"
+MARK: Final = "(*)"
 OWN: Final = "trace itself"
 
 

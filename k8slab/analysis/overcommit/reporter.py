@@ -62,7 +62,7 @@ def summary(values: Mapping[Any, float], bound: str = "") -> str:
         return ""
     text = ""
     if throttled := values["cpu_throttled_percent"]:
-        share = bound + format_metric(throttled, "percent") if throttled >= 0.05 else "less than 0.1\u00a0%"
+        share = bound + format_metric(throttled, "percent") if throttled >= 0.05 else "less than 0.1 %"
         text += f" Throttling withheld {share} of the CPU that pods wanted."
     if kills := int(values["oom_kills"]):
         text += f" Containers were OOM-killed {bound}{counted(kills, 'time')}."

@@ -66,7 +66,7 @@ def format_metric(value: float, unit: str) -> str:
         text = f"{value:z,.{decimals}f}"
     else:
         text = f"{value:,.0f}" if abs(value) >= 1000 else f"{value:z,.4g}"
-    return f"{text}\u00a0{unit_symbol(unit)}".rstrip()
+    return f"{text} {unit_symbol(unit)}".rstrip()
 
 
 def possible_range(metric: str) -> tuple[float, float]:

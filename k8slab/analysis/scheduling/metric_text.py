@@ -54,10 +54,10 @@ def number(metric: str, value: float, signed: bool = False) -> str:
     """Format a value of a metric. Mean counts keep one decimal, so that one unschedulable pod stays visible.
 
     >>> number("placed", 8051.3), number("nodes_used", 12.0), number("gpu_allocated_percent", -1.234, signed=True)
-    ('8,051.3', '12', '−1.23')
+    ('8,051.3', '12', '-1.23')
     """
     text = f"{value:{'+' if signed and value else ''},.{1 if metric in _COUNTS else 2}f}"
-    return text.removesuffix(".0").replace("-", "−")
+    return text.removesuffix(".0")
 
 
 def interval_text(row: Any, signed: bool = False) -> str:

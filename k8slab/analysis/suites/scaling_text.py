@@ -125,7 +125,7 @@ def methods(result: SuiteBacktest) -> str:
     )
     tested = (
         "An autoscaler that drew random numbers won or lost only if the difference was significant in a sign-flip test "
-        "over the seeds (p ≤ 0.05, for a loss after Bonferroni's correction)."
+        "over the seeds (p <= 0.05, for a loss after Bonferroni's correction)."
     )
     return paragraph(
         f"We ran {joined(result.policies)} on {text.suite_text(result)} ({text.inputs_text(result)}) with "

@@ -21,8 +21,9 @@ _FAILED_RUNS: Final = (
     "A run that left out more pods or jobs than another policy, or had no finite value, counted as the worst."
 )
 _TESTED: Final = (
-    "It won or lost if the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave p ≤ 0.05, "
-    "for a loss after Bonferroni's correction for the number of other policies. There was no correction across inputs."
+    "It won or lost if the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave "
+    "p <= 0.05, for a loss after Bonferroni's correction for the number of other policies. There was no correction "
+    "across inputs."
 )
 _UNTESTED: Final = "Differences that the seed does not affect were not tested, and won or lost whatever their size."
 _PARTS: Final = {"report": "the reporting part of ", "tune": "the tuning part of ", "all": "both parts of "}
@@ -46,7 +47,7 @@ def number(value: float, *, signed: bool = False) -> str:
         return "failed" if not signed or value < 0 else "others failed"
     # A value that rounds to zero has no sign. The format option z drops the minus of a negative zero.
     sign = "+" if signed and round(value, 2) else ""
-    return f"{value:{sign}z,.2f}".replace("-", "−")
+    return f"{value:{sign}z,.2f}"
 
 
 def ratio_text(ratio: float) -> str:
@@ -274,7 +275,7 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
         if manifest["suite"]["generated"]
         else "For each seed, all policies had the same input in the same order.",
         f"The metric was {result.heading(result.metric)}. We report its interquartile mean over all runs (Agarwal et "
-        "al., NeurIPS 2021), and performance profiles of each input's mean (Dolan and Moré, Mathematical Programming "
+        "al., NeurIPS 2021), and performance profiles of each input's mean (Dolan and More, Mathematical Programming "
         "91, 2002).",
         interval if has_intervals else "With so few seeds, the interquartile mean has no confidence interval.",
         "We also report the geometric mean, over the inputs, of the factor by which a policy's mean was worse than the "

@@ -162,7 +162,7 @@ def _change_text(result: Counterfactual, metric: str) -> str:
     texts = [format_metric(mean, result._unit_of(metric)) if math.isfinite(mean) else "none" for mean in means]
     # The unit's usual decimals can hide the change, or distort it.
     if texts[0] == texts[1] or (result._unit_of(metric) == "percent" and (means.abs() < 1).all()):
-        texts = [f"{mean:.4g}\u00a0{unit_symbol(result._unit_of(metric))}".rstrip() for mean in means]
+        texts = [f"{mean:.4g} {unit_symbol(result._unit_of(metric))}".rstrip() for mean in means]
     is_limit = trials.omissions(metric).bounded
     texts = [f"at least {text}" if bounded else text for text, bounded in zip(texts, is_limit, strict=True)]
     marks = omission_marks(trials, metric)

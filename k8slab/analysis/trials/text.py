@@ -135,7 +135,7 @@ class NumberFormat:
         if not math.isfinite(value):
             return "n/a"
         sign = "+" if signed and value else ""
-        return f"{value:{sign}z,.{self._decimals}f}".replace("-", "−")
+        return f"{value:{sign}z,.{self._decimals}f}"
 
     def interval(self, row: Any, *, signed: bool = False) -> str:
         """Return the confidence interval of a row; empty if it has no width."""

@@ -80,7 +80,7 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
     if is_resampled:
         print()
         print_table(narrow_table(comparison, with_total_wait(_INTERVAL_METRICS, comparison.frame)))
-        legend = "95 % confidence intervals are in parentheses, and † marks unreliable ones."
+        legend = "95 % confidence intervals are in parentheses, and (*) marks unreliable ones."
         Console().print(plain(f"{legend} The report has paired differences."))
 
 

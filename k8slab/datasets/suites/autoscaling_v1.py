@@ -114,7 +114,7 @@ SUITE: Final = LoadSuite(
     tuned_target=85,
     agreement=(
         "The suite's ranking of six autoscalers agrees poorly with their ranking on three public traces "
-        "(Kendall's tau of 0.20). The traces also differ among themselves (−0.20 to 0.73), so confirm the result on "
+        "(Kendall's tau of 0.20). The traces also differ among themselves (-0.20 to 0.73), so confirm the result on "
         "your own loads."
     ),
 )

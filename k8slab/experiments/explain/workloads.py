@@ -169,9 +169,9 @@ def _formula(diagnosis: Diagnosis, row: dict[Any, Any], target: float) -> str:
     counts = {"replica": row["replicas"], "ready pod": int(ready["ready"].tail(1).sum())}
     for noun, count in counts.items():
         if math.ceil(used / target * count) == proposed:
-            return f"The proposal is ceil({counted(count, noun)} × {used:g} / {target:g}) = {proposed:,}."
+            return f"The proposal is ceil({counted(count, noun)} x {used:g} / {target:g}) = {proposed:,}."
     return (
-        f"The proposal was {proposed:,}, and not ceil({row['replicas']:,} × {used:g} / {target:g}). The HPA ignores "
+        f"The proposal was {proposed:,}, and not ceil({row['replicas']:,} x {used:g} / {target:g}). The HPA ignores "
         "ratios within its tolerance and discounts unready or unmeasured pods; the run does not record which applied."
     )
 

@@ -364,7 +364,7 @@ class QueueComparison(TrialResult):
         Returns
         -------
         DataFrame
-            With `resample`, further columns give the trace's own results, and explain a † after an unreliable interval.
+            With `resample`, further columns give the trace's own results, and explain the mark (*) of an interval.
         """
         return wide_table(self, self._selected(metrics))
 

@@ -242,7 +242,7 @@ def _scalar_text(value: Any, name: str, annotation: str) -> str:
     if name.endswith("_milli"):
         return format_cpu(value) if "cpu" in name else _number_text(value / 1000)
     if name.endswith("_percent"):
-        return f"{_number_text(value)}\u00a0%"
+        return f"{_number_text(value)} %"
     return _number_text(value)
 
 

@@ -59,7 +59,7 @@ def test_example_is_short_and_matches_a_calculation_by_hand(slack):
     assert run.frames.slack["node"].tolist() == ["a", "b"]
     assert run.frames.slack["core_hours"].tolist() == pytest.approx([2, 0])
     assert run.metrics["slack_cost"] == (pytest.approx(0.086), "EUR")
-    assert run.table("slack_cost").to_numpy().tolist() == [["slack cost", "0.086\u00a0EUR"]]
+    assert run.table("slack_cost").to_numpy().tolist() == [["slack cost", "0.086 EUR"]]
     assert "0.086\u00a0EUR" in run._repr_html_()
     assert run.manifest()["reporters"] == ["Slack(price_per_core_hour=0.043)"]
     assert run.summary().iloc[:-2].equals(run_with(usage=USAGE).summary())

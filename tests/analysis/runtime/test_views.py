@@ -36,7 +36,7 @@ def test_run_on_a_pool_of_gpus_reports_its_gpus_and_its_queue(tmp_path, monkeypa
     simulation = Simulation(*load_trace(tmp_path / "t.csv").pool(gpus=4), queue="sjf", load_factor=2)
     simulation.run("completion").save(tmp_path / "run")
     run = k8slab.load(tmp_path / "run")
-    assert "requested 100.0\xa0% of the allocatable GPU" in run.answer()
+    assert "requested 100.0 % of the allocatable GPU" in run.answer()
     assert "the queue policy sjf, a load factor of 2 and seed 0" in run.methods()
     page = run.to_html(tmp_path / "report.html").read_text(encoding="utf-8")
     assert "No node was ready" not in page

@@ -716,7 +716,7 @@ def test_frame_and_html_show_sub_queue_and_reason():
     assert frame["rejected_by"].tolist() == ["", "NodeResourcesFit", "SchedulingGates"]
     html = queue._repr_html_()
     assert "default/&lt;b&gt;" in html
-    assert "2.5 s" in html
+    assert "2.5\u00a0s" in html
     assert repr(queue) == "<SchedulingQueue: 1 active, 1 unschedulable, 1 gated>"
     for number in range(40):
         queue.add(PodInfo(str(number)))

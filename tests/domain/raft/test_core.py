@@ -59,6 +59,7 @@ class Network:
 
     def deliver(self, lost=lambda message: False) -> None:
         while self.messages:
+            assert len(self.transcript) < 10_000, "the members never stop sending"
             message = self.messages.pop(0)
             fate = " (lost)" if lost(message) else ""
             self.transcript.append(format_message(message) + fate)

@@ -109,7 +109,7 @@ def test_workload_shows_the_arithmetic_of_its_hpa():
     web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(cpu=3))
     run = k8slab.Simulation(nodes(2), web, autoscalers=[sim.HorizontalAutoscaler("web", 1, 3)]).run("10m")
     text = run.explain("web").text
-    assert "ceil(2 replicas × 150 / 80) = 4" in text
+    assert "ceil(2 replicas x 150 / 80) = 4" in text
     assert "set to 3 by maxReplicas" in text
 
 

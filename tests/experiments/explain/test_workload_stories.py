@@ -35,7 +35,7 @@ def test_whole_run_shows_the_decision_with_the_most_replicas(scaled):
     assert explanation.answer.endswith("its autoscaler scaled it from 2 to 3 replicas.")
     assert explanation.details[0] == (
         "The metric cpu was at 150 % of requests, and the target is 80 % of requests. "
-        "The proposal is ceil(2 replicas × 150 / 80) = 4. "
+        "The proposal is ceil(2 replicas x 150 / 80) = 4. "
         "The result was set to 3 by maxReplicas (TooManyReplicas). The range is 1 to 3 replicas."
     )
     # The samples are 15 s apart, from 22 s on.
@@ -79,11 +79,11 @@ def test_arithmetic_of_a_decision(scaled, rescale, changes, expected):
 
 
 def test_formula_falls_back_on_the_pods_that_were_ready_before_the_decision(scaled, rescale):
-    assert _formula(scaled.diagnosis, rescale | {"replicas": 9}, 80).endswith("ceil(2 ready pods × 150 / 80) = 4.")
-    assert _formula(scaled.diagnosis, rescale | {"proposed": 6}, 50).endswith("ceil(2 replicas × 150 / 50) = 6.")
+    assert _formula(scaled.diagnosis, rescale | {"replicas": 9}, 80).endswith("ceil(2 ready pods x 150 / 80) = 4.")
+    assert _formula(scaled.diagnosis, rescale | {"proposed": 6}, 50).endswith("ceil(2 replicas x 150 / 50) = 6.")
     other = rescale | {"workload": "other", "proposed": 2}
-    assert _formula(scaled.diagnosis, other, 80).endswith("ceil(1 ready pod × 150 / 80) = 2.")
-    assert _formula(scaled.diagnosis, rescale | {"proposed": 2}, 80).startswith("The proposal was 2, and not ceil(2 ×")
+    assert _formula(scaled.diagnosis, other, 80).endswith("ceil(1 ready pod x 150 / 80) = 2.")
+    assert _formula(scaled.diagnosis, rescale | {"proposed": 2}, 80).startswith("The proposal was 2, and not ceil(2 x")
 
 
 def test_sample_without_a_value():

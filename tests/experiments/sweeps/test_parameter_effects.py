@@ -33,7 +33,7 @@ def test_effect_that_reverses_is_given_in_place_of_its_average():
     result = swept(lambda a, b, c: a * (10 - 18 * c) + b, noise=0)
     row = result.effects().set_index("parameter").loc["a"]
     assert row[["effect", "depends_on", "strongest", "weakest", "verdict"]].tolist() == [1, "c", 10, -8, "exact"]
-    assert "by 10 with c=0, but this depends on c: −8 with c=1." in result.text
+    assert "by 10 with c=0, but this depends on c: -8 with c=1." in result.text
 
 
 @pytest.mark.long

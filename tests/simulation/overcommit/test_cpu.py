@@ -22,7 +22,7 @@ def test_cpu_is_shared_by_requests_and_capped_by_limits():
     assert usage["cpu_used_milli"].tolist() == pytest.approx([4000 / 7, 16000 / 7, 8000 / 7])
     assert run.node_usage()["cpu_used_percent"].item() == pytest.approx(100)
     assert run.metrics["cpu_throttled_percent"][0] == pytest.approx(50)
-    assert run.answer().startswith("Throttling withheld 50.0\u00a0%")
+    assert run.answer().startswith("Throttling withheld 50.0 %")
     assert run.metrics["cpu_used_mean"][0] == pytest.approx(100, abs=0.05)
     alone = k8slab.Simulation(nodes(), parts[0], usage="workloads").run(100)
     assert alone.metrics["cpu_used_mean"][0] == alone.node_usage()["cpu_used_percent"].item() == pytest.approx(25)
