@@ -7,7 +7,7 @@ on which the claim rests. Variants are given by their numbers in `Trials`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
@@ -19,17 +19,25 @@ from k8slab.domain.directions import HIGHER, LOWER, as_cost, direction_of
 from k8slab.units import joined, shortened
 
 if TYPE_CHECKING:
+    import pandas as pd
+
     from k8slab.experiments.trials import Trials
 
-OVERFILLED: Final = "nodes_over_capacity"
+EVICTED: Final = "running_pods_evicted"
+OCCUPIED: Final = "occupied_capacity_percent"
+OVERFILLED: Final = "nodes_overfilled_by_policy"
 UNREQUESTED_LOAD: Final = "unrequested_load_percent"
 UNSTARTED_WAIT: Final = "unstarted_wait_max"
+# A run has these metrics only if they apply to it. In a table of several runs, they are 0 for the others.
+ZERO_IF_ABSENT: Final = (EVICTED, OVERFILLED, UNREQUESTED_LOAD, UNSTARTED_WAIT)
+ADDED_METRICS: Final = (OCCUPIED, *ZERO_IF_ABSENT)
+NODE_COUNTS: Final = ("nodes_used", "workload_nodes")
 
 # One entry per kind of work, with the wording for each metric. The first metric that differs measures the kind.
 _KINDS: Final = (
-    {"placed": "places {amount} fewer pod{s}", "pods_never_placed": "leaves {amount} more pod{s} unscheduled"},
+    {"placed": "leaves {amount} more pod{s} unplaced", "pods_never_placed": "leaves {amount} more pod{s} unscheduled"},
     {"pods_refused": "has {amount} more admission rejection{s}"},
-    dict.fromkeys(("pods_evicted", "evictions", "memory_evictions"), "evicts {amount} more running pod{s}"),
+    dict.fromkeys((EVICTED, "pods_evicted", "evictions", "memory_evictions"), "evicts {amount} more running pod{s}"),
     {"job_preemptions": "preempts jobs {amount} more time{s}"},
     {"jobs_unfinished": "leaves {amount} more job{s} unfinished", "failed_jobs": "has {amount} more failed job{s}"},
     {UNSTARTED_WAIT: "never starts a job that has waited {amount}"},
@@ -41,6 +49,7 @@ _KINDS: Final = (
     {UNREQUESTED_LOAD: "requests no CPU for a further {amount} % of the load (which the overload leaves out)"},
 )
 _WORDING: Final = {metric: wording for kind in _KINDS for metric, wording in kind.items()}
+_WORDING[OCCUPIED] = "occupies a further {amount} % of the cluster's capacity"
 # A smaller difference is a rounding error.
 _TOLERANCE: Final = 1e-6
 _MAX_NAMES: Final = 3
@@ -54,25 +63,44 @@ class Loss(NamedTuple):
     reference: int
 
 
+def with_added_last(runs: pd.DataFrame, custom: Container[str] = ()) -> pd.DataFrame:
+    """Complete the `ADDED_METRICS` of a table of runs, and put them after the columns of earlier releases."""
+    added = {}
+    for metric in ADDED_METRICS:
+        name = DISPLACED + metric if metric in custom else metric
+        if name in runs:
+            values = runs[name].fillna(0) if metric in ZERO_IF_ABSENT else runs[name]
+            added[name] = values.astype(np.int64) if metric in (EVICTED, OVERFILLED) else values
+    return runs.drop(columns=list(added)).assign(**added)
+
+
+def with_dropped_work(trials: Trials, metrics: Iterable[str]) -> list[str]:
+    """Return the metrics of a default table, with the capacity beside a count of nodes, and `dropped_work_columns`."""
+    shown = [name for metric in metrics for name in (metric, *_capacity(trials, [metric]))]
+    return list(dict.fromkeys([*shown, *dropped_work_columns(trials)]))
+
+
 def dropped_work_columns(trials: Trials) -> list[str]:
     """Return the metrics that a default table must have: one for each kind of work in which the variants differ."""
     overfilled = [_built_in(trials, OVERFILLED)] if impossible(trials).any() else []
-    return [*_differing(trials), *overfilled]
+    # These two say what the overload and the waits leave out, which matters even if the variants agree.
+    left_out = [name for name in (UNREQUESTED_LOAD, UNSTARTED_WAIT) if name in trials.metrics]
+    return list(dict.fromkeys([*_differing(trials), *left_out, *overfilled]))
 
 
-def losses(trials: Trials, variant: int, baselines: Ints | int) -> list[Loss]:
+def losses(trials: Trials, variant: int, baselines: Ints | int, metrics: Sequence[str] = ()) -> list[Loss]:
     """Return what a variant gave up. `baselines` is one number, or the number of each variant's baseline.
 
     The baseline itself is measured against the best of the variants that are compared with it. Otherwise a design could
-    hide its losses by coming first.
+    hide its losses by coming first. If the `metrics` of the claim count nodes, occupying more capacity is a loss too.
     """
     baseline_of = np.broadcast_to(baselines, len(trials.keys))
     references = baseline_of[[variant]]
     if baseline_of[variant] == variant or impossible(trials)[baseline_of[variant]]:
         references = np.flatnonzero((baseline_of == baseline_of[variant]) & ~excluded(trials))
     found = []
-    for metric in _differing(trials):
-        costs = as_cost(trials.used_values(metric), direction_of(metric.removeprefix(DISPLACED)))
+    for metric in (*_differing(trials), *_capacity(trials, metrics)):
+        costs = _undone(trials, metric)
         amounts = np.nan_to_num(_means(costs[variant] - costs[references]))
         if amounts.max(initial=0) > _TOLERANCE:
             found.append(Loss(metric, float(amounts.max()), int(references[amounts.argmax()])))
@@ -80,17 +108,27 @@ def losses(trials: Trials, variant: int, baselines: Ints | int) -> list[Loss]:
 
 
 def dropped_work_text(
-    trials: Trials, variants: Iterable[int], baselines: Ints | int, describe: Callable[[int], str]
+    trials: Trials,
+    variants: Iterable[int],
+    baselines: Ints | int,
+    describe: Callable[[int], str],
+    metrics: Sequence[str] = (),
 ) -> str:
     """Say what each of the favored `variants` gave up; empty if nothing. `describe` gives the name of a variant."""
     sentences = []
     for variant in dict.fromkeys(variants):
         by_reference: dict[int, list[str]] = {}
-        for loss in losses(trials, variant, baselines):
+        for loss in losses(trials, variant, baselines, metrics):
             by_reference.setdefault(loss.reference, []).append(_clause(trials, variant, loss))
         for reference, clauses in by_reference.items():
             sentences.append(f"Against {describe(reference)}, {describe(variant)} {joined(clauses)}.")
     return " ".join(sentences)
+
+
+def catch_text(trials: Trials, metrics: Sequence[str], baselines: Ints | int, describe: Callable[[int], str]) -> str:
+    """Return what must follow a text that gives the best variant of each metric; empty if there is nothing."""
+    dropped = dropped_work_text(trials, favored(trials, metrics), baselines, describe, metrics)
+    return f"{dropped} {impossible_text(trials, describe)}".strip()
 
 
 def favored(trials: Trials, metrics: Iterable[str]) -> list[int]:
@@ -144,12 +182,27 @@ def _built_in(trials: Trials, metric: str) -> str:
     return DISPLACED + metric if DISPLACED + metric in trials.metrics else metric
 
 
+def _capacity(trials: Trials, metrics: Sequence[str]) -> list[str]:
+    """Return the column of the occupied capacity, if one of the metrics counts nodes of unequal size."""
+    column = _built_in(trials, OCCUPIED)
+    return [column] if column in trials.metrics and set(metrics) & set(NODE_COUNTS) else []
+
+
 def _differing(trials: Trials) -> list[str]:
     metrics = []
     for kind in _KINDS:
         columns = [_built_in(trials, name) for name in kind if name in trials.metrics]
-        metrics += [name for name in columns if _differ(_means(trials.used_values(name)))][:1]
+        metrics += [name for name in columns if _differ(_means(_undone(trials, name)))][:1]
     return metrics
+
+
+def _undone(trials: Trials, metric: str) -> Floats:
+    """Return float64[variants, seeds]: the work that was not done, apart from an amount that all variants share."""
+    values = trials.used_values(metric)
+    if metric != "placed":
+        return values
+    # The variants of a sweep can have different workloads.
+    return trials.used_values("pods") - values if "pods" in trials.metrics else -values
 
 
 def _means(values: Floats) -> Floats:

@@ -18,7 +18,7 @@ DIRECTIONS: Final = {
     "compare": {
         **dict.fromkeys(("placed", "placed_percent", "*_allocated_percent", "idle_node_capacity_percent"), HIGHER),
         **dict.fromkeys(("nodes_used", "workload_nodes", "stranded_*_percent", "imbalance_percent"), LOWER),
-        **dict.fromkeys(("occupied_capacity_percent", "pods_evicted", "nodes_over_capacity"), LOWER),
+        **dict.fromkeys(("occupied_capacity_percent", "running_pods_evicted", "nodes_overfilled_by_policy"), LOWER),
     },
     "replay": {
         **{f"{name}_{statistic}": LOWER for name in ("wait", "jct", "bounded_slowdown") for statistic in _STATISTICS},
@@ -48,7 +48,7 @@ DIRECTIONS: Final = {
             "spot_work_lost", "oom_kills", "memory_evictions", "cpu_throttled_percent", "jobs_too_large",
             "quota_wait_mean", "node_wait_mean", "jobs_without_quota", "kueue_preemptions", "energy", "carbon",
             "traffic_between_*", "traffic_cost", "commit_latency_*", "leader_losses", "leaderless", "violations",
-            "without_leader_max_ms", "write_latency_median_ms", "leaders_elected", "messages",
+            "without_leader_max_ms", "write_latency_median_ms", "leaders_elected", "messages", "pods_evicted",
         ), LOWER),
         "*elasticity_jitter": ZERO,
     },

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any
 from k8slab._aliases import FrameResult, TextFromAnswer
 from k8slab._html import without_math
 from k8slab.analysis.cautions import with_cautions
-from k8slab.analysis.dropped_work import dropped_work_columns
+from k8slab.analysis.dropped_work import (
+    with_dropped_work,
+)
 from k8slab.analysis.latex import TextTable, latex_table
 from k8slab.files.output import OutputFolder, write_text
 
@@ -56,8 +58,7 @@ class TrialResult(FrameResult, TextFromAnswer):
 
     def _table_metrics(self, count: int | None = None) -> list[str]:
         """Return the first `count` of `main_metrics`, the other `leading_metrics`, and any dropped work."""
-        dropped = dropped_work_columns(self.trials)
-        return list(dict.fromkeys([*self.main_metrics[:count], *self.leading_metrics, *dropped]))
+        return with_dropped_work(self.trials, [*self.main_metrics[:count], *self.leading_metrics])
 
     def _plot_metrics(self) -> list[str]:
         """Return `leading_metrics`, and then the other `main_metrics`."""

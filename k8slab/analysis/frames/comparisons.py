@@ -52,6 +52,17 @@ _PLACEMENT_METRICS: Final = (
         "standard deviation over the nodes of each node's highest resource utilization, in percentage points",
     ),
 )
+_ADDED_PLACEMENT_METRICS: Final = (
+    Column(
+        "occupied_capacity_percent",
+        "float64",
+        "percent",
+        "share of the most requested resource that is on nodes with pods, not counting DaemonSet and static pods",
+        optional=True,
+    ),
+    Column("running_pods_evicted", "int64", "count", "pods that ran at the start and were preempted", optional=True),
+    Column("nodes_overfilled_by_policy", "int64", "count", "nodes whose requests exceeded capacity", optional=True),
+)
 
 COMPARING: Final[dict[str, tuple[Column, ...]]] = {
     # weight_flips(): one row per score plugin and factor.
@@ -76,6 +87,7 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         SEED,
         *_PLACEMENT_METRICS,
         Column("path", "string", "", "placement engine that was used: tree, scan or stepwise"),
+        *_ADDED_PLACEMENT_METRICS,
     ),
     # WhatIf.frame: one row per variant.
     "what_if": (
@@ -86,6 +98,7 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("path", "string", "", "placement engine that was used: tree, scan or stepwise"),
         Column("moved", "int64", "count", "pods whose final node differs from that in the first variant"),
         Column("evicted", "int64", "count", "number of preemptions by higher-priority pods"),
+        *_ADDED_PLACEMENT_METRICS,
     ),
     # Comparison.timings: one row per policy and seed. Separate from Comparison.frame, which is deterministic.
     "comparison.timings": (

@@ -105,6 +105,7 @@ _UTILIZATION: Final = (
         "nodes",
         "The number of nodes that hold a pod, apart from those of DaemonSets, averaged over time",
     ),
+    _count("nodes_overfilled_by_policy", "overfilled nodes", "Nodes with requests above capacity. Omitted if 0."),
 )
 
 _INCIDENTS: Final = (
@@ -150,6 +151,12 @@ _WORKLOADS: Final = (
         "CPU demand above requests after the first start",
         "percent",
         "The same for `overload_percent`",
+    ),
+    MetricDefinition(
+        "unrequested_load_percent",
+        "load without CPU requests",
+        "percent",
+        "The demand that `overload_percent` leaves out. Omitted if 0.",
     ),
     _count("rollouts_complete", "rollouts complete", "Rollouts that finished. Only with updates."),
     _count("rollouts_stuck", "rollouts stuck", "Rollouts that stopped making progress. Only with updates."),
@@ -258,6 +265,7 @@ _JOBS: Final = (
         MetricDefinition("wait", "first-start wait", "s", "First start minus submit time, of the jobs that started"),
         _JOB_STATISTICS,
     ),
+    MetricDefinition("unstarted_wait_max", "longest wait of jobs never started", "s", "Only in replays with such jobs"),
     MetricDefinition(
         "total_wait_mean", "mean total wait", "s", "All the time without nodes, over the jobs that started"
     ),
@@ -281,7 +289,7 @@ _JOBS: Final = (
         "jain_slowdown",
         "Jain's index of tenant slowdowns",
         "index",
-        "1 if all tenants have the same mean bounded slowdown",
+        "1 if all tenants have the same mean bounded slowdown. NaN if one completed no job.",
     ),
     MetricDefinition(
         "jain_share",
@@ -587,7 +595,7 @@ def _family_of(name: str) -> str:
 _ADDED_TO_BACKTESTS: Final = (
     "detection_delay_mean", "undetected_outages", "recoveries_completed", "recovery_max", "recovery_max_low",
     "wait_max", "wait_p95", "jct_max", "jct_p95", "pending_max", "makespan", "commit_latency_p99",
-    "memory_requested_mean", "running_mean", "nodes_occupied_mean",
+    "memory_requested_mean", "running_mean", "nodes_occupied_mean", "unrequested_load_percent",
 )  # fmt: skip
 # The outcomes that a backtest copies from its runs, apart from those for which it has its own columns.
 BACKTEST_OUTCOMES: Final = tuple(

@@ -243,7 +243,10 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     metrics["makespan"] = (float(completed["end_s"].max() - jobs["submit_s"].min()), "s")
     window_ns = busy_window(outcomes, warmup_ns)
     metrics |= utilization_metrics(outcomes, window_ns)
-    slowdowns = completed.groupby("tenant")["bounded_slowdown"].mean().to_numpy()
+    # A tenant without a completed job has no slowdown, which makes the index NaN. Jobs that no queue could complete
+    # do not count.
+    can_complete = (jobs["status"] == "completed") | ((jobs["status"] != "too_large") & np.isfinite(jobs["duration_s"]))
+    slowdowns = jobs["bounded_slowdown"][can_complete].groupby(jobs["tenant"][can_complete]).mean().to_numpy()
     shares = tenant_shares(outcomes, bin_edges(window_ns, _SHARE_BINS)).mean(axis=1)
     present = set(jobs["tenant"])
     weighted = [

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab.analysis import style
-from k8slab.analysis.node_autoscaling.backtest_text import drawbacks, elasticity_reporters
+from k8slab.analysis.node_autoscaling.backtest_text import default_x, drawbacks, elasticity_reporters
 from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.plot_namespace import bind
@@ -44,7 +44,7 @@ def render(result: Backtest) -> str:
         ("wait time SLO", format_duration(result.slo_ns)),
     ]
     # Without a drawback, there is no trade-off to show.
-    lead = _embedded_pareto(result, _default_x(result)) if drawbacks(result) else means_figures(result, metrics[:1])[0]
+    lead = _embedded_pareto(result, default_x(result)) if drawbacks(result) else means_figures(result, metrics[:1])[0]
     sections = [means_section(result, metrics)]
     of_reporters = [name for name in manifest.get("custom_units", ()) if result.frame[name].nunique() > 1]
     if of_reporters:
@@ -52,11 +52,6 @@ def render(result: Backtest) -> str:
         sections.append(section("Metrics of reporters", figures=figures))
     sections += folded(differences_sections(result, metrics))
     return page(result, f"Backtest of {joined(result.names)}", lead, facts, sections, manifest.get("notices", ()))
-
-
-def _default_x(result: Backtest) -> str:
-    """Return the first outcome that moved, apart from the cost. Without one, return the wait."""
-    return next((effect.metric for effect in drawbacks(result)), "pending_p95")
 
 
 def _embedded_pareto(result: Backtest, x: str) -> dict[str, str]:
@@ -94,7 +89,7 @@ def pareto(result: Backtest, x: str | None = None, y: str = "cost", ax: Axes | N
     UnknownName
         If a metric is unknown.
     """
-    x = x or _default_x(result)
+    x = x or default_x(result)
     front = result.pareto(x, y)
     x, y = (result.cost_metric if metric == "cost" else metric for metric in (x, y))
     ax = style.new_axes(ax, 7.6, 4.6)

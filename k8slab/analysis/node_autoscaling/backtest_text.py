@@ -8,6 +8,10 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.dropped_work import (
+    dropped_work_text,
+    favored,
+)
 from k8slab.analysis.methods import paragraph
 from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
@@ -61,7 +65,11 @@ def answer(result: Backtest) -> str:
             for sentence in omission_sentences(result.trials, metric, describe, metric_label(metric))
         ]
         caveats = _caveats(result, cheapest[0], shown) if cheapest else []
-        return paragraph(*lead, *caveats, *omissions, _seed_note(result, [*shown, *costs]))
+        # The text names every variant that has the lowest cost, unless all have.
+        winners = [*map(result.names.index, cheapest)] if len(cheapest) < len(cost) else []
+        winners += favored(result.trials, [effect.metric for effect in shown])
+        dropped = dropped_work_text(result.trials, winners, 0, describe)
+        return paragraph(*lead, *caveats, *omissions, _seed_note(result, [*shown, *costs]), dropped)
 
     return shortened(write, len(effects))
 
@@ -69,6 +77,11 @@ def answer(result: Backtest) -> str:
 def drawbacks(result: Backtest) -> list[Effect]:
     """Return the outcomes that moved, apart from the cost."""
     return [effect for effect in result._effects if effect.metric != result.cost_metric]
+
+
+def default_x(result: Backtest) -> str:
+    """Return the first outcome that moved, apart from the cost. Without one, return the wait."""
+    return next((effect.metric for effect in drawbacks(result)), "pending_p95")
 
 
 def elasticity_reporters(result: Backtest) -> list[str]:

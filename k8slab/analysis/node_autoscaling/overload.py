@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.dropped_work import (
+    UNREQUESTED_LOAD,
+)
 from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.domain.arrays import Floats, Ints
@@ -52,7 +55,29 @@ class OverloadReporter(Reporter):
 
     def metrics(self, run: RunRecord) -> Metrics:
         overload = overload_percent(run.world, run._serving_intervals) if run.world.usage.loads_by_owner else None
-        return {} if overload is None else {OVERLOAD: (overload, "percent")}
+        metrics = {} if overload is None else {OVERLOAD: (overload, "percent")}
+        if unrequested := _unrequested_percent(run.world):
+            metrics[UNREQUESTED_LOAD] = (unrequested, "percent")
+        return metrics
+
+
+def _best_effort(world: World) -> set[int]:
+    """Return the workloads that have a load and pods, none of which requests CPU."""
+    if not world.usage.loads_by_owner:
+        return set()
+    owners = world.state.pod_owner
+    requesting = owners[world.state.pod_request[:, world.state.schema.index(CPU)] > 0]
+    return (set(owners.tolist()) - set(requesting.tolist())) & world.usage.loads_by_owner.keys()
+
+
+def _unrequested_percent(world: World) -> float:
+    """Return the percentage of all CPU demand that `overload_percent` leaves out."""
+    best_effort = _best_effort(world)
+    if not best_effort:
+        return 0.0
+    sample = load_sampler(np.arange(0, world.clock.now(), _STEP_NS))
+    demand = {owner: float(sample(load).sum()) for owner, load in world.usage.loads_by_owner.items()}
+    return 100.0 * sum(demand[owner] for owner in best_effort) / max(sum(demand.values()), 1.0)
 
 
 def overload_percent(world: World, intervals: PodIntervals | None = None) -> float | None:
@@ -61,15 +86,8 @@ def overload_percent(world: World, intervals: PodIntervals | None = None) -> flo
     Covers the workloads that have a load, unless their pods request no CPU. Returns None if there are none.
     `intervals` replaces the times at which the pods served.
     """
-    state = world.state
-    loads = world.usage.loads_by_owner
-    if not loads:
-        return None
-    cpu = state.schema.index(CPU)
-    owners = state.pod_owner
-    # The workloads that have pods, none of which requests CPU.
-    best_effort = set(owners.tolist()) - set(owners[state.pod_request[:, cpu] > 0].tolist())
-    loads = {owner: load for owner, load in loads.items() if owner not in best_effort}
+    best_effort = _best_effort(world)
+    loads = {owner: load for owner, load in world.usage.loads_by_owner.items() if owner not in best_effort}
     if not loads:
         return None
     serving = _serving_requests(world, intervals or serving_intervals(world, ready_intervals(world)))

@@ -31,6 +31,14 @@ class NodeChanges(NamedTuple):
         """Return the sum over all nodes."""
         return StepFunction(self.at_ns, self.change)
 
+    def peaks(self, nodes: int) -> Ints:
+        """Return int64[nodes]: the highest value of each function, which starts at 0."""
+        order = self.node.argsort(kind="stable")
+        node = self.node[order]
+        peaks = np.zeros(nodes, dtype=np.int64)
+        np.maximum.at(peaks, node, _sums_since(self.change[order], node.searchsorted(node)))
+        return peaks
+
     def outside(self, *outages: Outages) -> NodeChanges:
         """Return the same functions, but with the value 0 during the outages of their nodes. These may overlap."""
         all_outages = Outages(*map(np.concatenate, zip(*outages, strict=True)))

@@ -73,6 +73,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.runtime.health_frames import HealthReporter
     from k8slab.analysis.runtime.incident_counts import DetectionReporter, IncidentReporter
     from k8slab.analysis.runtime.occupied_nodes import OccupancyReporter
+    from k8slab.analysis.runtime.overfilled_nodes import OverfillReporter
     from k8slab.analysis.runtime.recovery_frames import RecoveryReporter
     from k8slab.analysis.runtime.rollout_frames import RolloutReporter
     from k8slab.analysis.runtime.run_frames import ClusterReporter, EventReporter, PodAutoscalingReporter
@@ -100,6 +101,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         FirstStartReporter(),
         DetectionReporter(),
         OccupancyReporter(),
+        OverfillReporter(),
     )
 
 

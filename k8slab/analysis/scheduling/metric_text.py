@@ -5,6 +5,11 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.analysis.dropped_work import (
+    EVICTED,
+    OCCUPIED,
+    OVERFILLED,
+)
 from k8slab.analysis.frames import percent_column, stem_of
 from k8slab.analysis.style import resource_name
 
@@ -16,8 +21,10 @@ _LABELS: Final = {
     "placed_percent": "pods placed (%)",
     "imbalance_percent": "imbalance (pp)",
     "idle_node_capacity_percent": "capacity on idle nodes (%)",
+    OCCUPIED: "occupied capacity (%)",
+    OVERFILLED: "overfilled nodes",
 }
-_COUNTS: Final = ("placed", "nodes_used", "workload_nodes")
+_COUNTS: Final = ("placed", "nodes_used", "workload_nodes", EVICTED, OVERFILLED)
 
 
 def label_of(metric: str) -> str:

@@ -9,8 +9,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab._collector import infrequent_gc
 from k8slab.analysis import style
+from k8slab.analysis.dropped_work import (
+    with_dropped_work,
+)
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.page import template
+from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.scheduling.comparison_notes import (
     bound_note,
     gap_texts,
@@ -35,7 +39,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
 
     recipe : Python code that loads the inputs, for the example; by default it is derived from their `source`
     """
-    metrics = shown_metrics(comparison)
+    metrics = with_dropped_work(comparison.trials, shown_metrics(comparison))
     manifest = comparison.manifest()
     ranked = comparison.ranked()
     references = [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]
@@ -56,7 +60,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
         best=examples[ranked[0]],
         unschedulable=examples[ranked[0]].unschedulable(limit=_UNSCHEDULABLE_GROUPS).to_dict("records"),
         sections=figure_sections(comparison, examples),
-        differences=[_differences(comparison, reference, metrics[:2]) for reference in references],
+        differences=[_differences(comparison, reference, comparison.main_metrics[:2]) for reference in references],
         node_orders=[_node_order_row(row) for row in comparison.node_order_sensitivity().itertuples()],
         code=example_code(comparison, recipe),
         inputs=_inputs(manifest),
@@ -192,7 +196,7 @@ def _glossary(metrics: Sequence[str]) -> list[tuple[str, str]]:
     """The definitions of the shown metrics, from FRAMES."""
     labels_by_meaning: dict[str, list[str]] = {}
     for metric in metrics:
-        column = next(column for column in FRAMES["comparison.frame"] if column.matches(metric))
+        column = next(column for column in FRAMES["comparison.frame"] if column.matches(metric.removeprefix(DISPLACED)))
         labels_by_meaning.setdefault(column.meaning, []).append(label_of(metric))
     return [("; ".join(labels), style.sentence(meaning) + ".") for meaning, labels in labels_by_meaning.items()]
 

@@ -46,6 +46,7 @@ def answer(result: SuiteBacktest) -> str:
         f"On average, it uses {own.replica_hours_ratio:.2f} times the bound's replica-hours and leaves "
         f"{own.unserved_percent:.2f} % of the load unserved.",
         f"It wins {own.wins}, ties {own.ties} and loses {own.losses} against the best other autoscaler on each input.",
+        text.dropped_work_sentences(result),
         *(notice.message for notice in result.cautions if notice.message != doubt),
         result.manifest()["scaling"]["agreement"],
     )

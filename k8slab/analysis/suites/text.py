@@ -6,9 +6,16 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.analysis.dropped_work import (
+    UNSTARTED_WAIT,
+    dropped_work_text,
+    with_dropped_work,
+)
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software
+from k8slab.analysis.runtime.metric_text import metric_label
+from k8slab.analysis.scheduling.metric_text import label_of
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.domain.directions import HIGHER, LOWER, direction_of
 from k8slab.units import comment, counted, joined
@@ -18,7 +25,8 @@ if TYPE_CHECKING:
 
 _MAX_WORDS: Final = 80
 _FAILED_RUNS: Final = (
-    "A run that left out more pods or jobs than another policy, or had no finite value, counted as the worst."
+    "A run that left out more pods or jobs than another policy, overfilled a node, or had no finite value, counted as "
+    "the worst."
 )
 _TESTED: Final = (
     "It won or lost if the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave "
@@ -142,11 +150,22 @@ def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) 
         extras = []
     if not cautions:
         extras.append(worst_sentence(result))
-    cautions.insert(0, _realism_sentence(result))
+    cautions = [dropped_work_sentences(result), _realism_sentence(result), *cautions]
     for sentence in extras:
         if len(paragraph(wins, *figures, sentence, *cautions).split()) <= _MAX_WORDS:
             figures.append(sentence)
     return paragraph(wins, *figures, *cautions)
+
+
+def dropped_work_sentences(result: SuiteComparison) -> str:
+    """Say what the leaders by either aggregate gave up, and the subject if it wins on any input."""
+    rows = result.summary().set_index("policy")
+    names = [result.subject] if rows["wins"][result.subject] else []
+    names += [result.ranked()[0], str(rows["geomean_ratio"].round(9).idxmin())]
+    policies = result.policies
+    baseline = policies.index(result.manifest()["baseline"])
+    text = dropped_work_text(result.trials, map(policies.index, names), baseline, policies.__getitem__, [result.metric])
+    return text and f"Per run, {text[0].lower()}{text[1:]}"
 
 
 def _realism_sentence(result: SuiteComparison) -> str:
@@ -223,7 +242,13 @@ def summary_table(result: SuiteComparison) -> TextTable:
         for row in result.summary().itertuples()
     ]
     columns = ["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input", "geomean ratio"]
-    return TextTable(rows, columns=columns)
+    table = TextTable(rows, columns=columns)
+    label = label_of if result.manifest()["suite"]["command"] == "compare" else metric_label
+    for metric in with_dropped_work(result.trials, [result.metric])[1:]:
+        means = result.frame.groupby("policy")[metric].mean()
+        heading = label(metric) + (" (s)" if metric == UNSTARTED_WAIT else "")
+        table[heading] = [number(means[name]) for name in result.ranked()]
+    return table
 
 
 def table_note(result: SuiteComparison) -> str:
@@ -234,6 +259,7 @@ def table_note(result: SuiteComparison) -> str:
         "Wins, ties and losses are against the best other policy on each input. The worst lead is on the "
         "input where a policy is behind by the largest factor. Geomean ratio: the geometric mean of the factors "
         "behind the best policy on each input.",
+        "Further columns are means per run." if len(with_dropped_work(result.trials, [result.metric])) > 1 else "",
         "The inputs are synthetic." if _synthetic_count(result) == len(result.inputs) else "",
     )
 

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 import pandas as pd
 
 from k8slab.analysis import style
+from k8slab.analysis.dropped_work import (
+    with_dropped_work,
+)
 from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, effects_table
@@ -36,7 +39,7 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
         tested = (sweep.leading_metrics if metrics is None else []) or shown[:1]
         if tables := [effects_table(sweep, metric) for metric in tested if sweep._parameter_effects(metric)]:
             sections.append(section("Effects of the parameters", EFFECTS_METHOD, table=pd.concat(tables)))
-        sections += [means_section(sweep, shown), *differences_sections(sweep, tested)]
+        sections += [means_section(sweep, with_dropped_work(sweep.trials, shown)), *differences_sections(sweep, tested)]
         sections += folded(section(_title(sweep, metric), figures=plots) for metric, plots in figures.items() if plots)
     counts = {"combinations": sweep.trials.keys, "seeds": sweep.seeds, "runs": sweep.frame, "failed": sweep.failures}
     facts = [(name, f"{len(items):,}") for name, items in counts.items()]

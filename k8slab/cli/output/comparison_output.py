@@ -53,6 +53,7 @@ def print_summary(result: Comparison, report: Path | None) -> None:
 
 
 def _ranking(result: Comparison) -> Table:
+    from k8slab.analysis.dropped_work import with_dropped_work
     from k8slab.analysis.scheduling.comparison_notes import gap_texts
     from k8slab.analysis.scheduling.metric_text import cell_text, label_of, number, verdict_text
 
@@ -62,16 +63,21 @@ def _ranking(result: Comparison) -> Table:
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for heading in ("policy", f"{label_of(metric)}, CI", "gap", "placed", f"vs {reference}"):
         table.add_column(plain(heading), justify="right" if heading in ("gap", "placed") else "left", no_wrap=True)
+    added = [name for name in with_dropped_work(result.trials, [metric]) if name not in (metric, "placed")]
+    for name in added:
+        table.add_column(label_of(name).replace(" ", "\n", 1), justify="right", no_wrap=True)
     summary = {(row.policy, row.metric): row for row in result.summary().itertuples()}
     gaps = gap_texts(result)
     differences = {
         row.policy: f"{number(metric, row.difference, signed=True)} {verdict_text(row)}"
         for row in result.differences(reference, metric).itertuples()
     }
+    differences |= dict.fromkeys(result.impossible, "impossible")
     for name in result.ranked():
         placed = number("placed", summary[name, "placed"].mean)
-        table.add_row(plain(name), cell_text(summary[name, metric]), gaps[name], placed, differences.get(name, ""))
+        row = [cell_text(summary[name, metric]), gaps[name], placed, differences.get(name, "")]
+        table.add_row(plain(name), *row, *(number(other, summary[name, other].mean) for other in added))
     if current is not None:
         cells = number(metric, current[metric]), gaps[reference], number("placed", current["placed"])
-        table.add_row(reference, *cells, style="italic")
+        table.add_row(reference, *cells, "", *(number(other, current[other]) for other in added), style="italic")
     return table

@@ -61,6 +61,7 @@ def print_replay_json(
 
 def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resampled: bool) -> None:
     """Print the trace's credit, the metrics of each queue, Kueue's queues and the confidence intervals."""
+    from k8slab.analysis.dropped_work import with_dropped_work
     from k8slab.analysis.jobs.report import metric_table
     from k8slab.analysis.jobs.sample_tables import narrow_table
     from k8slab.analysis.jobs.shown_waits import with_total_wait
@@ -71,7 +72,8 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
     if any(comparison.frame["job_preemptions"]):
         metrics += ["job_preemptions", "overhead_mean"]
     utilization = [name for name in comparison.main_metrics if name.endswith("_utilization")]
-    print_table(metric_table(comparison, [*metrics, "deadline_misses", *utilization, "jain_slowdown"]))
+    metrics += ["deadline_misses", *utilization, "jain_slowdown"]
+    print_table(metric_table(comparison, with_dropped_work(comparison.trials, metrics)))
     by_queue = comparison.kueue_frames.get("kueue_queues")
     if by_queue is not None:
         for table in filter(len, queue_tables(by_queue)):

@@ -181,7 +181,9 @@ class JobQueueEnv(SimulatedEnvironment):
     priority and submit time, so without gangs it can differ from a simulation, and the environment warns.
 
     A job that no action can start has no wait. If that is known only at the end, the last step refunds the job's wait.
-    A job that could start but still waits counts until the end. A duration in `until` truncates the episode, and so
+    A job that could start but still waits counts until the end. In a run to completion, it counts at least until the
+    last submission plus the run times of all jobs, so that leaving it unstarted gains nothing.
+    A duration in `until` truncates the episode, and so
     does the time limit of a run with faults or autoscalers.
 
     An episode is a simulation in a thread, which ends with the episode or on `reset` or `close`. A copy or pickle of
@@ -302,8 +304,11 @@ class JobQueueEnv(SimulatedEnvironment):
         at_ns = at_ns[event_type == BOUND_EVENT]
         np.minimum.at(self._start_ns, jobs[jobs >= 0], at_ns[jobs >= 0])
 
-        # A job waits from its submission until its start, or until now.
-        waits_ns = np.maximum(np.minimum(self._start_ns, now_ns) - table.submit_ns[: table.count], 0)
+        # A job waits from its submission until its start, or until now. Ending the episode early saves no wait.
+        serial_end_ns = self._serial_end_ns() if self._has_abandoned_jobs() else 0
+        waits_ns = np.maximum(
+            np.minimum(self._start_ns, max(now_ns, serial_end_ns)) - table.submit_ns[: table.count], 0
+        )
         waits_ns[self._jobs_that_cannot_start(scheduler)] = 0
         # A reset has no reward, so the first step includes the waits before the first decision.
         total_s = 0.0 if self._is_reset else float(waits_ns.sum(dtype=np.float64)) / SECOND_NS
@@ -316,12 +321,27 @@ class JobQueueEnv(SimulatedEnvironment):
         info = {"time_s": now_ns / SECOND_NS, "waited_s": waited_s, "waiting": len(scheduler.parts.tracker.waiting)}
         return observation, observation["action_mask"] > 0, -waited_s / 3600, info
 
+    def _has_abandoned_jobs(self) -> bool:
+        """Return whether a run to completion has ended although a job with a finite run time waits for its start."""
+        if self._run is None or not self._run.to_completion:
+            return False
+        jobs = self._run.frames.jobs
+        return bool(((jobs["status"] == "waiting") & jobs["start_s"].isna() & np.isfinite(jobs["duration_s"])).any())
+
+    def _serial_end_ns(self) -> int:
+        """Return when the jobs would end if they ran one at a time after the last submission."""
+        assert self._run is not None
+        jobs = self._run.frames.jobs
+        end_s = jobs["submit_s"].max() + jobs["duration_s"][np.isfinite(jobs["duration_s"])].sum()
+        return min(int(end_s * SECOND_NS), NEVER)
+
     def _jobs_that_cannot_start(self, scheduler: JobScheduler) -> Ints:
         """Return the jobs that no action can start, as far as that is known yet. They have no wait time."""
         has_not_started = self._start_ns == NEVER
         if self._run is not None:  # The episode has ended, so the outcome of each job is known.
             statuses = [outcomes.TOO_LARGE, outcomes.INCOMPLETE_GANG, outcomes.REJECTED]
-            if self._run.to_completion:  # in a run of fixed length, the parents may still be running
+            # In a run of fixed length, the parents may still be running. An abandoned job may be a parent too.
+            if self._run.to_completion and not self._has_abandoned_jobs():
                 statuses.append(outcomes.BLOCKED)
             return np.flatnonzero(has_not_started & np.isin(self._run.frames.job_outcomes.status, statuses))
         # During the episode, only a job that exceeds the empty cluster is known never to start. Even such a job can

@@ -8,6 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from k8slab.analysis.dropped_work import (
+    dropped_work_text,
+    favored,
+)
 from k8slab.analysis.jobs.sample_tables import format_ratio
 from k8slab.analysis.jobs.shown_waits import mean_wait
 from k8slab.analysis.jobs.small_pool import is_pool_too_small
@@ -76,6 +80,10 @@ def answer(result: QueueComparison) -> str:
         _EQUAL_SEEDS if len(trials.seeds) > 1 and trials.seed_independent.all() else "",
     )
 
+    # The text gives the JCT of every queue, so it favors each that is ahead of the baseline.
+    jct_s = result.summary["jct_mean"]
+    ahead = jct_s.index[jct_s < jct_s[0]].tolist()
+
     def write(count: int) -> str:
         shown = effects[:count]
         moved = ranges_sentence(result, shown, queues.__getitem__)
@@ -83,9 +91,11 @@ def answer(result: QueueComparison) -> str:
         is_random = len(trials.seeds) > 1 and not trials.blocks and not trials.seed_independent.all()
         stated = [effect for effect in result._effects if effect not in effects[count:]]
         chance = chance_sentence(result, stated) if is_random else ""
+        winners = [*favored(trials, ["jct_mean", *(effect.metric for effect in shown)]), *ahead]
+        dropped = dropped_work_text(trials, winners, 0, queues.__getitem__)
         if shown and shown[0] == result._effects[0] and not ranks:
-            return paragraph(moved, times, chance, caveats)
-        return paragraph(times, moved, chance, caveats)
+            return paragraph(moved, times, chance, dropped, caveats)
+        return paragraph(times, moved, chance, dropped, caveats)
 
     return shortened(write, len(effects), least=int(not ranks and effects[:1] == result._effects[:1]))
 

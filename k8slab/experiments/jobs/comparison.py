@@ -16,6 +16,10 @@ import numpy as np
 import pandas as pd
 
 from k8slab._html import without_math
+from k8slab.analysis.dropped_work import (
+    UNSTARTED_WAIT,
+    with_added_last,
+)
 from k8slab.analysis.explain.evidence import encode_evidence
 from k8slab.analysis.frames.run_metrics import is_reported
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
@@ -69,7 +73,13 @@ def replay_metrics(run: Run, warmup: str | float) -> Metrics:
     """Return the job metrics after the warm-up, and the overcommit and custom metrics of the whole run."""
     custom = run.custom_metrics if run.simulation.reporters else []
     consequences = overcommit.OvercommitReporter().metrics(run)
-    return run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom}
+    metrics = run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom}
+    if metrics["jobs_unfinished"][0]:
+        jobs = after_warmup(run.frames.jobs, duration_ns(warmup))
+        waits_s = jobs["total_wait_s"][jobs["start_s"].isna() & (jobs["status"] != "too_large")]
+        if waits_s.any():
+            metrics.setdefault(UNSTARTED_WAIT, (float(waits_s.max()), "s"))
+    return metrics
 
 
 def _is_deterministic(run: Run) -> bool:
@@ -135,6 +145,10 @@ class QueueComparison(TrialResult):
                 for queue, seed, metrics, _ in all_runs
             ]
         )
+        if UNSTARTED_WAIT in frame:
+            frame = with_added_last(frame)
+            for metrics in self.metrics.values():
+                metrics.setdefault(UNSTARTED_WAIT, (0.0, "s"))
         # Keep the seeds that all queues finished, and always the first seed.
         complete = frame.groupby("seed")["queue"].transform("size") == len(self.runs)
         self.frame = frame[complete | (frame.index < len(self.runs))].reset_index(drop=True)
@@ -217,7 +231,7 @@ class QueueComparison(TrialResult):
         """With `resample`, the `summary` of the runs on the trace itself. Otherwise None."""
         if not self._own_runs:
             return None
-        rows = [{"queue": queue, **run.metrics} for queue, run in self._own_runs.items()]
+        rows = [{"queue": queue, UNSTARTED_WAIT: 0.0, **run.metrics} for queue, run in self._own_runs.items()]
         return pd.DataFrame(rows, columns=["queue", *self.trials.metrics])
 
     @cached_property

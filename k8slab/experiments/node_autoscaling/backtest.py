@@ -12,6 +12,11 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.dropped_work import (
+    dropped_work_columns,
+    favored,
+    with_added_last,
+)
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.methods import backtest_methods
@@ -22,7 +27,8 @@ from k8slab.analysis.node_autoscaling.backtest_metrics import (
     REQUESTED,
     UNITS,
 )
-from k8slab.analysis.node_autoscaling.backtest_text import answer
+from k8slab.analysis.node_autoscaling.backtest_text import answer, default_x
+from k8slab.analysis.outcomes import candidate_outcomes
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.input_summary import summarize_inputs
 from k8slab.analysis.trials.effects import Effect
@@ -301,7 +307,7 @@ class Backtest(TrialResult):
         Backtest
             The runs of the seeds that all autoscalers finished, or all runs if there is no such seed.
         """
-        frame = pd.DataFrame(rows)
+        frame = with_added_last(pd.DataFrame(rows))
         shared = frame.groupby("seed")["autoscaler"].transform("nunique") == len(names)
         return cls(frame[shared] if shared.any() else frame, names, slo_ns, until_ns)
 
@@ -362,7 +368,7 @@ class Backtest(TrialResult):
         is_exact_comparison = exact[1:] & exact[0]
         return statistics.seeds_needed(int((~is_exact_comparison).sum()))
 
-    def pareto(self, x: str = "pending_p95", y: str = "cost") -> list[str]:
+    def pareto(self, x: str | None = None, y: str = "cost") -> list[str]:
         """Return the autoscalers on the Pareto front of two mean metrics.
 
         A built-in metric has its own direction: higher is better for `useful_work_percent`, for example, and a value
@@ -371,8 +377,9 @@ class Backtest(TrialResult):
 
         Parameters
         ----------
-        x : str, default "pending_p95"
-            The first metric.
+        x : str, optional
+            The first metric. By default `pending_p95`, or that of `plot.pareto` if the waits are equal. If all of this
+            default front leaves much more work undone than another autoscaler, the front of that work is added.
         y : str, default "cost"
             The second metric. On a fixed cluster, "cost" stands for `cpu_requested_percent`.
 
@@ -386,6 +393,8 @@ class Backtest(TrialResult):
         UnknownName
             If a metric is unknown.
         """
+        if x is None:
+            return self._default_front(y)
         x, y = (self.cost_metric if metric == "cost" else metric for metric in (x, y))
         means = self.trials.ranked_means([x, y]).dropna()
         for metric in means:
@@ -398,6 +407,17 @@ class Backtest(TrialResult):
             for name, point in points.items()
             if not any(other[0] <= point[0] and other[1] <= point[1] and other != point for other in points.values())
         ]
+
+    def _default_front(self, y: str) -> list[str]:
+        front = self.pareto("pending_p95" if favored(self.trials, ["pending_p95"]) else default_x(self), y)
+        # An evicted pod is replaced, and its replacement is among the waits.
+        undone = [name for name in dropped_work_columns(self.trials) if name != "evictions"]
+        for metric in undone:
+            means = self.trials.ranked_means([metric])[metric]
+            moved = candidate_outcomes({metric: [means[front].min(), means.min()]})
+            if moved and moved[metric].is_large:
+                front += self.pareto(metric, y)
+        return [name for name in self.names if name in front]
 
     @property
     def plot(self) -> BacktestPlots:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Container, Iterable, Sequence
 from copy import deepcopy
 from functools import cached_property
@@ -13,6 +14,10 @@ import pandas as pd
 
 from k8slab._html import without_math
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.dropped_work import (
+    ZERO_IF_ABSENT,
+    catch_text,
+)
 from k8slab.analysis.frames.run_metrics import AFTER_START, INCIDENTS, RELEASED_DEFAULTS, definition_of, outcome_of
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, omitted_wait_sentence, waits_again
 from k8slab.analysis.latex import TextTable
@@ -183,7 +188,8 @@ class Counterfactual(TrialResult):
         """The metrics that all runs have, by side and seed. Two identical runs show that the seed has no effect."""
         first_metrics, _ = self.pairs[0]
         metrics = [name for name in first_metrics if all(name in side for pair in self.pairs for side in pair)]
-        return self._trials_of(metrics)
+        partial = [name for name in ZERO_IF_ABSENT if any(name in side for pair in self.pairs for side in pair)]
+        return self._trials_of(list(dict.fromkeys([*metrics, *partial])))
 
     def _trials_of(self, metrics: Sequence[str]) -> Trials:
         """Return the trials of some metrics. A run that lacks one of them counts as 0."""
@@ -289,9 +295,7 @@ class Counterfactual(TrialResult):
         return run_heading(metric, self._unit_of(metric))
 
     def _unit_of(self, metric: str) -> str:
-        base_metrics, other_metrics = self.pairs[0]
-        _, unit = base_metrics.get(metric) or other_metrics[metric]
-        return unit
+        return ChainMap(*(side for pair in self.pairs for side in pair))[metric][1]
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return both means and their difference as text, with one row per metric.
@@ -312,7 +316,9 @@ class Counterfactual(TrialResult):
 
     def answer(self) -> str:
         """Name the settings that differ and the outcomes that they changed, and say whether that may be chance."""
-        return " ".join([text.answer(self), *self._doubts])
+        claims = [effect.metric for effect in self._effects]
+        catch = catch_text(self._outcome_trials, claims, 0, self.names.__getitem__)
+        return " ".join(filter(None, [text.answer(self), catch, *self._doubts]))
 
     def first_difference(self) -> RunExplanation:
         """Explain the first decision at which the two runs of the first seed differ.

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import pandas as pd
 
+from k8slab.analysis.dropped_work import (
+    NODE_COUNTS,
+    dropped_work_text,
+    impossible_text,
+)
 from k8slab.analysis.style import resource_name
-from k8slab.experiments.scheduling.placement_metrics import NODE_COUNTS
 from k8slab.experiments.statistics import behind_best, seeds_needed
 from k8slab.units import counted, joined
 
@@ -19,11 +24,39 @@ _REASONS_HINT: Final = "k8slab.schedule(cluster, workload).unschedulable() lists
 
 def answer(comparison: Comparison) -> str:
     """Name the best policy, the policies that tie with it, and its distance from the baseline."""
+    if comparison.impossible:
+        return _without_impossible(comparison)
     if (comparison.frame["placed"] == 0).all():
         return f"No policy placed any of the {counted(len(comparison.workload), 'pod')}. {_REASONS_HINT}"
     best = comparison.ranked()[0]
-    sentences = [*_ranking(comparison, best), _current(comparison), _unschedulable(comparison, best)]
+    sentences = [
+        *_ranking(comparison, best),
+        _dropped_work(comparison, best),
+        _current(comparison),
+        _unschedulable(comparison, best),
+    ]
     return " ".join(filter(None, sentences))
+
+
+def _without_impossible(comparison: Comparison) -> str:
+    """Name the policies that overfill nodes, and rank only the others."""
+    caution = impossible_text(comparison.trials, lambda variant: comparison.policies[variant].name)
+    frame = comparison.frame[~comparison.frame["policy"].isin(comparison.impossible)]
+    if frame.empty:
+        return f"{caution} No policy is ranked."
+    policies = tuple(policy for policy in comparison.policies if policy.name not in comparison.impossible)
+    baseline = policies[0].name if comparison.baseline in comparison.impossible else comparison.baseline
+    others = replace(comparison, policies=policies, frame=frame, baseline=baseline)
+    return f"{caution} Of the rest: {answer(others)}"
+
+
+def _dropped_work(comparison: Comparison, best: str) -> str:
+    """Say what the winner gave up, and any policy with the same mean."""
+    names = [policy.name for policy in comparison.policies]
+    means = comparison.summary(comparison.headline).set_index("policy")["mean"].drop(_placing_fewer(comparison, best))
+    winners = map(names.index, means.index[means == means[best]])
+    baseline = names.index(comparison.baseline)
+    return dropped_work_text(comparison.trials, winners, baseline, names.__getitem__, [comparison.headline])
 
 
 def _ranking(comparison: Comparison, best: str) -> list[str]:

@@ -13,6 +13,11 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab._suggestions import caller_level
+from k8slab.analysis.dropped_work import (
+    OVERFILLED,
+    with_added_last,
+)
+from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
@@ -193,7 +198,7 @@ def compare(  # type: ignore[misc]
     def result() -> Comparison:
         position = {seed: index for index, seed in enumerate(all_seeds)}
         ordered = [runs[key] for key in sorted(runs, key=lambda key: (chosen.index(key.policy), position[key.seed]))]
-        frame = pd.DataFrame([run.row for run in ordered])
+        frame = with_added_last(pd.DataFrame([run.row for run in ordered]), runner.metrics)
         return Comparison(
             cluster=cluster,
             workload=workload,
@@ -208,7 +213,7 @@ def compare(  # type: ignore[misc]
             timings=frame[["policy", "seed"]].assign(seconds=[run.seconds for run in ordered]),
             node_order=node_order,
             gpu_model=gpu_model,
-            current=current,
+            current=current and {name: current.get(name, 0) for name in frame if name in (*current, OVERFILLED)},
             daemons_first=daemons_first,
         )
 
@@ -226,7 +231,9 @@ def compare(  # type: ignore[misc]
     except K8slabError as error:
         error.partial = result() if runs else None
         raise
-    return result()
+    comparison = result()
+    emit_warnings(map(overfill_notice, comparison.impossible))
+    return comparison
 
 
 def _compare_on_suite(

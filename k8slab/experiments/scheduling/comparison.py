@@ -19,9 +19,14 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.dropped_work import (
+    NODE_COUNTS,
+    OVERFILLED,
+)
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph
+from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.errors import PluginError, UnknownName
@@ -37,7 +42,7 @@ from k8slab.experiments.scheduling.node_order_sensitivity import measure_sensiti
 from k8slab.experiments.scheduling.orders import ORDER_RULES, order_pods, reorder_departures
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import input_notices
-from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, NODE_COUNTS
+from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS
 from k8slab.experiments.scheduling.schedule import schedule
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder, write_text
@@ -95,6 +100,9 @@ class Comparison(TrialResult):
     If the input has DaemonSet pods, static pods or a current placement, `frame` has two more columns. `workload_nodes`
     counts the nodes with any other pod, and replaces `nodes_used` in the ranking. `idle_node_capacity_percent` is the
     share of capacity on the remaining nodes.
+
+    Unequal nodes add `occupied_capacity_percent`, running pods add `running_pods_evicted`, and an `impossible` policy
+    adds `nodes_overfilled_by_policy`.
 
     Statistics are rounded to six decimals.
 
@@ -154,7 +162,7 @@ class Comparison(TrialResult):
         The metric is the number of nodes used instead if all pods fit, if they already run in the cluster, or if the
         runs differ in node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
         """
-        frame = self.frame
+        frame = self.frame[self.frame["policy"].isin([policy.name for policy in self._contenders])]
         allocated = percent_column(self.dominant, "allocated")
         nodes = self._node_metric
         allocations_differ = bool(np.ptp(frame[allocated].to_numpy()))
@@ -165,7 +173,25 @@ class Comparison(TrialResult):
     @property
     def notices(self) -> tuple[Notice, ...]:
         """The parts of the input that were skipped, changed or are not modeled."""
-        return input_notices(self.policies, self.cluster, self.workload)
+        return (*map(overfill_notice, self.impossible), *input_notices(self.policies, self.cluster, self.workload))
+
+    @functools.cached_property
+    def impossible(self) -> tuple[str, ...]:
+        """The policies that put more requests on a node than its capacity. They come last, and have no gap."""
+        overfilled = self._added_columns.filter(like=OVERFILLED).any(axis="columns")
+        return tuple(self.frame.loc[overfilled, "policy"].unique())
+
+    @property
+    def _added_columns(self) -> pd.DataFrame:
+        """The built-in metrics that follow the columns of earlier releases."""
+        return self.frame.loc[:, "path":].drop(columns="path")
+
+    @property
+    def _contenders(self) -> tuple[Policy, ...]:
+        """The policies that are not `impossible`, or all if no other has a run."""
+        if self.frame["policy"].isin(self.impossible).all():
+            return self.policies
+        return tuple(policy for policy in self.policies if policy.name not in self.impossible)
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
         return cautions_in(self.notices)
@@ -240,7 +266,7 @@ class Comparison(TrialResult):
         A node count is bounded for the fewest pods that any run placed.
         """
         placed = int(self.frame["placed"].min())
-        return bound_for_runs(self.cluster, self.workload, self.headline, placed, self.policies, self.departures)
+        return bound_for_runs(self.cluster, self.workload, self.headline, placed, self._contenders, self.departures)
 
     def gaps(self) -> pd.DataFrame:
         """Return each policy's distance from `bound`, which is an upper limit on its distance from the optimum.
@@ -261,7 +287,9 @@ class Comparison(TrialResult):
             (name, bound.metric, means[name], bound.value, bound.distance(means[name]), bound.gap(means[name]))
             for name in self.ranked()
         ]
-        return pd.DataFrame(rows, columns=["policy", "metric", "mean", "bound", "gap", "gap_percent"])
+        gaps = pd.DataFrame(rows, columns=["policy", "metric", "mean", "bound", "gap", "gap_percent"])
+        gaps.loc[gaps["policy"].isin(self.impossible), ["gap", "gap_percent"]] = np.nan
+        return gaps
 
     def node_order_sensitivity(self, *, workers: int | None = None, progress: bool = True) -> pd.DataFrame:
         """Measure how much the headline metric depends on the order of the nodes.
@@ -398,8 +426,9 @@ class Comparison(TrialResult):
             The SHA-256 digest in hexadecimal.
         """
         digest = hashlib.sha256()
-        # The hashes in stored manifests do not cover the consolidation metrics.
-        for frame in (self.frame.drop(columns=list(CONSOLIDATION_METRICS), errors="ignore"), self.curves):
+        # The hashes in stored manifests do not cover the metrics that later releases added.
+        added = [*CONSOLIDATION_METRICS, *self._added_columns]
+        for frame in (self.frame.drop(columns=added, errors="ignore"), self.curves):
             digest.update(frame.to_csv(index=False, lineterminator="\n").encode())
         return digest.hexdigest()
 
@@ -493,9 +522,8 @@ class Comparison(TrialResult):
         """
         means = self._summary.pivot_table("mean", "policy", "metric", sort=False)
         primary_metric = "placed" if self.headline in NODE_COUNTS else self.headline
-        return [
-            str(name) for name in means.sort_values([primary_metric, self._node_metric], ascending=[False, True]).index
-        ]
+        names = means.sort_values([primary_metric, self._node_metric], ascending=[False, True]).index
+        return sorted(map(str, names), key=lambda name: name in self.impossible)
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return means and confidence intervals as text, with one row per policy, best first.
@@ -511,7 +539,7 @@ class Comparison(TrialResult):
         """
         from k8slab.analysis.scheduling.metric_text import cell_text
 
-        shown = self.main_metrics if metrics is None else self.trials.select(metrics)
+        shown = self._table_metrics() if metrics is None else self.trials.select(metrics)
         ranked = self.ranked()
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}
         return TextTable(

@@ -25,6 +25,7 @@ from k8slab.experiments.scheduling.placement_inputs import (
     check_inputs,
     with_host_names_if_needed,
 )
+from k8slab.experiments.scheduling.placement_metrics import measured_row, overfill_notices, overfilled_nodes
 from k8slab.experiments.scheduling.placement_output import PlacementOutput
 from k8slab.policies import FILTERS, Evaluation, Path, Policy, PolicyLike, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
@@ -266,8 +267,6 @@ class Placement(PlacementOutput):
     @property
     def metrics(self) -> dict[str, float]:
         """The metrics that a comparison records for each run, such as "nodes_used" and "cpu_allocated_percent"."""
-        from k8slab.experiments.scheduling.placement_metrics import measured_row
-
         row = measured_row(self, {})
         return {name: value for name, value in row.items() if name not in ("policy", "seed", "pods", "path")}
 
@@ -299,12 +298,12 @@ class Placement(PlacementOutput):
         Returns
         -------
         float
-            The gap in percent of the bound.
+            The gap in percent of the bound, or NaN if the policy put more requests on a node than it can hold.
         """
         bound = self.bound(metric)
         metrics = self.metrics
         # Without DaemonSet and static pods, workload_nodes is not recorded because it equals nodes_used.
-        return bound.gap(metrics.get(metric, metrics["nodes_used"]))
+        return np.nan if overfilled_nodes(self) else bound.gap(metrics.get(metric, metrics["nodes_used"]))
 
     def utilization(self, by: str = "node") -> pd.DataFrame:
         """Return the requested and allocatable resources at the end of the run.
@@ -727,7 +726,7 @@ class Placement(PlacementOutput):
         where, percents = self._summary_percent()
         if shares := [f"{name} {percent:.1f} %" for name, percent in percents.items()]:
             sentences.append(f"Allocated{where}: {', '.join(shares)}.")
-        return " ".join(sentences)
+        return " ".join([*sentences, *map(str, overfill_notices(self))])
 
     def _summary_percent(self) -> tuple[str, dict[str, float]]:
         """Return the allocated shares, after words for their nodes. A running cluster counts only its ready nodes."""

@@ -9,10 +9,19 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.dropped_work import (
+    EVICTED,
+    OCCUPIED,
+    OVERFILLED,
+)
 from k8slab.analysis.frames import percent_column, stem_of
+from k8slab.analysis.runtime.node_load import NodeChanges
+from k8slab.analysis.runtime.overfilled_nodes import count_overfilled, overfill_notice
+from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.utilization import stranded_amounts
-from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import to_read
+from k8slab.domain.notices import Notice
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, K8slabError, PluginError
 from k8slab.experiments.scheduling.orders import is_per_node
@@ -25,7 +34,6 @@ if TYPE_CHECKING:
 Metrics = Mapping[str, Callable[["Placement"], float]]
 
 CURVE_POINTS: Final = 101
-NODE_COUNTS: Final = ("nodes_used", "workload_nodes")
 CONSOLIDATION_METRICS: Final = ("workload_nodes", "idle_node_capacity_percent")
 
 
@@ -99,7 +107,55 @@ def measured_row(placement: Placement, metrics: Metrics, requested: Ints | None 
         if name in row or name in last:
             raise InputError(f"metric {name!r} has the name of a built-in column; choose another name")
         row[name] = _metric(name, function, placement)
-    return row | last
+    added = _added_metrics(placement)
+    if OVERFILLED in metrics:  # without the built-in column, the custom one would be read in its place
+        added.setdefault(OVERFILLED, 0)
+    return row | last | {DISPLACED + name if name in metrics else name: value for name, value in added.items()}
+
+
+def _added_metrics(placement: Placement) -> dict[str, float]:
+    """Return the metrics that only some placements have: on unequal nodes, with running pods, or if overfilled."""
+    metrics: dict[str, float] = {}
+    if np.ptp(placement.cluster.allocatable, axis=1).any():
+        metrics[OCCUPIED] = round(100.0 - _idle_percent(placement, _workload_nodes(placement)), 6)
+    if len(placement.bound_rows_at_end):
+        metrics[EVICTED] = sum(eviction.bound for eviction in placement.evictions)
+    if overfilled := overfilled_nodes(placement):
+        metrics[OVERFILLED] = overfilled
+    return metrics
+
+
+def overfilled_nodes(placement: Placement) -> int:
+    """Return the number of nodes on which the policy put more requests than their capacity, at any time."""
+    if not placement.policy.may_overfill or placement.is_given or not len(placement):
+        return 0
+    initial = placement.requested(before=0)
+    peak = placement.requested() if placement.departures is None else initial + _peak_growth(placement)
+    return count_overfilled(placement.policy, initial, peak, placement.allocatable)
+
+
+def overfill_notices(placement: Placement) -> list[Notice]:
+    """Return the warning about a placement that overfills nodes, or no notice."""
+    return [overfill_notice(placement.policy.name)] if overfilled_nodes(placement) else []
+
+
+def _peak_growth(placement: Placement) -> Ints:
+    """Return int64[R, N]: the most that the requests on each node were above their initial amounts."""
+    assert placement.departures is not None
+    requests = placement.workload.with_schema(placement.schema).requests
+    placed = placement.node_rows >= 0
+    departed = placed & (placement.departures >= 0)
+    # Each entry has arrival indices, nodes and changes of requests. At the same index, pods leave before one arrives.
+    events = [(placement.departures[departed], placement.node_rows[departed], -requests[departed])]
+    victims = [(eviction.by, eviction.node_row, eviction.row) for eviction in placement.evictions if eviction.bound]
+    if victims and placement.cluster.bound is not None:
+        index, node, row = np.array(victims).T
+        events.append((index, node, -placement.cluster.bound.with_schema(placement.schema).requests[row]))
+    events.append((np.argsort(placement.arrival)[placed], placement.node_rows[placed], requests[placed]))
+    index, node, changes = map(np.concatenate, zip(*events, strict=True))
+    order = index.argsort(kind="stable")
+    nodes = len(placement.cluster)
+    return np.array([NodeChanges(index[order], node[order], change).peaks(nodes) for change in changes[order].T])
 
 
 def _metric(name: str, function: Callable[[Placement], float], placement: Placement) -> float:
@@ -144,15 +200,29 @@ def _consolidation(placement: Placement) -> dict[str, float]:
 
     A DaemonSet puts a pod on every node, which makes `nodes_used` the same for all policies.
     """
-    cluster, workload = placement.cluster, placement.workload
-    per_node = np.concatenate([is_per_node(pods) for pods in (cluster.bound, workload) if pods is not None])
-    if not per_node.any() and workload.current_nodes is None:
+    if not _per_node(placement).any() and placement.workload.current_nodes is None:
         return {}
+    used = _workload_nodes(placement)
+    return {"workload_nodes": len(used), "idle_node_capacity_percent": _idle_percent(placement, used)}
+
+
+def _per_node(placement: Placement) -> Mask:
+    """Return which of the bound pods, and then of the workload's pods, are DaemonSet or static pods."""
+    parts = (placement.cluster.bound, placement.workload)
+    return np.concatenate([is_per_node(pods) for pods in parts if pods is not None])
+
+
+def _workload_nodes(placement: Placement) -> Ints:
     rows = np.concatenate([placement.bound_rows_at_end, placement.rows_at_end])
-    used = np.unique(rows[(rows >= 0) & ~per_node])
-    capacity = cluster.allocatable[cluster.schema.index(dominant_resource(cluster, workload))]
+    return np.flatnonzero(np.bincount(rows[(rows >= 0) & ~_per_node(placement)]))
+
+
+def _idle_percent(placement: Placement, used: Ints) -> float:
+    """Return the share of the dominant resource that is on other nodes than `used`."""
+    cluster = placement.cluster
+    capacity = cluster.allocatable[cluster.schema.index(dominant_resource(cluster, placement.workload))]
     idle = int(capacity.sum() - capacity[used].sum()) / max(int(capacity.sum()), 1)
-    return {"workload_nodes": len(used), "idle_node_capacity_percent": round(100.0 * idle, 6)}
+    return round(100.0 * idle, 6)
 
 
 def _curve(placement: Placement, rows: Ints, requested: Ints, capacity: Ints, dominant_row: int) -> Floats:

@@ -23,6 +23,7 @@ from k8slab.experiments.scheduling.placement_inputs import (
     checked_arrivals,
     mismatch_notices,
 )
+from k8slab.experiments.scheduling.placement_metrics import overfill_notices
 from k8slab.policies import Path, Policy, PolicyLike, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.incremental.service import PlacementService
@@ -136,7 +137,7 @@ def schedule(
         "placing pods", len(workload), show=shows_progress and not callable(progress), announce=shows_progress
     ) as bar:
         report = progress if callable(progress) else bar.set_completed
-        return place_columns(
+        placement = place_columns(
             cluster,
             workload,
             chosen_policy,
@@ -149,6 +150,8 @@ def schedule(
             departs_at=departs_at,
             gpu_model=gpu_model,
         )
+    emit_warnings(overfill_notices(placement))
+    return placement
 
 
 def place_columns(

@@ -15,6 +15,9 @@ import pandas as pd
 
 from k8slab._aliases import FrameResult
 from k8slab._html import without_math
+from k8slab.analysis.dropped_work import (
+    with_added_last,
+)
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.job_columns import ignored_pod_groups
@@ -33,7 +36,7 @@ from k8slab.experiments.scheduling.placement_inputs import (
     checked_arrivals,
     mismatch_notices,
 )
-from k8slab.experiments.scheduling.placement_metrics import measured_row
+from k8slab.experiments.scheduling.placement_metrics import measured_row, overfill_notices
 from k8slab.experiments.scheduling.schedule import place_columns
 from k8slab.limits import WORKERS
 from k8slab.policies import Policy, PolicyLike, Ties, as_policy
@@ -377,7 +380,9 @@ class _VariantPlan:
             }
             for name in names
         ]
-        return WhatIf(self.variants, {name: done[name].placement for name in names}, pd.DataFrame(rows))
+        placements = {name: done[name].placement for name in names}
+        emit_warnings(notice for placement in placements.values() for notice in overfill_notices(placement))
+        return WhatIf(self.variants, placements, with_added_last(pd.DataFrame(rows)))
 
 
 def _check_changes(name: str, changes: object) -> None:

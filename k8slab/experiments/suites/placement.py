@@ -6,8 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from k8slab.analysis.dropped_work import (
+    OCCUPIED,
+    OVERFILLED,
+)
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.input_sentences import placement_sentences
+from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
+from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.suites.suite import DOMINANT_ALLOCATION, Suite
 from k8slab.domain.notices import Notice
@@ -73,8 +79,13 @@ class PlacementRuns:
             row = runner.run(Task(seed, effective, node_order)).row
             # The placement path depends on the size of the experiment, and does not affect the decisions.
             metrics = {key: value for key, value in row.items() if key != "path"}
+            # Equal nodes lack this metric, but a mean over the inputs needs it for each.
+            metrics.setdefault(OCCUPIED, round(100 * row.get("workload_nodes", row["nodes_used"]) / len(cluster), 6))
             rows.append({**metrics, "policy": given.name, DOMINANT_ALLOCATION: row[dominant]})
         notices = list(input_notices(policies, cluster, workload))
+        overfilled = DISPLACED + OVERFILLED if OVERFILLED in self.metrics else OVERFILLED
+        overfilling = [number for number, row in enumerate(rows) if row.get(overfilled)]
+        notices += [overfill_notice(self.policies[number].name) for number in overfilling]
         measures_allocation = metric.endswith("_allocated_percent") or metric in ("placed", "placed_percent")
         all_fit = all(row["placed"] == row["pods"] for row in rows)
         if all_fit and measures_allocation and not self.suite.inputs[name].is_generated:
@@ -87,4 +98,5 @@ class PlacementRuns:
             sources=[cluster.source, workload.source],
             heading="dominant resource allocated (%)" if metric == DOMINANT_ALLOCATION else label_of(metric),
             input_sentences=placement_sentences(cluster, workload, policies),
+            impossible=overfilling,
         )

@@ -14,7 +14,13 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.dropped_work import (
+    ADDED_METRICS,
+    OVERFILLED,
+    impossible_text,
+)
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence
+from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.suites import text
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.notices import Notice
@@ -60,7 +66,8 @@ class SuiteComparison(TrialResult):
     ----------
     frame : DataFrame
         One row per input, seed and policy, with one column per metric. `failed` marks a run that left out more pods or
-        jobs than another policy, unless the metric counts them. `exact` marks a run that the seed does not affect.
+        jobs than another policy, unless the metric counts them, or that overfilled a node.
+        `exact` marks a run that the seed does not affect.
     metric : str
         The metric that decides wins and losses.
     higher_is_better : bool
@@ -259,7 +266,10 @@ class SuiteComparison(TrialResult):
         if len(self.seeds) < needed and not self._exact.all():
             message = f"With {seeds}, no loss can be significant, so ties mean nothing. Use at least {needed} seeds."
             found.append(Notice("too-few-seeds", message))
-        for policy, count in self.frame[self.frame["failed"]].groupby("policy", sort=False).size().items():
+        if overfilling := impossible_text(self.trials, self.policies.__getitem__):
+            found.append(Notice("failed-runs", f"{overfilling} Those runs count as infinitely bad."))
+        left_out = self.frame["failed"] & ~self.frame.filter(like=OVERFILLED).any(axis="columns")
+        for policy, count in self.frame[left_out].groupby("policy", sort=False).size().items():
             message = (
                 f"In {counted(count, 'run')}, {policy} left out more pods or jobs than another policy. "
                 "Those runs count as infinitely bad."
@@ -451,7 +461,7 @@ class SuiteComparison(TrialResult):
 
     def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
         names = self.main_metrics if metrics is None else self.trials.select(metrics)
-        if names != self.main_metrics:
+        if names not in (self.main_metrics, self._table_metrics()):
             return self.table(names), "Means over all inputs, with 95 % confidence intervals."
         table, note = self._summary_table()
         return table.drop(columns="worst input"), note
@@ -491,7 +501,11 @@ class SuiteComparison(TrialResult):
 
     @cached_property
     def _hash(self) -> str:
-        return hashlib.sha256(self.frame.to_csv(index=False, lineterminator="\n").encode()).hexdigest()
+        # The hashes in stored manifests do not cover the metrics that later releases added.
+        added = [name for name in self.frame.loc[:, "exact":] if name.removeprefix(DISPLACED) in ADDED_METRICS]
+        return hashlib.sha256(
+            self.frame.drop(columns=added).to_csv(index=False, lineterminator="\n").encode()
+        ).hexdigest()
 
     def write_tables(self, output: OutputFolder) -> dict[str, Path]:
         """Add the files of `save` to an open output folder, and return their paths by name."""

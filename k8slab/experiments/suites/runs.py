@@ -16,10 +16,14 @@ import numpy as np
 import pandas as pd
 
 from k8slab import limits
+from k8slab.analysis.dropped_work import (
+    with_added_last,
+)
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.jobs.shown_waits import OMITTED_WAIT
 from k8slab.analysis.methods import short_source
 from k8slab.analysis.pod_autoscaling.decision_notices import CONFLICT
+from k8slab.analysis.runtime.overfilled_nodes import IMPOSSIBLE_PLACEMENT
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite
 from k8slab.datasets.suites.suite import Suite, input_notice
 from k8slab.domain.notices import Notice, emit_warnings
@@ -71,6 +75,7 @@ class Runs(NamedTuple):
     longest_waits_s : for each queue policy, the longest total wait of a job
     fillings  : for each queue policy, how busy the machine was, if the input is a window
     curves    : for each autoscaler, its replicas and the load over time
+    impossible : the numbers of the policies that overfilled a node
     """
 
     rows: Sequence[Row]
@@ -83,6 +88,7 @@ class Runs(NamedTuple):
     longest_waits_s: Sequence[float] = ()
     fillings: Sequence[Filling] = ()
     curves: Sequence[pd.DataFrame] = ()
+    impossible: Sequence[int] = ()
 
 
 def checked_suite(
@@ -261,7 +267,7 @@ def _result(
     by_input = {name: [*kept[name, seeds[0]].input_sentences, *_option_sentences(suite, name)] for name in suite.inputs}
     sentences = _merged_by_log(suite, by_input)
     waits_s = [wait_s for runs in kept.values() for wait_s in runs.longest_waits_s]
-    frame = pd.DataFrame(rows)
+    frame = with_added_last(pd.DataFrame(rows), plan["custom_metrics"])
     result = result_type(frame, plan, heading, list(sources), list(notices.values()), sentences, waits_s, busy_percent)
     if curves := [curve for runs in kept.values() for curve in runs.curves]:
         result._curves = pd.concat(curves, ignore_index=True)
@@ -320,7 +326,7 @@ def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:
     notices = []
     for (name, _), runs in finished.items():
         for notice in runs.notices:
-            if notice.code in (ABSENT_RESOURCE, OMITTED_WAIT, CONFLICT):
+            if notice.code in (ABSENT_RESOURCE, OMITTED_WAIT, CONFLICT, IMPOSSIBLE_PLACEMENT):
                 inputs_of.setdefault(notice, {})[name] = None
             else:
                 notices.append(input_notice(name, notice))
@@ -340,9 +346,10 @@ def _option_sentences(suite: Suite, name: str) -> list[str]:
 
 def _rows(suite: Suite, name: str, runs: Runs) -> Iterable[Row]:
     """Yield the rows of `SuiteComparison.frame` for one input and seed."""
+    possible = [count for number, count in enumerate(runs.completed or ()) if number not in runs.impossible]
     for number, row in enumerate(runs.rows):
-        left_out = runs.completed is not None and runs.completed[number] < max(runs.completed)
-        failed = bool(left_out or not np.isfinite(row[suite.metric]))
+        left_out = runs.completed is not None and runs.completed[number] < max(possible, default=0)
+        failed = bool(left_out or number in runs.impossible or not np.isfinite(row[suite.metric]))
         # A generated input differs from seed to seed, whatever the policy does.
         exact = bool(runs.exact[number]) and not suite.inputs[name].is_generated
         yield {"input": name, **row, "failed": failed, "exact": exact}

@@ -28,7 +28,11 @@ from k8slab.experiments.result import TrialResult
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import input_notices
-from k8slab.experiments.scheduling.placement_metrics import dominant_resource, measured_row
+from k8slab.experiments.scheduling.placement_metrics import (
+    dominant_resource,
+    measured_row,
+    overfill_notices,
+)
 from k8slab.experiments.sweeps.fingerprint import file_digest
 from k8slab.files.inputs import observed_inputs
 from k8slab.simulation.raft.run import LabRun
@@ -219,7 +223,7 @@ def _measure_placement(placement: Placement) -> Outcome:
             f"We used the scheduling policy {placement.policy.name}.",
         ],
         input_sentences=placement_sentences(cluster, workload, [placement.policy]),
-        cautions=cautions_in(input_notices([placement.policy], cluster, workload)),
+        cautions=cautions_in([*overfill_notices(placement), *input_notices([placement.policy], cluster, workload)]),
     )
 
 
