@@ -82,4 +82,4 @@ class ComparisonPlots(TrialPlots):
     stranding = bind(stranding_comparison)
 
     def __repr__(self) -> str:
-        return "<plots of a comparison: .allocation() .policies() .stranding()>"
+        return "<plots of a comparison: .allocation() .differences() .policies() .stranding()>"

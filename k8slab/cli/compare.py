@@ -12,9 +12,11 @@ import typer
 from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs, report_version
 from k8slab.cli.options import (
+    BetterOption,
     GpuModelChoice,
     GpuModelOption,
     JsonOption,
+    MetricOption,
     NodeOrder,
     NodeOrderOption,
     NoReportOption,
@@ -36,7 +38,7 @@ from k8slab.cli.output.results import (
     result_folder,
 )
 from k8slab.cli.schedule import fail_unschedulable
-from k8slab.cli.suite import BetterOption, MetricOption, SuiteOption, refuse_suite_options, suite_command
+from k8slab.cli.suite import SuiteOption, suite_command
 from k8slab.errors import K8slabError
 from k8slab.files.output import OutputFolder
 
@@ -91,6 +93,7 @@ def compare_command(
       k8slab compare --cluster nodes.csv --workload pods.csv --out results
       helm template ./chart | k8slab compare --cluster nodes.json --workload -
       k8slab compare --suite gpu -p mine.py:policy -p fgd -p least-stranded
+      k8slab compare --metric stranded_gpu_percent --baseline best-fit
       k8slab compare --node-order shuffled
       k8slab compare --json | jq -r .answer
 
@@ -128,7 +131,6 @@ def compare_command(
         spellings = {loaded_policy.name: text for loaded_policy, text in zip(policies, policy or (), strict=True)}
         run = partial(compare, policies=policies or None, baseline=baseline, workers=workers)
         return suite_command(context, ["policy", "baseline"], spellings, run)
-    refuse_suite_options(metric, better)
     nodes, pods, recipe = load_inputs(cluster, workload, scheduler_names(policies))
     with result_folder(out, COMPARISON_FILES) as output:
         runs = RunLog(output)
@@ -142,6 +144,8 @@ def compare_command(
                 node_order=node_order.value,
                 gpu_model=gpu_model.value,
                 baseline=baseline,
+                metric=metric or None,
+                better=better,
                 workers=workers,
                 on_run=runs.append,
             )

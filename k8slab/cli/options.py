@@ -86,6 +86,18 @@ def out_option(metavar: str, text: str, *aliases: str) -> Any:
 
 PolicyOption = Annotated[str, policy_option()]
 OutFolder = Annotated[Path, out_option("DIR", "The output folder. An earlier result in it is replaced.")]
+MetricOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--metric",
+        metavar="NAME",
+        help="The column of runs.csv that the answer is about. Can be repeated; a suite ranks by the last one.",
+    ),
+]
+BetterOption = Annotated[
+    str | None,
+    typer.Option("--better", metavar="higher|lower", help="The direction of --metric. Default: its usual one."),
+]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 NoReportOption = Annotated[bool, typer.Option("--no-report", help="Skip the HTML report, which takes seconds to draw.")]
 ExploreOption = Annotated[

@@ -14,8 +14,10 @@ from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.loading import importing
 from k8slab.cli.options import (
     QUEUE_NAMES,
+    BetterOption,
     ExploreOption,
     JsonOption,
+    MetricOption,
     NoReportOption,
     OutFolder,
     PolicyOption,
@@ -41,9 +43,9 @@ from k8slab.cli.remedies import (
     write_remedies,
 )
 from k8slab.cli.simulate import parse_time
-from k8slab.cli.suite import BetterOption, MetricOption, SuiteOption, refuse_suite_options, suite_command
+from k8slab.cli.suite import SuiteOption, suite_command
 from k8slab.cli.usage_option import UsageOption, read_usage_option
-from k8slab.errors import InputError, Interrupted
+from k8slab.errors import InputError, Interrupted, UnknownName
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.progress import Checkpoints
@@ -314,6 +316,9 @@ def replay_command(
     better: BetterOption = None,
     no_report: NoReportOption = False,
     usage: UsageOption = None,
+    baseline: Annotated[
+        str | None, typer.Option("--baseline", metavar="NAME", help="The reference queue. Default: the first.")
+    ] = None,
 ) -> None:
     """Replay a job trace, and compare queue policies by wait and completion time.
 
@@ -341,7 +346,7 @@ def replay_command(
       jobs.csv          one row per queue and job, for the first seed
       runs.csv          one row of metrics per queue and seed
       summary.csv       the means of each queue
-      differences.csv   paired differences from the first queue
+      differences.csv   paired differences from the baseline
       remedies.csv      tested changes and the wait they remove, with --remedies
       kueue_*.csv       with --kueue: queues, jobs, events and quota usage
       manifest.json     versions, inputs and settings
@@ -353,7 +358,7 @@ def replay_command(
       2   an error, or Ctrl-C; the finished queues and tested remedies are saved
     """
     if suite is not None:
-        return _replay_suite(context, queue or [], workers)
+        return _replay_suite(context, queue or [], baseline, workers)
     with importing():
         from k8slab.analysis.kueue.reporter import KUEUE_FRAMES
         from k8slab.datasets.inputs import read_cluster
@@ -361,7 +366,6 @@ def replay_command(
         from k8slab.policies.python_file import load_policy
         from k8slab.simulation.jobs.speed_file import load_speed
 
-    refuse_suite_options(metric, better)
     if resample and seeds > 1:
         raise InputError("each sample of --resample has its own seed; leave out --seeds")
     optional_files = remedy_files(remedies, max_runs)
@@ -406,6 +410,9 @@ def replay_command(
                 seeds=chosen_seeds,
                 resample=resample is not None,
                 block=_optional_time(block),
+                metric=metric or None,
+                baseline=_queue_name(baseline, queue or []),
+                better=better,
                 workers=workers,
             )
         files = comparison.write_tables(output)
@@ -424,14 +431,23 @@ def replay_command(
         print_replay_answer(comparison, explanations, tested, files)
 
 
-def _replay_suite(context: typer.Context, texts: list[str], workers: int | None) -> None:
+def _replay_suite(context: typer.Context, texts: list[str], baseline: str | None, workers: int | None) -> None:
     with importing():
         from k8slab.application.jobs.queue_policy import load_queue
-        from k8slab.experiments.jobs.replay import DEFAULT_QUEUES, replay
+        from k8slab.experiments.jobs.replay import replay
 
     queue_of_text = {text: load_queue(text) for text in texts}
-    run = partial(replay, queues=list(queue_of_text.values()) or DEFAULT_QUEUES, workers=workers)
-    suite_command(context, ["queue"], {queue.name: text for text, queue in queue_of_text.items()}, run)
+    run = partial(
+        replay, queues=list(queue_of_text.values()) or None, baseline=_queue_name(baseline, texts), workers=workers
+    )
+    suite_command(context, ["queue", "baseline"], {queue.name: text for text, queue in queue_of_text.items()}, run)
+
+
+def _queue_name(text: str | None, queues: list[str]) -> str | None:
+    """Return the name of a queue that is spelled as in --queue, such as FILE.py:NAME. Other text is a name already."""
+    from k8slab.application.jobs.queue_policy import load_queue
+
+    return load_queue(text).name if text is not None and text in queues else text
 
 
 def _read_queues(texts: list[str] | None, *, has_kueue: bool) -> list[QueuePolicy]:
@@ -459,10 +475,10 @@ def _optional_time(text: str | None) -> str | float | None:
 
 @contextmanager
 def _finished_queues_saved(output: OutputFolder, out: Path) -> Iterator[None]:
-    """On Ctrl-C, publish the tables of the queues that have finished."""
+    """On Ctrl-C or an unknown metric, publish the tables of the queues that have finished."""
     try:
         yield
-    except Interrupted as error:
+    except (Interrupted, UnknownName) as error:
         if error.partial is not None:
             error.partial.write_tables(output)
             output.commit()

@@ -29,27 +29,6 @@ _HELP: Final = (
 
 _PANEL: Final = "Suites"
 SuiteOption = Annotated[str | None, typer.Option("--suite", metavar="NAME", help=_HELP, rich_help_panel=_PANEL)]
-MetricOption = Annotated[
-    str | None,
-    typer.Option(
-        "--metric", metavar="NAME", help="With --suite, rank by this column of runs.csv.", rich_help_panel=_PANEL
-    ),
-]
-BetterOption = Annotated[
-    str | None,
-    typer.Option(
-        "--better",
-        metavar="higher|lower",
-        help="The direction of --metric. Default: its usual one.",
-        rich_help_panel=_PANEL,
-    ),
-]
-
-
-def refuse_suite_options(metric: str | None, better: str | None) -> None:
-    """Raise InputError if a command without a suite has options that only a suite reads."""
-    if metric is not None or better is not None:
-        raise InputError("--metric and --better require --suite. Without a suite, runs.csv has every metric")
 
 
 def suite_command(
@@ -75,7 +54,8 @@ def suite_command(
     seeds = seed_range(options["seed"], count, options["workers"])
     with result_folder(out, _FILES) as output:
         try:
-            ranking = {"metric": options["metric"], "better": options["better"]}
+            # A suite has one metric, so the last --metric counts.
+            ranking = {"metric": options["metric"][-1] if options["metric"] else None, "better": options["better"]}
             result = _without_repeated_warnings(partial(run, suite=suite, seeds=seeds, **ranking))
         except K8slabError as error:
             if error.partial is not None:

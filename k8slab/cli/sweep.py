@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -10,6 +11,7 @@ import typer
 
 from k8slab.cli.console import print_json, print_table, report_spinner, show_answer
 from k8slab.cli.options import (
+    BetterOption,
     JsonOption,
     NoReportOption,
     UntilOption,
@@ -25,6 +27,7 @@ from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 
 if TYPE_CHECKING:
+    from k8slab.analysis.sweeps.labels import Label
     from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_ROWS_PRINTED = 60
@@ -41,7 +44,7 @@ def sweep_command(
     until: UntilOption = None,
     metric: Annotated[
         list[str] | None,
-        typer.Option("--metric", metavar="NAME", help="A metric for the table and the report. Can be repeated."),
+        typer.Option("--metric", metavar="NAME", help="A metric that the answer is about. Can be repeated."),
     ] = None,
     out: Annotated[Path, out_option("DIR", "The output folder. Runs stored there are not repeated.")] = Path("sweep"),
     workers: WorkersOption = None,
@@ -51,6 +54,15 @@ def sweep_command(
     ] = None,
     as_json: JsonOption = False,
     no_report: NoReportOption = False,
+    baseline: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--baseline",
+            metavar="KEY=VALUE",
+            help="The reference value of a key of --set. The other keys are conditions. Can be repeated.",
+        ),
+    ] = None,
+    better: BetterOption = None,
 ) -> None:
     """Simulate a scenario for each combination of values and each seed.
 
@@ -83,6 +95,7 @@ def sweep_command(
       1   some runs failed; the others are saved
       2   an error, or Ctrl-C; finished runs are saved
     """
+    from k8slab.analysis.trials.question import Question
     from k8slab.experiments.execution.dask_pool import connect
     from k8slab.experiments.sweeps.journal import JOURNAL
     from k8slab.experiments.sweeps.result import SWEEP_FILES
@@ -103,36 +116,47 @@ def sweep_command(
     if seed is not None:
         table["seed"] = seed
     plan = scenario_plan(table, source, folder, grid, seeds)
+    question = Question().updated(metric or None, _baseline(baseline or [], plan.grid), better)
     with result_folder(out, (*SWEEP_FILES, JOURNAL, REPORT)) as output:
         with nullcontext() if scheduler is None else connect(scheduler) as client:
-            result = run_plan(plan, output, client, workers, progress=True)
-        shown = _requested_metrics(result, metric)
+            try:
+                result = run_plan(plan, output, client, workers, progress=True, question=question)
+            except UnknownName as error:
+                raise InputError(f"{error} (The runs are stored, and will not be repeated.)") from error
         report = None
         if not no_report:
             with report_spinner():
-                report = output.write_text(REPORT, result.report(shown))
+                report = output.write_text(REPORT, result.report())
     if as_json:
-        answer = result.answer(shown[0] if shown else None)
+        answer = result.answer()
         manifest = result.manifest()
         print_json(answer=answer, summary=result.summary(), failures=result.failures, folder=out, manifest=manifest)
     else:
-        _print_summary(result, shown, report)
+        _print_summary(result, report)
     if len(result.failures):
         raise typer.Exit(1)
 
 
-def _requested_metrics(result: Sweep, requested: list[str] | None) -> list[str] | None:
-    if not requested or not result.metrics:
-        return None
-    for name in requested:
-        if name not in result.metrics:
-            raise UnknownName("metric", name, result.metrics, "The runs are stored, and will not be repeated.")
-    return requested
+def _baseline(texts: list[str], grid: Mapping[str, Sequence[Label]]) -> dict[str, Label] | None:
+    """Return the values of --baseline by key. The key is optional if no other one has the value."""
+    from k8slab.experiments.sweeps.grid import baseline_values
+    from k8slab.experiments.sweeps.scenario_grid import parse_value
+
+    values: dict[str, Label] = {}
+    for text in texts:
+        key, has_key, rest = text.partition("=")
+        spelling = rest if has_key else text
+        value = spelling if spelling in grid.get(key, ()) else parse_value(spelling)
+        given = baseline_values(grid, {key: value} if has_key else value) or {}
+        if values.keys() & given.keys():
+            raise InputError(f"--baseline {text} repeats a key; give one value for each key")
+        values |= given
+    return values or None
 
 
-def _print_summary(result: Sweep, metrics: list[str] | None, report: Path | None) -> None:
-    cells = result.table(metrics)
+def _print_summary(result: Sweep, report: Path | None) -> None:
+    cells = result.table()
     print_table(cells.head(_MAX_ROWS_PRINTED), len(result.grid))
     if len(cells) > _MAX_ROWS_PRINTED:
         print(f"... and {len(cells) - _MAX_ROWS_PRINTED:,} more rows in summary.csv")
-    show_answer(result.answer(metrics[0] if metrics else None), report)
+    show_answer(result.answer(), report)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Iterable, Sequence
+from copy import copy
 from html import escape
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from k8slab._aliases import FrameResult, TextFromAnswer
 from k8slab._html import without_math
@@ -14,7 +15,14 @@ from k8slab.analysis.cautions import with_cautions
 from k8slab.analysis.dropped_work import (
     with_dropped_work,
 )
+from k8slab.analysis.frames.run_metrics import definition_of, outcome_of
 from k8slab.analysis.latex import TextTable, latex_table
+from k8slab.analysis.trials.contrast import Contrast, Pairing, contrast_of
+from k8slab.analysis.trials.effects import other_outcomes_text
+from k8slab.analysis.trials.focused import focused_table, pairing_note
+from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
+from k8slab.domain.directions import direction_of
+from k8slab.errors import InputError
 from k8slab.files.output import OutputFolder, write_text
 
 if TYPE_CHECKING:
@@ -27,6 +35,88 @@ if TYPE_CHECKING:
 
 class TrialResult(FrameResult, TextFromAnswer):
     """The metrics of several variants over the same seeds, with statistics, tables, plots and a report."""
+
+    # Users' subclasses may have members of any ordinary name.
+    __k8slab_question__: Question = Question()
+
+    def focus(self, metric: MetricNames = None, baseline: Any = None, better: Better = None) -> Self:
+        """Return this result for another question. Nothing runs again, and the original does not change.
+
+        The text, `leading_metrics`, the default plot, `table`, `to_latex`, `differences` and the report follow the
+        question, and `save` keeps it. An argument that is None keeps its current value.
+
+        Parameters
+        ----------
+        metric : str or list of str, optional
+            The metrics to compare. The first decides which of the other variants is the best.
+        baseline : str or mapping, optional
+            The name of the reference variant. In a sweep, parameter values such as ``{"protocol": "Raft"}``, or a value
+            that only one parameter has. The other parameters are conditions, within which the runs are paired.
+        better : {"higher", "lower"} or mapping, optional
+            The direction of those metrics that have none, or else of the first. A mapping gives it by metric.
+            Without a direction, the text is about the variant that differs most, and calls none better.
+
+        Returns
+        -------
+        TrialResult
+            A result of the same class, which shares the runs.
+
+        Raises
+        ------
+        InputError
+            If a metric, a direction or the baseline is unknown.
+
+        Notes
+        -----
+        The tests allow for the number of variants, but not for choosing a metric after seeing the results.
+        """
+        question = question_of(self).updated(metric, self._checked_baseline(baseline), better)
+        if not self.trials.metrics:
+            raise InputError(f"there is no metric to focus on. {self.text}")
+        self.trials.select([*question.metrics, *question.better])
+        result = copy(self)
+        # No cached value depends on the question, so the copy keeps them all.
+        vars(result).update(vars(self), __k8slab_question__=question)
+        return result
+
+    def _checked_baseline(self, baseline: Any) -> Any:
+        """Return a baseline as JSON-compatible data. Raises UnknownName if the result has no such variant."""
+        name = getattr(baseline, "name", baseline)
+        self.trials.baselines_named(name)
+        return name
+
+    def _asked(self, baseline: Any, metric: str | None) -> tuple[Any, MetricNames]:
+        """Return the arguments of `differences`, with the question's values in place of None."""
+        question = question_of(self)
+        metrics = question.metrics or None
+        return question.baseline if baseline is None else baseline, metrics if metric is None else metric
+
+    def _pairing(self, metric: str, baseline: Any) -> Pairing:
+        """Return the pairs that texts and reports compare."""
+        return Pairing.by_name(self._trials_with(metric), baseline)
+
+    def __k8slab_contrast__(self, metric: str | None, baseline: Any) -> Contrast:
+        """See `contrast_of`."""
+        if not self.trials.metrics:
+            raise InputError("nothing to compare: no run succeeded")
+        metric = metric or self._plot_metrics()[0]
+        baseline, _ = self._asked(self._checked_baseline(baseline), metric)
+        pairing = self._pairing(metric, baseline)
+        pairing.trials.select(metric)
+        return Contrast(pairing, metric, self.heading(metric), self._direction(metric))
+
+    def _direction(self, metric: str) -> str | None:
+        return question_of(self).better.get(metric) or direction_of(metric)
+
+    def __k8slab_other_outcomes__(self) -> list[str]:
+        """Return the outcomes that differ from the baseline and do not lead; none if the metrics were stated."""
+        if question_of(self).metrics or not self.trials.metrics:
+            return []
+        leading = self.leading_metrics or self.main_metrics[:1]
+        pairing = self._pairing(leading[0], question_of(self).baseline)
+        # A metric without a definition is a user's, or measures a placement.
+        outcomes = [name for name in self.trials.metrics if outcome_of(name) or not definition_of(name)]
+        return [name for name in outcomes if name not in leading and pairing.trials.differs(name, pairing.baselines)]
 
     @property
     @abstractmethod
@@ -43,8 +133,10 @@ class TrialResult(FrameResult, TextFromAnswer):
         """The outcomes that differ between the variants: at most three, and the most important first.
 
         The text is about them, plots show the first by default, and tables include them. A comparison of placements and
-        a suite have none, because they rank by one metric.
+        a suite have none, because they rank by one metric. If you stated metrics, as with `focus`, they lead instead.
         """
+        if stated := question_of(self).metrics:
+            return list(stated)
         return [effect.metric for effect in self._effects if effect.metric in self.trials.metrics]
 
     @property
@@ -59,6 +151,11 @@ class TrialResult(FrameResult, TextFromAnswer):
     def _table_metrics(self, count: int | None = None) -> list[str]:
         """Return the first `count` of `main_metrics`, the other `leading_metrics`, and any dropped work."""
         return with_dropped_work(self.trials, [*self.main_metrics[:count], *self.leading_metrics])
+
+    def _focused_table(self, count: int | None = None) -> TextTable:
+        """Return the default `table` of a result with a question. `count` is as in `_table_metrics`."""
+        metrics = question_of(self).metrics or self._table_metrics(count)
+        return focused_table(self, with_dropped_work(self.trials, metrics))
 
     def _plot_metrics(self) -> list[str]:
         """Return `leading_metrics`, and then the other `main_metrics`."""
@@ -110,9 +207,9 @@ class TrialResult(FrameResult, TextFromAnswer):
         Parameters
         ----------
         baseline : str, optional
-            The name of a variant; by default the first.
+            The name of a variant; by default that of `focus`, or else the first.
         metric : str, optional
-            A metric; by default all.
+            A metric; by default those of `focus`, or else all.
 
         Returns
         -------
@@ -125,7 +222,7 @@ class TrialResult(FrameResult, TextFromAnswer):
         UnknownName
             If the baseline or the metric is unknown.
         """
-        return self.trials.differences_from(baseline, metric)
+        return self.trials.differences_from(*self._asked(baseline, metric))
 
     @property
     def plot(self) -> TrialPlots:
@@ -140,7 +237,8 @@ class TrialResult(FrameResult, TextFromAnswer):
         Parameters
         ----------
         metrics : str or iterable of str, optional
-            The columns; by default `main_metrics` and `leading_metrics`.
+            The columns; by default `main_metrics` and `leading_metrics`. After `focus`, the default is its metrics,
+            with their differences and verdicts.
 
         Returns
         -------
@@ -148,6 +246,8 @@ class TrialResult(FrameResult, TextFromAnswer):
         """
         from k8slab.analysis.trials.text import table
 
+        if metrics is None and question_of(self):
+            return self._focused_table()
         return table(self, self._table_metrics() if metrics is None else self.trials.select(metrics))
 
     def to_latex(
@@ -176,7 +276,11 @@ class TrialResult(FrameResult, TextFromAnswer):
         from k8slab.analysis.trials.text import omission_cautions
 
         names = self._table_metrics(3) if metrics is None else self.trials.select(metrics)
-        table, note = self._page_table(names)
+        if metrics is None and question_of(self):
+            names = list(question_of(self).metrics or names)
+            table, note = self._focused_table(3), pairing_note(contrast_of(self))
+        else:
+            table, note = self._page_table(names)
         note = with_cautions(note, [*omission_cautions(self, names), *self._cautions(names)])
         return latex_table(table, path, caption, label, text_columns=self.trials.keys.shape[1], note=note)
 
@@ -223,6 +327,7 @@ class TrialResult(FrameResult, TextFromAnswer):
 
     @without_math
     def _repr_html_(self) -> str:
-        cells, note = self._page_table(None)
+        cells, note = (self.table(), pairing_note(contrast_of(self))) if question_of(self) else self._page_table(None)
+        note = f"{note} {other_outcomes_text(self)}".strip()
         table: str = cells.to_html(index=False, border=0, max_rows=40) + (f"<p>{escape(note)}</p>" if note else "")
         return f"<p><b>{escape(self.answer())}</b></p>" + table.replace("<td>", "<td style='white-space:nowrap'>")

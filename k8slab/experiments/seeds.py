@@ -3,28 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
-from functools import wraps
+from collections.abc import Iterable
 from itertools import islice
-from typing import Any, TypeVar, cast
 
 from k8slab import limits
 from k8slab.errors import InputError
 from k8slab.validation import check_integer, check_seed
-
-Function = TypeVar("Function", bound=Callable[..., Any])
-
-
-def with_seeds_of_suite(function: Function) -> Function:
-    """Pass ``seeds=None`` in a call that has a suite and no seeds. The signature keeps its released default."""
-
-    @wraps(function)
-    def call(*arguments: Any, **options: Any) -> Any:
-        if options.get("suite") is not None:
-            options.setdefault("seeds", None)
-        return function(*arguments, **options)
-
-    return cast("Function", call)
 
 
 def seed_list(seeds: Iterable[int] | int, first: int = 0) -> tuple[int, ...]:

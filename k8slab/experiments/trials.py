@@ -12,6 +12,7 @@ import pandas as pd
 
 from k8slab.analysis.dropped_work import barred
 from k8slab.analysis.runtime.metric_text import LOWER_LIMITS, RECOVERY_TIMES, UNFINISHED_RECOVERIES, possible_range
+from k8slab.analysis.trials.question import MetricNames
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import UnknownName
@@ -279,7 +280,7 @@ class Trials:
             rows = rows[rows.index.isin(self.variants)].sort_index(kind="stable")
         return self._with_keys(rows)
 
-    def differences(self, baselines: Ints, describe: Callable[[int], str], metric: str | None) -> pd.DataFrame:
+    def differences(self, baselines: Ints, describe: Callable[[int], str], metric: MetricNames) -> pd.DataFrame:
         """Return each variant's paired difference from the variant with the number in `baselines`, by metric."""
         rows = []
         row_variants = []
@@ -294,6 +295,17 @@ class Trials:
 
     def tests(self, metric: str, baselines: Ints) -> dict[int, tuple[statistics.Difference, int]]:
         """Return the rows of `differences` for one metric, by variant, each with its number of pairs."""
+        key = metric, baselines.tobytes()
+        if key not in self._tests:
+            self._tests[key] = self._run_tests(metric, baselines)
+        return self._tests[key]
+
+    @cached_property
+    def _tests(self) -> dict[tuple[str, bytes], dict[int, tuple[statistics.Difference, int]]]:
+        """The results of `tests` so far. A text, a table and a plot ask for the same ones."""
+        return {}
+
+    def _run_tests(self, metric: str, baselines: Ints) -> dict[int, tuple[statistics.Difference, int]]:
         seeds = self._paired_seeds()
         values = np.ma.masked_invalid(self._raw_values(metric)).filled(np.nan)[:, seeds]
         # By variant, the number of seeds for which both it and its baseline have a value.
@@ -303,6 +315,18 @@ class Trials:
         gaps = self._gaps(metric, values, compared, baselines)
         found = {variant: (gap, pairs[variant]) for variant, gap in zip(compared.tolist(), gaps, strict=True)}
         return found | self._gaps_of_limits(metric, seeds, baselines)
+
+    def differs(self, metric: str, baselines: Ints) -> bool:
+        """Return whether any of `tests` is distinguishable. It skips the tests if none of them could pass."""
+        values = self.used_values(metric)
+        gaps = values - values[baselines]
+        is_unequal = np.nan_to_num(gaps).any(axis=1)
+        is_exact = self.seed_independent & self.seed_independent[baselines]
+        is_tested = np.isfinite(gaps).any(axis=1) & ~is_exact & (baselines != np.arange(len(baselines)))
+        has_enough_seeds = bool(self.blocks) or len(self.seeds) >= statistics.seeds_needed(int(is_tested.sum()))
+        if not (is_unequal & (is_exact | has_enough_seeds)).any():
+            return False
+        return any(gap.distinguishable for gap, _ in self.tests(metric, baselines).values())
 
     def _paired_seeds(self) -> Any:
         """Return an index of the seeds to compare: all if `pairwise`, and else those that all variants finished."""
@@ -350,13 +374,17 @@ class Trials:
                 found[variant] = gap, int(pairs[variant])
         return found
 
-    def differences_from(self, baseline: str | None, metric: str | None) -> pd.DataFrame:
+    def differences_from(self, baseline: str | None, metric: MetricNames) -> pd.DataFrame:
         """Return `differences` from the variant with this name, by default the first."""
+        names = self.keys.iloc[:, 0].tolist()
+        return self.differences(self.baselines_named(baseline), names.__getitem__, metric).drop(columns="pairs")
+
+    def baselines_named(self, baseline: str | None) -> Ints:
+        """Return for every variant the number of the variant with this name, by default of the first."""
         names = self.keys.iloc[:, 0].tolist()
         if baseline is not None and baseline not in names:
             raise UnknownName(str(self.keys.columns[0]), baseline, names)
-        baselines = np.full(len(names), 0 if baseline is None else names.index(baseline))
-        return self.differences(baselines, names.__getitem__, metric).drop(columns="pairs")
+        return np.full(len(names), 0 if baseline is None else names.index(baseline))
 
     def _raw_values(self, metric: str) -> Floats:
         values = np.full((len(self.keys), len(self.seeds)), np.nan)

@@ -23,6 +23,7 @@ from k8slab.analysis.runtime.input_summary import InputRow, completed_rows, inpu
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.plots import TrialPlots
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.report import differences_sections, means_figures, page
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import counted, format_duration
@@ -88,7 +89,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
     distributions = _distributions(comparison) if len(jobs) else []
     # The text of a resampled trace opens with the JCT, and so does that of a single queue.
     leads_with_jct = comparison.trials.blocks or len(comparison.runs) == 1
-    metric = "jct_mean" if leads_with_jct else comparison._plot_metrics()[0]
+    metric = "jct_mean" if leads_with_jct and not question_of(comparison).metrics else comparison._plot_metrics()[0]
     # The means of a single seed have no intervals, so the distribution of JCT says more.
     shows_distribution = distributions and seeds == 1 and metric == "jct_mean"
     lead = distributions.pop(0) if shows_distribution else means_figures(comparison, [metric])[0]
@@ -133,11 +134,16 @@ def _metrics_text(comparison: QueueComparison) -> str:
 
 
 def _ranking(comparison: QueueComparison) -> dict[str, Any]:
+    baseline = question_of(comparison).baseline or next(iter(comparison.runs))
     text = (
-        f"Each queue against {next(iter(comparison.runs))}. An order can stand although the size of the difference is "
+        f"Each queue against {baseline}. An order can stand although the size of the difference is "
         "uncertain, because a busy sample lengthens the waits of both queues."
     )
-    return section("Ranking", text, table=ranking_table(comparison, with_total_wait(_RANKED, comparison.frame)))
+    return section(
+        "Ranking",
+        text,
+        table=ranking_table(comparison, question_of(comparison).metrics or with_total_wait(_RANKED, comparison.frame)),
+    )
 
 
 def _inputs(comparison: QueueComparison, source: str, settings: Iterable[InputRow]) -> dict[str, Any]:

@@ -80,8 +80,8 @@ def drawbacks(result: Backtest) -> list[Effect]:
 
 
 def default_x(result: Backtest) -> str:
-    """Return the first outcome that moved, apart from the cost. Without one, return the wait."""
-    return next((effect.metric for effect in drawbacks(result)), "pending_p95")
+    """Return the first leading metric, apart from the cost. Without one, return the wait."""
+    return next((metric for metric in result.leading_metrics if metric != result.cost_metric), "pending_p95")
 
 
 def elasticity_reporters(result: Backtest) -> list[str]:

@@ -353,7 +353,7 @@ def _summary_and_metric(comparison: Comparison | pd.DataFrame, metric: str | Non
         metric = metric or next((name for name in known if name.endswith(_ALLOCATED)), known[0])
     else:
         summary = comparison.summary()
-        metric = metric or comparison.headline
+        metric = metric or next(iter(comparison.leading_metrics), comparison.headline)
         known = list(summary["metric"].unique())
     if metric not in known:
         raise UnknownName("metric", metric, known)

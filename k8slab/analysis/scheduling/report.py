@@ -25,6 +25,7 @@ from k8slab.analysis.scheduling.comparison_notes import (
 from k8slab.analysis.scheduling.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
 from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.analysis.scheduling.report_figures import figure_sections, lead_figure
+from k8slab.analysis.trials.report import question_sections
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -44,10 +45,12 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
     ranked = comparison.ranked()
     references = [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]
     examples = comparison.example_placements()
+    lead, first_sections, further_sections = question_sections(comparison, lead_figure(comparison))
     return template("report.html").render(
         title=_title(comparison),
         answer=comparison.answer(),
-        lead=lead_figure(comparison),
+        lead=lead,
+        first_sections=first_sections,
         facts=_facts(comparison),
         notices=comparison.notices,
         notes=[note(comparison) for note in (bound_note, node_count_note, gpu_model_note, node_order_note)],
@@ -59,8 +62,11 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
         rows=_rows(comparison, metrics),
         best=examples[ranked[0]],
         unschedulable=examples[ranked[0]].unschedulable(limit=_UNSCHEDULABLE_GROUPS).to_dict("records"),
-        sections=figure_sections(comparison, examples),
-        differences=[_differences(comparison, reference, comparison.main_metrics[:2]) for reference in references],
+        sections=[*further_sections, *figure_sections(comparison, examples)],
+        differences=[
+            _differences(comparison, reference, comparison.leading_metrics or comparison.main_metrics[:2])
+            for reference in references
+        ],
         node_orders=[_node_order_row(row) for row in comparison.node_order_sensitivity().itertuples()],
         code=example_code(comparison, recipe),
         inputs=_inputs(manifest),

@@ -22,7 +22,7 @@ def lead_figure(comparison: Comparison) -> dict[str, str]:
     return embed_plot(
         lambda ax: plots.policy_comparison(comparison, ax=ax),
         1.6 + 0.27 * len(comparison.policies),
-        f"{label_of(comparison.headline)} by policy, with confidence intervals",
+        f"{label_of(next(iter(comparison.leading_metrics), comparison.headline))} by policy, with confidence intervals",
     )
 
 

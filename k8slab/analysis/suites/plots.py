@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -66,7 +66,9 @@ class SuitePlots(TrialPlots):
         style.legend(ax)
         return ax
 
-    __call__ = profile
+    def __call__(self, ax: Axes | None = None, **options: Any) -> Axes:  # type: ignore[override]
+        """Draw `profile`, or `differences` after `focus`."""
+        return self.differences(ax=ax, **options) if self._shows_differences() else self.profile(ax, **options)
 
     def leads(self, policy: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot a policy's lead over the best other policy on each input, with its 95 % confidence interval.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
@@ -53,7 +55,9 @@ class SuiteBacktestPlots(SuitePlots):
         style.legend(ax, "Autoscaler (score)")
         return ax
 
-    __call__ = pareto
+    def __call__(self, ax: Axes | None = None, **options: Any) -> Axes:  # type: ignore[override]
+        """Draw `pareto`, or `differences` after `focus`."""
+        return self.differences(ax=ax, **options) if self._shows_differences() else self.pareto(ax, **options)
 
     def replicas(self, load: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot one load, and the serving replicas of the result's `subject` and of the best other autoscaler.

@@ -141,8 +141,8 @@ class SweepPlots(TrialPlots):
     def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
         """Draw the picture with which the report opens, or `means` of a given metric."""
         sweep = self._sweep
-        if metric or not sweep.grid or not sweep.metrics:
-            return self.means(metric, ax)
+        if metric or not sweep.grid or not sweep.metrics or self._shows_differences():
+            return super().__call__(metric, ax)
         if leads_with_tradeoff(sweep.leading_metrics):
             return self.tradeoff(ax=ax)
         return self._largest_effects(sweep._plot_metrics()[0], ax)

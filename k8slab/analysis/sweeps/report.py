@@ -15,6 +15,8 @@ from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, effects_table
 from k8slab.analysis.sweeps.labels import label_text
+from k8slab.analysis.trials.contrast import contrast_of
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.report import differences_sections, means_figures, means_section, page
 from k8slab.units import counted, joined
 
@@ -27,6 +29,7 @@ _MAX_FAILURES: Final = 20
 def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     """Return the report as HTML with embedded plots."""
     shown = sweep._plot_metrics() if metrics is None else sweep.trials.select(metrics)
+    shown = list(question_of(sweep).metrics) or shown
     sections = [_failures(sweep)] if len(sweep.failures) else []
     lead = None
     if shown:
@@ -37,9 +40,12 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
             lead = figures[shown[0]].pop(0) if figures else means_figures(sweep, shown[:1])[0]
         # The report has the test of each metric that its text names.
         tested = (sweep.leading_metrics if metrics is None else []) or shown[:1]
-        if tables := [effects_table(sweep, metric) for metric in tested if sweep._parameter_effects(metric)]:
+        tables = [effects_table(sweep, metric) for metric in tested if sweep._parameter_effects(metric)]
+        if tables and not question_of(sweep):
             sections.append(section("Effects of the parameters", EFFECTS_METHOD, table=pd.concat(tables)))
-        sections += [means_section(sweep, with_dropped_work(sweep.trials, shown)), *differences_sections(sweep, tested)]
+        if not question_of(sweep) or not contrast_of(sweep).others:  # `page` adds the table of a question
+            sections.append(means_section(sweep, with_dropped_work(sweep.trials, shown)))
+        sections += differences_sections(sweep, tested)
         sections += folded(section(_title(sweep, metric), figures=plots) for metric, plots in figures.items() if plots)
     counts = {"combinations": sweep.trials.keys, "seeds": sweep.seeds, "runs": sweep.frame, "failed": sweep.failures}
     facts = [(name, f"{len(items):,}") for name, items in counts.items()]

@@ -15,6 +15,8 @@ from k8slab.analysis.runtime.metric_text import RECOVERY_TIMES, UNFINISHED_RECOV
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, grid_answer
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.effects import NO_CLEAR_EFFECT, are_doubtful, chance_sentence, ranges_sentence, subject_of
+from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 from k8slab.units import counted, joined
 
@@ -29,8 +31,12 @@ _MAX_VALUES_LISTED: Final = 8
 def answer(sweep: Sweep, metric: str | None) -> str:
     """Give the effects of a full grid, or else the lowest and the highest mean, for a metric or the leading metrics."""
     effects = () if metric else sweep._effects
-    if effects and len(sweep._violating_runs):
-        return paragraph(_violations(sweep), sweep.failure_summary(), _unfinished(sweep))
+    violations = _violations(sweep) if len(sweep._violating_runs) else ""
+    if question_of(sweep):
+        caveats = [violations, _still_recovering(sweep), sweep.failure_summary(), _unfinished(sweep)]
+        return paragraph(focused_answer(sweep.focus(metric)), *caveats)
+    if effects and violations:
+        return paragraph(violations, sweep.failure_summary(), _unfinished(sweep))
     built_in = set(sweep.metrics) - set(sweep._user_metrics)
     has_outcomes = any(map(outcome_of, built_in)) and sweep.trials.finished.any(axis=1).sum() > 1
     over_seeds = f"Over {counted(len(sweep.seeds), 'seed')},"

@@ -12,6 +12,7 @@ from k8slab.analysis.methods import changes_text, paragraph
 from k8slab.analysis.outcomes import shortened
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label, unit_symbol
 from k8slab.analysis.trials.effects import are_doubtful, chance_sentence
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.units import counted, format_duration, joined
@@ -182,7 +183,7 @@ def render(result: Counterfactual, difference: RunExplanation | None) -> str:
         "confidence interval if the seeds differ."
     )
     sections = [section("Metrics that changed", text, table=table(result, changed))] if changed else []
-    leading = [effect.metric for effect in result._effects]
+    leading = list(question_of(result).metrics) or [effect.metric for effect in result._effects]
     sections += differences_sections(result, [name for name in leading if name not in changed])
     lead, *others = means_figures(result, leading or result.main_metrics[:1])
     sections += [section("Other main changes", figures=others)] if others else []

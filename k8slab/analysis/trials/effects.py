@@ -82,6 +82,17 @@ def chance_sentence(result: TrialResult, effects: Sequence[Effect]) -> str:
     return "This is not significant, so it may be chance."
 
 
+def other_outcomes_text(result: TrialResult) -> str:
+    """List the outcomes that differ but do not lead, with the call that focuses on one; empty if there are none."""
+    names = result.__k8slab_other_outcomes__()
+    if not names:
+        return ""
+    return (
+        f"Other outcomes that differ significantly or exactly from the baseline, each tested alone: {joined(names)}. "
+        f'To focus on one, call result.focus("{names[0]}").'
+    )
+
+
 def subject_of(result: TrialResult, metric: str) -> str:
     """Return the heading of a metric as a singular noun phrase, such as "mean number of OOM kills"."""
     if metric in _SUBJECTS:

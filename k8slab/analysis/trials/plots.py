@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 from matplotlib.axes import Axes
 
+from k8slab._typography import typeset
 from k8slab.analysis import style
 from k8slab.analysis.plot_namespace import PlotNamespace
+from k8slab.analysis.trials.contrast import contrast_of
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import key_cells, omission_marks, seeds_note, unfinished_note
+from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
 
+_MAX_DIFFERENCES: Final = 50
+
+
+def differences_height(count: int) -> float:
+    """Return the height in inches of a plot of this many differences."""
+    return 1.5 + 0.4 * min(count, _MAX_DIFFERENCES)
+
 
 class TrialPlots(PlotNamespace):
-    """The plots of an experiment, available as `result.plot`. Calling it draws `means`.
+    """The plots of an experiment, available as `result.plot`. Calling it draws `means`, or `differences`.
 
     Parameters
     ----------
@@ -45,6 +56,7 @@ class TrialPlots(PlotNamespace):
         result = self._result
         if not result.trials.metrics:
             raise InputError("nothing to plot: no run succeeded")
+        metric = metric or next(iter(question_of(result).metrics), None)
         metric = metric or (result._effects[0].metric if result._effects else result._plot_metrics()[0])
         trials = result._trials_with(metric)
         intervals = trials.intervals(metric)
@@ -69,7 +81,60 @@ class TrialPlots(PlotNamespace):
         ax.set_yticks(rows, [label.get_text() + (f" ({mark})" if mark else "") for label, mark in labels])
         return style.finish(ax, heading, heading, "", note=note, grid="x")
 
-    __call__ = means
+    def differences(self, metric: str | None = None, ax: Axes | None = None, *, baseline: Any = None) -> Axes:
+        """Plot each variant's paired difference from the baseline, with its 95 % confidence interval and its verdict.
+
+        Parameters
+        ----------
+        metric : str, optional
+            The metric; by default the first of `leading_metrics`, or else of `main_metrics`.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+        baseline : str or mapping, optional
+            As in `focus`; by default the baseline of the report.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot. Of more than 50 differences, it has the 50 largest.
+        """
+        contrast = contrast_of(self._result, metric, baseline)
+        if not contrast.others:
+            raise InputError("nothing to plot: there is no variant besides the baseline. Use plot.means()")
+        largest = contrast.gaps["mean"][contrast.others].abs().fillna(0).nlargest(_MAX_DIFFERENCES)
+        shown = sorted(largest.index)
+        rows = np.arange(len(shown))
+        ax = style.new_axes(ax, 8.6, differences_height(len(rows)))
+        ax.axvline(0, color=style.theme().ink, linewidth=1)
+        style.intervals(ax, rows, contrast.gaps.loc[shown])
+        for row, variant in enumerate(shown):
+            ax.annotate(
+                typeset(f"{contrast.difference(variant)}\n{contrast.verdict(variant)}"),
+                (1, row),
+                (6, 0),
+                xycoords=("axes fraction", "data"),
+                textcoords="offset points",
+                va="center",
+                fontsize=9,
+                color=style.theme().ink if contrast.is_distinguishable(variant) else style.theme().faint,
+            )
+        ax.set_yticks(rows, list(map(contrast.describe, shown)))
+        ax.set_ylim(len(rows) - 0.5, -0.5)
+        style.thousands(ax.xaxis)
+        note = "Paired by seed" + (", with 95 % confidence intervals." if contrast.gaps["low"].count() else ".")
+        if contrast.direction in (HIGHER, LOWER):
+            note += f" {contrast.direction.capitalize()} is better."
+        if len(shown) < len(contrast.others):
+            note += f" The {len(shown)} largest of {len(contrast.others):,}."
+        title = f"Difference from {contrast.baseline}"
+        return style.finish(ax, title, f"Difference in {contrast.heading}", "", note=note, grid="x")
+
+    def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
+        """Draw `differences` if the result has a stated question. Otherwise, or for a metric, draw `means`."""
+        return self.differences(ax=ax) if metric is None and self._shows_differences() else self.means(metric, ax)
+
+    def _shows_differences(self) -> bool:
+        return bool(question_of(self._result) and contrast_of(self._result).others)
 
     def _variant_names(self) -> list[str]:
         return [", ".join(cells) for cells in key_cells(self._result.trials.keys)]

@@ -8,17 +8,21 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
 import pandas as pd
 
 from k8slab.analysis.page import embed_plot, section, template
-from k8slab.analysis.scheduling.metric_text import verdict_text
-from k8slab.analysis.trials.text import NumberFormat, key_cells
+from k8slab.analysis.trials.contrast import Contrast, contrast_of
+from k8slab.analysis.trials.effects import other_outcomes_text
+from k8slab.analysis.trials.focused import asked_contrasts, pairing_note
+from k8slab.analysis.trials.plots import differences_height
+from k8slab.analysis.trials.question import question_of
+from k8slab.analysis.trials.text import key_cells
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
 
 Section = dict[str, Any]
+Figure = dict[str, str]
 
 
 def page(
@@ -33,6 +37,7 @@ def page(
     """Return a self-contained HTML report. `lead` is the figure that answers its question."""
     manifest = result.manifest()
     answer = answer or result.answer()
+    lead, first, further = question_sections(result, lead)
     return template("sections.html").render(
         kind=manifest["kind"],
         title=title,
@@ -40,11 +45,35 @@ def page(
         lead=lead,
         facts=facts,
         notices=[text for text in dict.fromkeys(map(str, notices)) if text not in answer],
-        sections=sections,
+        sections=[*first, *sections[:1], *further, *sections[1:]],
         methods=result.methods(),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )
+
+
+def question_sections(result: TrialResult, lead: Figure | None) -> tuple[Figure | None, list[Section], list[Section]]:
+    """Return a report's first figure, and the sections to put before and after its own first section.
+
+    With a question, the paired differences take the place of `lead`, which is the report's own first figure.
+    """
+    contrasts = asked_contrasts(result) if result.trials.metrics else []
+    if not contrasts or not contrasts[0].others:
+        return lead, [], []
+    figures = [_differences_figure(result, contrast) for contrast in contrasts]
+    others = other_outcomes_text(result)
+    further = [section("Other outcomes", others)] if others else []
+    title = f"Against {contrasts[0].baseline}"
+    if not question_of(result):
+        return lead, [], [section(title, figures=figures), *further]
+    figures += [lead] if lead else []
+    return figures[0], [section(title, pairing_note(contrasts[0]), figures=figures[1:], table=result.table())], further
+
+
+def _differences_figure(result: TrialResult, contrast: Contrast) -> Figure:
+    description = f"Paired differences in {contrast.heading} from {contrast.baseline}"
+    height = differences_height(len(contrast.others))
+    return embed_plot(partial(result.plot.differences, contrast.metric), height, description)
 
 
 def means_section(result: TrialResult, metrics: Sequence[str]) -> Section:
@@ -60,32 +89,16 @@ def means_figures(result: TrialResult, metrics: Sequence[str]) -> list[dict[str,
 
 
 def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Section]:
-    """Return the table of differences from the default baseline, unless there are none."""
-    keys = result.trials.keys
+    """Return the table of differences from the report's baseline, unless there are none."""
+    contrasts = [contrast_of(result, metric) for metric in metrics]
     rows = []
-    baselines = set()
-    for metric in metrics:
-        trials = result._trials_with(metric)
-        frame = result.differences(metric=metric) if trials is result.trials else trials.differences_from(None, metric)
-        values = frame.iloc[:, keys.shape[1] :]
-        number = NumberFormat(values.rename(columns={"difference": "mean"}))
-        baselines |= set(values["baseline"])
-        rows += [
-            [
-                *cells,
-                row.baseline,
-                result.heading(metric),
-                number(row.difference, signed=True),
-                number.interval(row, signed=True),
-                "" if math.isnan(row.p_value) else f"{row.p_value:.3g}",
-                verdict_text(row) + (" (unreliable interval)" if getattr(row, "unreliable", False) else ""),
-            ]
-            for cells, row in zip(key_cells(frame.iloc[:, : keys.shape[1]]), values.itertuples(), strict=True)
-        ]
-    table = pd.DataFrame(rows, columns=[*keys, "baseline", "metric", "difference", "95 % CI", "p-value", "verdict"])
-    reference = "its baseline"
-    if len(baselines) == 1:
-        # The text names the only baseline, so drop its column. That column follows the keys.
-        reference = baselines.pop()
-        table = table.iloc[:, np.arange(table.shape[1]) != keys.shape[1]]
-    return [section("Differences", f"Each row minus {reference}, paired by seed.", table=table)] if rows else []
+    for contrast in contrasts:
+        names = key_cells(contrast.trials.keys)
+        for variant, test in sorted(contrast.tests.items()):
+            p_value = "" if math.isnan(test.p_value) else f"{test.p_value:.3g}"
+            cells = [contrast.heading, contrast.difference(variant), p_value, contrast.verdict(variant)]
+            rows.append([*names[variant], *cells])
+    if not rows:
+        return []
+    table = pd.DataFrame(rows, columns=[*result.trials.keys, "metric", "difference", "p-value", "verdict"])
+    return [section("Differences", pairing_note(contrasts[0]), table=table)]

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 from rich.table import Table
 
-from k8slab.cli.console import plain, print_json, show_answer
+from k8slab.cli.console import plain, print_json, print_table, show_answer
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
@@ -37,6 +37,11 @@ def print_summary(result: Comparison, report: Path | None) -> None:
     """Print the ranking, the conclusion, its caveats and the path of the report."""
     from k8slab.analysis.scheduling.comparison_notes import bound_note, gpu_model_note, node_order_note
 
+    if result.leading_metrics:  # The gaps and the notes are about the headline metric.
+        print_table(result.table())
+        note = gpu_model_note(result) if result.gpu_model == "pooled" else ""
+        show_answer(f"{result.answer()} {note}".strip(), report)
+        return
     console = Console()
     table = _ranking(result)
     # Rich would otherwise cut names and numbers short in a narrow terminal or a pipe.

@@ -66,6 +66,8 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
     from k8slab.analysis.jobs.sample_tables import narrow_table
     from k8slab.analysis.jobs.shown_waits import with_total_wait
     from k8slab.analysis.kueue.reporter import queue_tables
+    from k8slab.analysis.trials.focused import focused_table
+    from k8slab.analysis.trials.question import question_of
 
     Console().print(plain(f"{credit}\n"))
     metrics = [*with_total_wait(_SHOWN_METRICS, comparison.frame)]
@@ -84,6 +86,9 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
         print_table(narrow_table(comparison, with_total_wait(_INTERVAL_METRICS, comparison.frame)))
         legend = "95 % confidence intervals are in parentheses, and (*) marks unreliable ones."
         Console().print(plain(f"{legend} The report has paired differences."))
+    if question_of(comparison):
+        print()
+        print_table(focused_table(comparison, comparison.leading_metrics))
 
 
 def print_replay_answer(

@@ -13,7 +13,7 @@ from k8slab.analysis.dropped_work import (
     favored,
 )
 from k8slab.analysis.jobs.sample_tables import format_ratio
-from k8slab.analysis.jobs.shown_waits import mean_wait
+from k8slab.analysis.jobs.shown_waits import mean_wait, omitted_wait_sentence
 from k8slab.analysis.jobs.small_pool import is_pool_too_small
 from k8slab.analysis.methods import paragraph
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
@@ -98,6 +98,19 @@ def answer(result: QueueComparison) -> str:
         return paragraph(times, moved, chance, dropped, caveats)
 
     return shortened(write, len(effects), least=int(not ranks and effects[:1] == result._effects[:1]))
+
+
+def focused_caveats(result: QueueComparison, metrics: list[str]) -> list[str]:
+    """Return what limits an answer about these metrics."""
+    unfinished = int(result.frame["jobs_unfinished"].max())
+    return [
+        f"Up to {counted(unfinished, 'job')} did not complete." if unfinished else "",
+        omitted_wait_sentence(metrics, result.frame),
+        result.caution(metrics),
+        "The pool may be too small: its size is an assumption."
+        if is_pool_too_small(result.notices, result.summary)
+        else "",
+    ]
 
 
 def _wins(ranks: list[Rank]) -> str:

@@ -26,10 +26,13 @@ from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.jobs.sample_tables import narrow_table, replay_cautions, table_note, wide_table
 from k8slab.analysis.jobs.shown_waits import mean_wait, waits_again, with_total_wait
 from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
-from k8slab.analysis.methods import replay_methods, replay_sentences
+from k8slab.analysis.methods import paragraph, replay_methods, replay_sentences
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.input_summary import input_rows
+from k8slab.analysis.trials.contrast import Pairing
 from k8slab.analysis.trials.effects import Effect
+from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import run_heading
 from k8slab.datasets import Workload
 from k8slab.domain.notices import Notice
@@ -37,7 +40,7 @@ from k8slab.domain.resources import GPU, is_gpu
 from k8slab.experiments import statistics
 from k8slab.experiments.effects import find_effects
 from k8slab.experiments.jobs import samples
-from k8slab.experiments.jobs.answer import WARNED_METRICS, answer
+from k8slab.experiments.jobs.answer import WARNED_METRICS, answer, focused_caveats
 from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, doubt_about
 from k8slab.experiments.jobs.ranking import deciding_metric, ranking
 from k8slab.experiments.jobs.samples import Resampling
@@ -270,7 +273,7 @@ class QueueComparison(TrialResult):
         found = {queue: doubt_about(metric, intervals[queue], run) for queue, run in self._own_runs.items()}
         return {queue: doubt for queue, doubt in found.items() if doubt is not None}
 
-    def caution(self, metrics: Sequence[str] = WARNED_METRICS, queues: Sequence[str] | None = None) -> str:
+    def caution(self, metrics: Sequence[str] | None = None, queues: Sequence[str] | None = None) -> str:
         """Put `doubts` into one sentence. Recommend the median wait as well, if the medians tell the queues apart.
 
         Parameters
@@ -288,7 +291,7 @@ class QueueComparison(TrialResult):
         if not self._own_runs:
             return samples.UNCHECKED if self.trials.blocks else ""
         chosen = set(self.runs if queues is None else queues)
-        metrics = with_total_wait(metrics, self.frame) if metrics is WARNED_METRICS else metrics
+        metrics = with_total_wait(WARNED_METRICS, self.frame) if metrics is None else metrics
         doubts = {
             metric: {queue: doubt for queue, doubt in self.doubts(metric).items() if queue in chosen}
             for metric in self.trials.select(metrics)
@@ -338,7 +341,7 @@ class QueueComparison(TrialResult):
         Each pair of queues is judged alone, and only for the load of the trace. If two queues differ in JCT by exactly
         their difference in wait, the wait decides the order.
         """
-        return ranking(self, baseline, metric)
+        return ranking(self, baseline or question_of(self).baseline, metric)
 
     def differences(self, baseline: Any = None, metric: str | None = None) -> pd.DataFrame:
         """Return each queue's difference from a baseline, paired by seed; see `TrialResult.differences`.
@@ -367,6 +370,13 @@ class QueueComparison(TrialResult):
             unreliable.append(queue in found or other in found)
         return frame.assign(unreliable=np.array(unreliable, dtype=np.bool_))
 
+    def _pairing(self, metric: str, baseline: Any) -> Pairing:
+        pairing = super()._pairing(metric, baseline)
+        if not self._own_runs:
+            return pairing
+        rows = self.differences(baseline, metric)
+        return pairing._replace(unreliable=set(rows.loc[rows["unreliable"], "queue"]))
+
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return means and confidence intervals as text, with one row per queue.
 
@@ -380,6 +390,8 @@ class QueueComparison(TrialResult):
         DataFrame
             With `resample`, further columns give the trace's own results, and explain the mark (*) of an interval.
         """
+        if metrics is None and question_of(self):
+            return self._focused_table()
         return wide_table(self, self._selected(metrics))
 
     def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
@@ -401,6 +413,8 @@ class QueueComparison(TrialResult):
             The mean JCT of each queue policy, lowest first, and the number of unfinished jobs. With `resample`, the
             `ranking` against the first queue, that queue's mean JCT, and whether the size of the means is uncertain.
         """
+        if question_of(self):
+            return paragraph(focused_answer(self), *focused_caveats(self, self.leading_metrics or ["jct_mean"]))
         return answer(self)
 
     def cdf(self, metric: str = "jct", *, ax: Axes | None = None, label: str | None = None, color: Any = None) -> Axes:
@@ -564,7 +578,7 @@ class QueueComparison(TrialResult):
             frames["pod_intervals"] = self._by_queue("pod_intervals")
         if all(run.wait_tables is not None for run in self.runs.values()):
             frames |= {"wait_causes": self.wait_causes(), "longest_waits": self.longest_waits()}
-        return ResultWriter(output, "replay").write(
+        return ResultWriter(output, "replay", question_of(self)).write(
             frames | self.kueue_frames,
             self.manifest(),
             about=self._about,

@@ -9,6 +9,7 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, overload
 
+from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queues
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
 from k8slab.domain.api_parsing import expect_list
@@ -24,7 +25,7 @@ from k8slab.experiments.jobs.replay_inputs import nodes_and_pods
 from k8slab.experiments.jobs.samples import blocks_of, sample_seeds
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
-from k8slab.experiments.seeds import seed_list, with_seeds_of_suite
+from k8slab.experiments.seeds import seed_list
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
@@ -46,14 +47,13 @@ def replay(*, suite: SuiteLike, **options: Any) -> SuiteComparison: ...
 def replay(
     trace: Jobs | Cluster | None = ...,
     cluster: Cluster | Jobs | None = ...,
-    queues: Queues = ...,
+    queues: Queues | None = ...,
     **options: Any,
 ) -> QueueComparison: ...
-@with_seeds_of_suite
 def replay(
     trace: Jobs | Cluster | None = None,
     cluster: Cluster | Jobs | None = None,
-    queues: Queues = DEFAULT_QUEUES,
+    queues: Queues | None = None,
     *,
     kueue: KueueLike | Sequence[KueueLike] | Mapping[str, KueueLike] = (),
     warmup: str | float = 0,
@@ -61,14 +61,15 @@ def replay(
     cores_per_pod: int | None = None,
     processors: int | None = None,
     gpus: int | None = None,
-    seeds: Iterable[int] | int = 1,
+    seeds: Iterable[int] | int | None = None,
     resample: int | bool = False,
     block: str | float | None = None,
     workers: int | None = None,
     progress: bool = True,
     suite: SuiteLike | None = None,
-    metric: str | None = None,
-    better: str | None = None,
+    metric: MetricNames = None,
+    better: Better = None,
+    baseline: str | None = None,
     **settings: Any,
 ) -> QueueComparison | SuiteComparison:
     """Simulate a trace under each queue policy, once for each seed.
@@ -80,9 +81,9 @@ def replay(
     cluster : Cluster, optional
         The nodes. By default the trace runs on one pool of processors; see `Trace.pool`. The trace and the cluster may
         be given in either order, so `replay(cluster, trace)` reads like `Simulation(cluster, trace)`.
-    queues : str, QueuePolicy or callable, or a sequence or mapping of these, default ("fcfs", "easy")
-        The queue policies; see `Simulation`. The keys of a mapping name them. In a sequence, different policies with
-        the same name are numbered.
+    queues : str, QueuePolicy or callable, or a sequence or mapping of these, optional
+        The queue policies, by default "fcfs" and "easy"; see `Simulation`. The keys of a mapping name them. In a
+        sequence, different policies with the same name are numbered.
     kueue : Kueue or path, or a sequence or mapping of these, default ()
         Kueue configurations, each of which is one more queue of the comparison. They replace the default `queues`.
         Without a `cluster`, the pool is as large as their quotas, so that only quota limits.
@@ -96,8 +97,9 @@ def replay(
         number of free cores of a node, up to 16.
     processors, gpus : int, optional
         The size of the pool, if there is no `cluster`; see `Trace.pool`.
-    seeds : iterable of int or int, default 1
-        The seeds, or their number, starting at `seed`. They determine random ties and faults, equally for all queues.
+    seeds : iterable of int or int, optional
+        The seeds, or their number, starting at `seed`; by default one.
+        They determine random ties and faults, equally for all queues.
     resample : int or bool, default False
         Run every queue on this many samples of the trace, each drawn by one seed; see `Trace.resample`. True means one
         for each of `seeds`, or else 20. The intervals then show how far the result could differ on another trace of
@@ -111,12 +113,15 @@ def replay(
         Whether to show a progress bar during long runs.
     suite : str, path or Suite, optional
         Run on these inputs instead of one trace: "queues" or a .toml file; see `datasets.load_suite`. The suite has
-        its own settings and default seeds, so only `queues`, `seeds`, `workers`, `progress` and the metric can be given
+        its own settings and default seeds, so only `queues`, `seeds`, `workers`, `progress` and a question can be given
         with it. The answer is about the first queue. By default, six built-in queues without preemption are compared.
-    metric : str, optional
-        With `suite`, the metric to rank by instead of the suite's own, such as "wait_p95".
+    metric : str or list of str, optional
+        The metrics that the text, the table, the plot and the report are about; see `TrialResult.focus`.
+        With `suite`, the one metric to rank by instead of the suite's own, such as "wait_p95".
     better : {"higher", "lower"}, optional
         The direction of `metric`. It is known for the built-in metrics.
+    baseline : str, optional
+        The name of the reference queue; by default the first.
     **settings
         Other arguments of `Simulation`, such as `policy`, `load_factor` or `faults`. If `trace` is a path,
         ``usage="trace"`` reads the usage that it records. Without `queues`, `queue` takes its place.
@@ -156,9 +161,8 @@ def replay(
             **settings,
         }
         loaded = checked_suite(suite, replay, set_by_suite, metric=metric, better=better)
-        return _replay_suite(loaded, queues, seeds, workers=workers, progress=progress)
-    if metric is not None or better is not None:
-        raise InputError("metric and better rank the policies of a suite. Without suite, the result has every metric")
+        return _replay_suite(loaded, queues, seeds, baseline, workers=workers, progress=progress)
+    question = Question().updated(metric, getattr(baseline, "name", baseline), better)
     trace, cluster = _trace_and_cluster(trace, cluster)
     check_workers(workers)
     duration_ns(warmup, "warmup")
@@ -169,6 +173,7 @@ def replay(
     blocks = blocks_of(source, resample, block)
     configurations = kueue_inputs.configurations(kueue or (), has_cluster=cluster is not None)
     policies, kueue_of = _queues_with_kueue(queues, configurations)
+    question.check_baseline([policy.name for policy in policies])
 
     # Without a cluster, Kueue runs on a pool of the size of its quotas.
     inputs_of: InputsOf
@@ -185,13 +190,15 @@ def replay(
             groups=_node_groups(settings["autoscalers"]),
         )
     runs = QueueRunner(source, inputs_of, settings, blocks=blocks, kueue_of=kueue_of, warmup=warmup, until=until)
-    return runs.compare(policies, sample_seeds(resample, seeds), workers=workers, progress=progress)
+    chosen_seeds = sample_seeds(resample, 1 if seeds is None else seeds)
+    return question.run(partial(runs.compare, policies, chosen_seeds, workers=workers, progress=progress))
 
 
 def _replay_suite(
     suite: Suite,
-    queues: Queues,
+    queues: Queues | None,
     seeds: Iterable[int] | int | None,
+    baseline: str | None,
     *,
     workers: int | None,
     progress: bool,
@@ -200,23 +207,23 @@ def _replay_suite(
     from k8slab.experiments.suites.queues import SUITE_QUEUES, QueueRuns, contestant
     from k8slab.experiments.suites.runs import run_suite
 
-    has_default_queues = queues is DEFAULT_QUEUES
-    policies = _named_queues(as_queues(SUITE_QUEUES if has_default_queues else queues), [])
+    policies = _named_queues(as_queues(SUITE_QUEUES if queues is None else queues), [])
+    Question(baseline=baseline).check_baseline([policy.name for policy in policies])
     return run_suite(
         suite,
         list(map(contestant, policies)),
         QueueRuns(suite, policies, replay),
         seed_list(suite.seeds if seeds is None else seeds),
-        subject=None if has_default_queues else policies[0].name,
-        baseline=policies[0].name,
+        subject=None if queues is None else policies[0].name,
+        baseline=baseline or policies[0].name,
         workers=workers,
         progress=progress,
     )
 
 
-def _queues_or_queue(queues: Queues, queue: QueueLike) -> Queues:
+def _queues_or_queue(queues: Queues | None, queue: QueueLike) -> Queues:
     """Return the queues of a call that has the argument `queue` of `Simulation`."""
-    if queues is DEFAULT_QUEUES:
+    if queues is None:
         return queue
     warn_of_input("replay ignores queue=, because queues= is given too.")
     return queues
@@ -244,9 +251,12 @@ def _node_groups(autoscalers: Iterable[object]) -> list[NodeGroup]:
     return [group for autoscaler in autoscalers for group in getattr(autoscaler, "groups", ())]
 
 
-def _queues_with_kueue(queues: Queues, configurations: Sequence[Kueue]) -> tuple[list[QueuePolicy], dict[str, Kueue]]:
+def _queues_with_kueue(
+    queues: Queues | None, configurations: Sequence[Kueue]
+) -> tuple[list[QueuePolicy], dict[str, Kueue]]:
     """Return all queues to compare, and the Kueue configuration of each queue that has one, by the queue's name."""
-    listed = [] if configurations and queues is DEFAULT_QUEUES else as_queues(queues)
+    defaults = () if configurations else DEFAULT_QUEUES
+    listed = as_queues(defaults if queues is None else queues)
     policies = _named_queues(listed, [kueue.name for kueue in configurations])
     with_kueue = policies[len(listed) :]
     return policies, {policy.name: kueue for policy, kueue in zip(with_kueue, configurations, strict=True)}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
@@ -32,6 +32,8 @@ from k8slab.analysis.outcomes import candidate_outcomes
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.input_summary import summarize_inputs
 from k8slab.analysis.trials.effects import Effect
+from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
 from k8slab.analysis.trials.text import run_heading
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.api_parsing import expect_list
@@ -49,7 +51,7 @@ from k8slab.experiments.result import TrialResult
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.experiments.saved.folder import ResultReader, ResultWriter
-from k8slab.experiments.seeds import seed_list, with_seeds_of_suite
+from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
 from k8slab.simulation.distributions import Duration
@@ -99,18 +101,20 @@ def backtest(
 ) -> Backtest: ...
 @overload
 def backtest(*, suite: SuiteLike, **options: Any) -> SuiteBacktest: ...
-@with_seeds_of_suite  # type: ignore[misc]
-def backtest(
+def backtest(  # type: ignore[misc]
     run: Run | Simulation | None = None,
     autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscalers] | None = None,
     *,
-    seeds: Iterable[int] | int = range(3),
+    seeds: Iterable[int] | int | None = None,
     until: Duration | None = None,
     slo: Duration = "60s",
     workers: int | None = None,
     progress: bool = True,
     client: Client | None = None,
     suite: SuiteLike | None = None,
+    metric: MetricNames = None,
+    baseline: str | None = None,
+    better: Better = None,
 ) -> Backtest | SuiteBacktest:
     """Replay a simulation under each of several autoscalers, once per seed, and compare the results.
 
@@ -126,8 +130,9 @@ def backtest(
         measures the savings from right-sizing. A variant may include custom controllers. A custom controller replaces
         the run's controller of the same name. It counts as a horizontal autoscaler if it has `scaled_workloads`, and as
         a node autoscaler if it has `node_groups`.
-    seeds : iterable of int or int, default range(3)
-        The seeds. Each determines arrivals, lifetimes, boot times and launch failures, equally for all variants. Three
+    seeds : iterable of int or int, optional
+        The seeds, or their number; by default 3.
+        Each determines arrivals, lifetimes, boot times and launch failures, equally for all variants. Three
         seeds give only estimates: a significant difference needs 6 or more (see `Backtest.seeds_needed`).
     until : str or float, optional
         The simulated duration, such as "7d", or in seconds. The default is the duration of the `Run`. Required for a
@@ -145,6 +150,13 @@ def backtest(
         Score pod autoscalers on many loads instead: "autoscaling", "autoscaling:tune" for its part for tuning, or a
         result of `suite_from_loads`. They scale the Deployment "web". The suite adds a default and a tuned HPA, and
         the answer is about the first variant. The default is one seed, because seeds affect only `ClusterView.rng`.
+    metric : str or list of str, optional
+        The metrics that the text, the table, the plot and the report are about; see `TrialResult.focus`.
+        A suite has only its score.
+    baseline : str, optional
+        The name of the reference variant; by default the first.
+    better : {"higher", "lower"}, optional
+        The direction of `metric`. It is known for the built-in metrics.
 
     Returns
     -------
@@ -181,6 +193,7 @@ def backtest(
     >>> variants = {f"{target} %": HorizontalAutoscaler("web", 1, 10, target=target) for target in (50, 80)}
     >>> result = backtest(simulation, variants, until="5m", seeds=[0])
     """
+    question = Question().updated(metric, baseline, better)
     if suite is not None:
         from k8slab.experiments.suites.runs import checked_suite
         from k8slab.experiments.suites.scaling import backtest_on_suite
@@ -188,14 +201,16 @@ def backtest(
         loaded = checked_suite(suite, backtest, {"run": run, "until": until, "slo": slo}, metric=None, better=None)
         named = {} if autoscalers is None else _named_variants(autoscalers)
         suite_seeds = seed_list(loaded.seeds if seeds is None else seeds)
-        return backtest_on_suite(loaded, named, suite_seeds, workers=workers, progress=progress, client=client)
+        options = {"workers": workers, "progress": progress, "client": client}
+        return question.run(partial(backtest_on_suite, loaded, named, suite_seeds, **options))
     if not isinstance(run, Run | Simulation) or autoscalers is None:
         raise InputError('backtest needs a Run or a Simulation and autoscalers, or a suite such as suite="autoscaling"')
     simulation = run.simulation if isinstance(run, Run) else run
     until_ns = _duration_ns(run, until)
     slo_ns = duration_ns(slo, "slo")
     variants = _named_variants(autoscalers)
-    chosen_seeds = seed_list(seeds)
+    question.check_baseline(list(variants))
+    chosen_seeds = seed_list(3 if seeds is None else seeds)
 
     # These three are keyed by the name of the variant: all its autoscalers and controllers, their node groups, and
     # its simulation. Without any node group, the cluster is fixed. A relocated variant starts on its groups' nodes.
@@ -224,7 +239,9 @@ def backtest(
         return replace(result, setup=described | _remarks(runs, len(variants), relocated))
 
     label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen_seeds), 'seed')}"
-    return execute_all(run_task, tasks, collect, label, workers=workers, progress=progress, client=client)
+    return question.run(
+        lambda: execute_all(run_task, tasks, collect, label, workers=workers, progress=progress, client=client)
+    )
 
 
 def _duration_ns(run: Run | Simulation, until: Duration | None) -> int:
@@ -434,7 +451,12 @@ class Backtest(TrialResult):
         str
             A few sentences.
         """
-        return " ".join([answer(self), *(self.setup or {}).get("answer_cautions", ())])
+        return " ".join(
+            [
+                focused_answer(self) if question_of(self) else answer(self),
+                *(self.setup or {}).get("answer_cautions", ()),
+            ]
+        )
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""
@@ -459,7 +481,7 @@ class Backtest(TrialResult):
     def write_tables(self, output: OutputFolder) -> list[Path]:
         """Add runs.csv, summary.csv, differences.csv, manifest.json and result.json to an open output folder."""
         frames = {"runs": self.frame, "summary": self.summary(), "differences": self.differences()}
-        return list(ResultWriter(output, "backtest").write(frames, self.manifest()).values())
+        return list(ResultWriter(output, "backtest", question_of(self)).write(frames, self.manifest()).values())
 
     @classmethod
     def from_saved(cls, reader: ResultReader) -> Backtest:

@@ -27,6 +27,8 @@ from k8slab.analysis.runtime.metric_text import LOWER_LIMITS
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials import counterfactual as text
 from k8slab.analysis.trials.effects import Effect
+from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import run_heading
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.effects import find_effects
@@ -238,7 +240,7 @@ class Counterfactual(TrialResult):
         both sides have one. See `k8slab.experiments.statistics` for the method.
         """
         names = list(self.trials.metrics)
-        tests = self.differences().set_index("metric").reindex(names)
+        tests = self.trials.differences_from(None, None).set_index("metric").reindex(names)
         # Each has one row per metric and one column per seed.
         base, other = (pd.DataFrame([self.trials.values(name)[side] for name in names]) for side in (0, 1))
         return pd.DataFrame(
@@ -309,6 +311,8 @@ class Counterfactual(TrialResult):
         -------
         DataFrame
         """
+        if metrics is None and question_of(self):
+            return self._focused_table()
         return text.table(self, self.main_metrics if metrics is None else self.trials.select(metrics))
 
     def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
@@ -318,7 +322,9 @@ class Counterfactual(TrialResult):
         """Name the settings that differ and the outcomes that they changed, and say whether that may be chance."""
         claims = [effect.metric for effect in self._effects]
         catch = catch_text(self._outcome_trials, claims, 0, self.names.__getitem__)
-        return " ".join(filter(None, [text.answer(self), catch, *self._doubts]))
+        return " ".join(
+            filter(None, [focused_answer(self) if question_of(self) else text.answer(self), catch, *self._doubts])
+        )
 
     def first_difference(self) -> RunExplanation:
         """Explain the first decision at which the two runs of the first seed differ.
@@ -407,7 +413,11 @@ class Counterfactual(TrialResult):
         attributes["answer_cautions"] = self._doubts
         if self._first_difference is not None:
             attributes["first_difference"] = self._first_difference.to_json()
-        return list(ResultWriter(output, "counterfactual").write(frames, self._manifest, **attributes).values())
+        return list(
+            ResultWriter(output, "counterfactual", question_of(self))
+            .write(frames, self._manifest, **attributes)
+            .values()
+        )
 
     # A result that `from_saved` made has no runs from which to compute these.
     _kept_on_loading = ("notices", "_run_cautions", "_doubts", "_methods", "_manifest", "_first_difference", "_pods")

@@ -7,6 +7,7 @@ import io
 import json
 import zipfile
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import asdict
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
@@ -14,6 +15,7 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab import __version__
+from k8slab.analysis.trials.question import Question
 from k8slab.errors import InputError
 from k8slab.experiments.saved.tables import decode_frame, describe_columns
 from k8slab.files.csv_writer import csv_bytes
@@ -44,7 +46,8 @@ class DamagedResult(InputError):
 class ResultWriter:
     """Adds the files of one result to an open output folder. Equal results give identical files."""
 
-    def __init__(self, output: OutputFolder, kind: str) -> None:
+    def __init__(self, output: OutputFolder, kind: str, question: Question | None = None) -> None:
+        self._question = question
         self._output = output
         self._kind = kind
         self._checksums: dict[str, str] = {}
@@ -78,6 +81,8 @@ class ResultWriter:
 
     def finish(self, **attributes: Any) -> Path:
         """Write the index, with the JSON-compatible parts of the result that are in no other file."""
+        if self._question:
+            attributes["question"] = asdict(self._question)
         index = {
             "format": FORMAT,
             "version": VERSION,

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.trials.question import Question
 from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.node_autoscaling.backtest import Backtest
@@ -102,13 +103,14 @@ def load(path: str | Path, *, policies: Iterable[PolicyLike] = ()) -> Any:
         if not (folder / INDEX).exists():
             return _load_tables(folder)
         reader = ResultReader(folder)
+        question = Question(**reader.attributes.get("question", {}))
         if reader.kind in _READERS:
             # These results hold no policies, so this call raises UnknownName if the caller has passed any.
             _policies(entries=[], custom=as_policies(policies))
-            return _READERS[reader.kind](reader)
+            return question.ask(_READERS[reader.kind](reader))
         if reader.kind not in _LOADERS:
             raise InputError(f"{str(folder)!r} holds a {reader.kind}, which this version cannot load. Upgrade k8slab")
-        return _LOADERS[reader.kind](reader, as_policies(policies))
+        return question.ask(_LOADERS[reader.kind](reader, as_policies(policies)))
     except K8slabError:
         raise
     except ImportError:

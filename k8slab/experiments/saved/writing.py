@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.analysis.explain.evidence import encode_evidence
+from k8slab.analysis.trials.question import question_of
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.saved.folder import ResultWriter
 from k8slab.experiments.saved.inputs import encode_inputs
@@ -53,7 +54,7 @@ def write_comparison(
 
     `examples` and `sensitivity` are the results of the additional runs that the report shows.
     """
-    writer = ResultWriter(output, "comparison")
+    writer = ResultWriter(output, "comparison", question_of(comparison))
     paths = [writer.add_frame(name, frame) for name, frame in frames.items()]
     paths.append(writer.add_manifest(comparison.manifest()))
     decisions = {name: _decisions(placement) for name, placement in examples.items() if name != comparison.CURRENT}

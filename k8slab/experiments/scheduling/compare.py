@@ -18,6 +18,7 @@ from k8slab.analysis.dropped_work import (
     with_added_last,
 )
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
+from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
@@ -55,7 +56,7 @@ if TYPE_CHECKING:
 Policies = Iterable[PolicyLike] | Mapping[str, PolicyLike] | PolicyLike
 
 _BASELINE: Final = "kube-default"
-_DEFAULT_SEEDS: Final = range(10)
+_DEFAULT_SEEDS: Final = 10
 
 
 @overload
@@ -63,7 +64,7 @@ def compare(
     cluster: Cluster,
     workload: Workload,
     policies: Policies | None = ...,
-    seeds: Iterable[int] | int = ...,
+    seeds: Iterable[int] | int | None = ...,
     **options: Any,
 ) -> Comparison: ...
 @overload
@@ -72,7 +73,7 @@ def compare(  # type: ignore[misc]
     cluster: Cluster | None = None,
     workload: Workload | None = None,
     policies: Policies | None = None,
-    seeds: Iterable[int] | int = _DEFAULT_SEEDS,
+    seeds: Iterable[int] | int | None = None,
     *,
     order: str = "shuffled",
     daemons_first: bool = True,
@@ -86,8 +87,8 @@ def compare(  # type: ignore[misc]
     on_run: Callable[[Mapping[str, Any]], None] | None = None,
     client: Client | None = None,
     suite: SuiteLike | None = None,
-    metric: str | None = None,
-    better: str | None = None,
+    metric: MetricNames = None,
+    better: Better = None,
 ) -> Comparison | SuiteComparison:
     """Run each policy once per seed, and compare the results.
 
@@ -102,8 +103,8 @@ def compare(  # type: ignore[misc]
     policies : iterable or mapping of str, Policy or plugin, optional
         The keys of a mapping name the policies in the result.
         By default `policy_names()`, plus "fgd" and "least-stranded" if pods share GPUs and `gpu_model` is "devices".
-    seeds : iterable of int or int, default range(10)
-        Distinct seeds, or their number. A suite has its own default.
+    seeds : iterable of int or int, optional
+        Distinct seeds, or their number; by default 10. A suite has its own default.
     order : {"shuffled", "given", "decreasing"}, default "shuffled"
         Whether each seed shuffles the arrival order, the pods arrive in the order of the workload, or the largest
         arrive first; see `schedule`.
@@ -131,8 +132,9 @@ def compare(  # type: ignore[misc]
     suite : str, path or Suite, optional
         Run on these inputs instead of one cluster and workload: "gpu", "packing", "services" or a .toml file; see
         `datasets.load_suite`. The suite sets the orders and the GPU model. The answer is about the first policy.
-    metric : str, optional
-        With `suite`, the metric to rank by instead of the suite's own, such as "placed".
+    metric : str or list of str, optional
+        The metrics that the text, the table, the plot and the report are about; see `TrialResult.focus`.
+        With `suite`, the one metric to rank by instead of the suite's own, such as "placed".
     better : {"higher", "lower"}, optional
         The direction of `metric`. It is known for the built-in metrics.
 
@@ -169,11 +171,9 @@ def compare(  # type: ignore[misc]
             "departures": departures,
         }
         loaded = checked_suite(suite, compare, set_by_suite, metric=metric, better=better)
-        chosen_seeds = seed_list(loaded.seeds if seeds is _DEFAULT_SEEDS else seeds)
+        chosen_seeds = seed_list(loaded.seeds if seeds is None else seeds)
         options: dict[str, Any] = {"workers": workers, "progress": progress, "client": client, "on_run": on_run}
         return _compare_on_suite(loaded, policies, chosen_seeds, baseline, dict(metrics or {}), **options)
-    if metric is not None or better is not None:
-        raise InputError("metric and better rank the policies of a suite. Without suite, the result has every metric")
     if cluster is None or workload is None:
         raise InputError('compare needs a cluster and a workload, or a suite such as suite="gpu"')
     check_inputs(cluster, workload)
@@ -184,8 +184,9 @@ def compare(  # type: ignore[misc]
     chosen = tuple(following_cluster(item, cluster.objects) for item in chosen)
     emit_warnings(mismatch_notices(chosen, cluster, workload))
     emit_warnings(ignored_pod_groups(workload.labels))
-    all_seeds = seed_list(seeds)
+    all_seeds = seed_list(_DEFAULT_SEEDS if seeds is None else seeds)
     reference = _choose_baseline(baseline, chosen)
+    question = Question().updated(metric, None if baseline is None else reference, better)
     check_workers(workers, client)
     _check_runnable(cluster, workload)
     total = len(chosen) * len(all_seeds)
@@ -219,21 +220,25 @@ def compare(  # type: ignore[misc]
 
     # Seed by seed, so that an interrupted comparison still has paired runs.
     tasks = Product(all_seeds, chosen, [node_order])
-    try:
-        with progress_bar("comparing", total, show=progress) as bar:
-            for task, run in runner.execute(tasks, workers, bar, client):
-                runs[task] = run
-                if on_run is not None:
-                    on_run(run.row)
-    except KeyboardInterrupt:
-        message = f"interrupted after {len(runs)} of {total} runs"
-        raise Interrupted(message, partial=result() if runs else None) from None
-    except K8slabError as error:
-        error.partial = result() if runs else None
-        raise
-    comparison = result()
-    emit_warnings(map(overfill_notice, comparison.impossible))
-    return comparison
+
+    def run_all() -> Comparison:
+        try:
+            with progress_bar("comparing", total, show=progress) as bar:
+                for task, run in runner.execute(tasks, workers, bar, client):
+                    runs[task] = run
+                    if on_run is not None:
+                        on_run(run.row)
+        except KeyboardInterrupt:
+            message = f"interrupted after {len(runs)} of {total} runs"
+            raise Interrupted(message, partial=result() if runs else None) from None
+        except K8slabError as error:
+            error.partial = result() if runs else None
+            raise
+        comparison = result()
+        emit_warnings(map(overfill_notice, comparison.impossible))
+        return comparison
+
+    return question.run(run_all)
 
 
 def _compare_on_suite(
@@ -337,6 +342,7 @@ def rerun(
         workers=workers,
         metrics=metrics,
     )
+    result = replace(result)  # without a question: every manifest has a baseline, whether or not it was stated
     if not _has_hash(result, recorded["result"]["sha256"]):
         warnings.warn(_mismatch_text(recorded), RuntimeWarning, stacklevel=caller_level())
     return result
@@ -353,7 +359,7 @@ def _rerun_suite(
     if suite.command == "replay":
         if metrics:
             raise InputError("metrics are functions of a placement, and a suite of job traces has none; omit them")
-        result = replay(suite=suite, queues=recorded_queues(recorded, custom), **options)
+        result = replay(suite=suite, queues=recorded_queues(recorded, custom), baseline=recorded["baseline"], **options)
     else:
         policies = manifests.policies(recorded, as_policies(custom))
         result = compare(suite=suite, policies=policies, baseline=recorded["baseline"], metrics=metrics, **options)

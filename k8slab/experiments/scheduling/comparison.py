@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import numpy as np
 import pandas as pd
@@ -27,6 +27,9 @@ from k8slab.analysis.frames import percent_column
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
+from k8slab.analysis.trials.contrast import Pairing, contrast_of
+from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.question import Better, MetricNames, question_of
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.errors import PluginError, UnknownName
@@ -46,6 +49,7 @@ from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRIC
 from k8slab.experiments.scheduling.schedule import schedule
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder, write_text
+from k8slab.policies import as_policy
 from k8slab.policies.feasibility import GpuModel
 
 if TYPE_CHECKING:
@@ -250,14 +254,45 @@ class Comparison(TrialResult):
             verdict. If the seed affects neither side, the difference is exact, and `low`, `high` and `p_value`
             are NaN. `k8slab.experiments.statistics` describes the method.
         """
+        baseline, metrics = self._asked(baseline, metric)
         name = self.baseline if baseline is None else baseline
+        return _rounded(self._trials_against(name).differences_from(name, metrics))
+
+    def focus(self, metric: MetricNames = None, baseline: Any = None, better: Better = None) -> Self:
+        """Return this result for another question; see `TrialResult.focus`. `headline` and its `bound` stay."""
+        result = super().focus(metric, baseline, better)
+        if question_of(result).baseline in self._names:
+            vars(result)["baseline"] = question_of(result).baseline
+        return result
+
+    def _checked_baseline(self, baseline: Any) -> Any:
+        if baseline is None:
+            return None
+        name = baseline if isinstance(baseline, str) else as_policy(baseline).name
+        self._current_if_named(name)
+        return name
+
+    def _pairing(self, metric: str, baseline: Any) -> Pairing:
+        name = baseline or self.baseline
+        return Pairing.by_name(self._trials_against(name), name)
+
+    def _focused_table(self, count: int | None = None) -> TextTable:
+        table = super()._focused_table(count)
+        if question_of(self).metrics:
+            order = contrast_of(self).ranking()
+        else:  # The current placement may follow the policies.
+            order = [*map(self._names.index, self.ranked()), *range(len(self._names), len(table))]
+        return TextTable(table.iloc[order].reset_index(drop=True))
+
+    def _trials_against(self, name: str) -> Trials:
+        """Return the trials that include this baseline."""
         trials = self.trials
         if (current := self._current_if_named(name)) is not None:
             # Add the current placement as one more policy, which has the same metrics for every seed.
             runs = pd.concat([self.frame, pd.DataFrame({"policy": CURRENT, "seed": self.seeds, **current})])
             exact = [*trials.seed_independent, True]
             trials = Trials.by_name(runs, "policy", [*self._names, CURRENT], self.metrics, exact)
-        return _rounded(trials.differences_from(name, metric))
+        return trials
 
     @functools.cached_property
     def bound(self) -> Bound:
@@ -330,7 +365,9 @@ class Comparison(TrialResult):
         """
         from k8slab.experiments.scheduling.answer import answer
 
-        return paragraph(answer(self), earlier_score_sentence(self.policies))
+        return paragraph(
+            focused_answer(self) if question_of(self) else answer(self), earlier_score_sentence(self.policies)
+        )
 
     @property
     def plot(self) -> ComparisonPlots:
@@ -539,6 +576,8 @@ class Comparison(TrialResult):
         """
         from k8slab.analysis.scheduling.metric_text import cell_text
 
+        if metrics is None and question_of(self):
+            return self._focused_table()
         shown = self._table_metrics() if metrics is None else self.trials.select(metrics)
         ranked = self.ranked()
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}

@@ -23,6 +23,7 @@ from k8slab.experiments.scheduling.comparison_runs import Runner, Task, uses_see
 from k8slab.experiments.scheduling.orders import ORDER_RULES, check_node_order
 from k8slab.experiments.scheduling.placement_inputs import input_notices
 from k8slab.experiments.scheduling.placement_metrics import Metrics, dominant_resource, measured_resources
+from k8slab.experiments.suites.rescoring import counts_placed_work
 from k8slab.experiments.suites.runs import Contestant, Runs
 from k8slab.policies import ALL_POLICY_NAMES, Policy, policy
 from k8slab.policies.versions import following_cluster
@@ -86,7 +87,7 @@ class PlacementRuns:
         overfilled = DISPLACED + OVERFILLED if OVERFILLED in self.metrics else OVERFILLED
         overfilling = [number for number, row in enumerate(rows) if row.get(overfilled)]
         notices += [overfill_notice(self.policies[number].name) for number in overfilling]
-        measures_allocation = metric.endswith("_allocated_percent") or metric in ("placed", "placed_percent")
+        measures_allocation = counts_placed_work(metric)
         all_fit = all(row["placed"] == row["pods"] for row in rows)
         if all_fit and measures_allocation and not self.suite.inputs[name].is_generated:
             notices.append(_ALL_PODS_FIT)

@@ -8,7 +8,7 @@ from copy import copy, deepcopy
 from dataclasses import asdict, astuple, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import numpy as np
 import pandas as pd
@@ -22,13 +22,18 @@ from k8slab.analysis.dropped_work import (
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.suites import text
+from k8slab.analysis.trials.contrast import Pairing
+from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.question import Better, MetricNames, question_of
 from k8slab.domain.arrays import Floats, Mask
+from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.notices import Notice
 from k8slab.errors import UnknownName
 from k8slab.experiments import statistics
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import ResultReader, ResultWriter
 from k8slab.experiments.suites import aggregates, filling, waits
+from k8slab.experiments.suites.rescoring import rescored
 from k8slab.experiments.trials import Trials
 from k8slab.units import counted
 
@@ -217,6 +222,33 @@ class SuiteComparison(TrialResult):
         result = copy(self)
         result._plan = {**self._plan, "subject": policy}
         return result
+
+    def focus(self, metric: MetricNames = None, baseline: Any = None, better: Better = None) -> Self:
+        """Return this result for another question; see `TrialResult.focus`. The first metric decides wins and losses.
+
+        The paired differences are those of the mean over all inputs. Raises InputError if the runs cannot be scored.
+        """
+        result = copy(super().focus(metric, baseline, better))  # A copy has none of the cached scores.
+        question = question_of(result)
+        suite = rescored(self._plan["suite"], self.frame, question)
+        vars(result).update(
+            metric=suite["metric"],
+            higher_is_better=suite["higher_is_better"],
+            _metric_heading=self.heading(suite["metric"]),
+            _plan={**self._plan, "suite": suite, "baseline": question.baseline or self._plan["baseline"]},
+        )
+        return result
+
+    def _pairing(self, metric: str, baseline: Any) -> Pairing:
+        return super()._pairing(metric, baseline or self._plan["baseline"])
+
+    def _direction(self, metric: str) -> str | None:
+        own = HIGHER if self.higher_is_better else LOWER
+        return own if metric == self.metric else super()._direction(metric)
+
+    def _after_focused_answer(self, answer: str) -> str:
+        """Return the suite's own answer, after the answer to the question if there is one."""
+        return f"{focused_answer(self)} These are means over all inputs. {answer}" if question_of(self) else answer
 
     @cached_property
     def trials(self) -> Trials:
@@ -413,7 +445,8 @@ class SuiteComparison(TrialResult):
             Windows give their utilization, and a built-in suite gives its measured agreement with real data.
         """
         is_unclear = self._normalized_leader != self.ranked()[0]
-        return text.answer(self, differ_in_scale=aggregates.differ_in_scale(self._means), is_unclear=is_unclear)
+        answer = text.answer(self, differ_in_scale=aggregates.differ_in_scale(self._means), is_unclear=is_unclear)
+        return self._after_focused_answer(answer)
 
     def worst_call(self, policy: str | None = None) -> str:
         """Return the call that repeats a policy's worst input, against the best other policy there.
@@ -453,6 +486,8 @@ class SuiteComparison(TrialResult):
         -------
         DataFrame
         """
+        if metrics is None and question_of(self):
+            return self._focused_table()
         return self._summary_table()[0] if metrics is None else super().table(metrics)
 
     def _summary_table(self) -> tuple[TextTable, str]:
@@ -512,7 +547,7 @@ class SuiteComparison(TrialResult):
         frames = {"runs": self.frame, "summary": self.summary(), "by_input": self._by_input, "profile": self.profile()}
         if self._curves is not None:
             frames["replicas"] = self._curves
-        return ResultWriter(output, "suite").write(
+        return ResultWriter(output, "suite", question_of(self)).write(
             frames,
             self.manifest(),
             planned_seeds=self._plan["seeds"],

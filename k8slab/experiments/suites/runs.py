@@ -96,8 +96,8 @@ def checked_suite(
     function: Callable[..., Any],
     set_by_suite: Mapping[str, Any],
     *,
-    metric: str | None,
-    better: str | None,
+    metric: Any,
+    better: Any,
 ) -> Suite:
     """Load the suite for a call of `function`. The arguments in `set_by_suite` must have their defaults."""
     parameters = inspect.signature(function).parameters

@@ -70,7 +70,7 @@ class SuiteBacktest(SuiteComparison):
             its worst load, any `cautions`, and the measured agreement of a built-in suite with real loads. It begins
             with "No clear winner" if the interquartile mean and the geometric mean have different leaders.
         """
-        return scaling_text.answer(self)
+        return self._after_focused_answer(scaling_text.answer(self))
 
     def worst_call(self, policy: str | None = None) -> str:
         """Return the call that repeats the worst input of an autoscaler, by default of `subject`."""

@@ -17,7 +17,7 @@ from k8slab import limits
 from k8slab.analysis.sweeps.labels import Label
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import QueuePolicy
-from k8slab.errors import InputError
+from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.runtime.settings import SETTINGS
 
@@ -136,3 +136,27 @@ def _label(value: Any) -> Label:
             return name
     text = re.sub(r" at 0x[0-9a-fA-F]+", "", repr(value))
     return textwrap.shorten(text, _MAX_LABEL_WIDTH, placeholder="...")
+
+
+def value_position(grid: Mapping[str, Sequence[Label]], parameter: str, value: Label) -> int:
+    """Return the index of a value among the labels of a parameter. Raises UnknownName if either is unknown."""
+    if parameter not in grid:
+        raise UnknownName("parameter", parameter, grid)
+    for position, label in enumerate(grid[parameter]):
+        if label == value or (isinstance(label, float) and isinstance(value, float) and math.isclose(label, value)):
+            return position
+    raise UnknownName(f"value of {parameter}", value, map(str, grid[parameter]))
+
+
+def baseline_values(grid: Mapping[str, Sequence[Label]], baseline: Any) -> dict[str, Label] | None:
+    """Return a baseline as labels by parameter. A single value stands for the one parameter that has it."""
+    if baseline is None:
+        return None
+    values = baseline
+    if not isinstance(baseline, Mapping):
+        owners = [name for name, labels in grid.items() if _label(baseline) in labels or len(grid) == 1]
+        values = {owners[0]: baseline} if len(owners) == 1 else {}
+    if not values:
+        example = {name: grid[name][0] for name in list(grid)[:1]}
+        raise InputError(f"baseline is {baseline!r}; expected parameter values, such as {example}")
+    return {name: grid.get(name, ())[value_position(grid, name, _label(value))] for name, value in values.items()}

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,14 +27,16 @@ from k8slab.analysis.frames.run_metrics import (
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence, with_total_wait
 from k8slab.analysis.outcomes import MAX_OUTCOMES
 from k8slab.analysis.sweeps.labels import Label, describe_combination
+from k8slab.analysis.trials.contrast import Pairing
 from k8slab.analysis.trials.effects import Certainty, Effect
+from k8slab.analysis.trials.question import question_of
 from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments import statistics
 from k8slab.experiments.effects import certainty_of, find_effects
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import INDEX, MANIFEST, ResultReader, ResultWriter
-from k8slab.experiments.sweeps.grid import ERROR
+from k8slab.experiments.sweeps.grid import ERROR, baseline_values, value_position
 from k8slab.experiments.sweeps.outcome import FEATURED_OF_PLACEMENTS
 from k8slab.experiments.sweeps.parameter_effects import GridEffects, ParameterEffect, effects_frame
 from k8slab.experiments.sweeps.run_table import parameter_columns
@@ -240,9 +243,10 @@ class Sweep(TrialResult):
         baseline : mapping of str to value, optional
             Parameter values, such as ``{"policy": "kube-default"}``. Each combination is compared with the one that has
             these values and otherwise equal parameters. By default, all are compared with the first combination; in a
-            sweep over queues, with the first queue at the same values of the other parameters.
+            sweep over queues, with the first queue at the same values of the other parameters. After `focus`, the
+            default is the baseline of the text.
         metric : str, optional
-            One of `metrics`; by default all.
+            One of `metrics`; by default those of `focus`, or else all.
 
         Returns
         -------
@@ -256,7 +260,28 @@ class Sweep(TrialResult):
         A parameter sets the queue if it is named `queue`, or if its values are queue names or `QueuePolicy` objects.
         Without such a parameter, one that sets `kueue`, `checkpoints` or `speed` takes its place.
         """
-        return self.trials.differences(self._baselines(baseline), self.describe, self._checked(metric))
+        baseline, metrics = self._asked(baseline, self._checked(metric))
+        if baseline is None and question_of(self):
+            baseline = self._default_baseline
+        return self.trials.differences(self._baselines(baseline), self.describe, metrics)
+
+    @property
+    def _default_baseline(self) -> dict[str, Label]:
+        """The baseline of texts and reports: the first queue, or else the first value of the first varied parameter."""
+        varied = [name for name, labels in self.grid.items() if len(labels) > 1]
+        compared = [name for name in varied if name == self.queue_parameter] or varied[:1]
+        return {name: self.grid[name][0] for name in compared}
+
+    def _checked_baseline(self, baseline: Any) -> Any:
+        return baseline_values(self.grid, baseline)
+
+    def _pairing(self, metric: str, baseline: Any) -> Pairing:
+        baseline = baseline or self._default_baseline
+        others = [name for name, labels in self.grid.items() if name not in baseline and len(labels) > 1]
+        rows = [dict(zip(self.grid, labels, strict=True)) for labels in product(*self.grid.values())]
+        names = [describe_combination({name: row[name] for name in baseline}) for row in rows]
+        conditions = [describe_combination({name: row[name] for name in others}) for row in rows]
+        return Pairing(self.trials, self._baselines(baseline), names, conditions)
 
     def effects(self, metric: str | None = None) -> pd.DataFrame:
         """Return the effect of each parameter on a metric, averaged over the other parameters and paired by seed.
@@ -313,12 +338,7 @@ class Sweep(TrialResult):
         UnknownName
             If the sweep has no such parameter or value.
         """
-        if parameter not in self.grid:
-            raise UnknownName("parameter", parameter, self.grid)
-        for position, label in enumerate(self.grid[parameter]):
-            if label == value or (isinstance(label, float) and isinstance(value, float) and math.isclose(label, value)):
-                return position
-        raise UnknownName(f"value of {parameter}", value, map(str, self.grid[parameter]))
+        return value_position(self.grid, parameter, value)
 
     def describe(self, combination: int) -> str:
         """Return the parameters of a combination as text.
@@ -365,7 +385,7 @@ class Sweep(TrialResult):
 
         text = answer(self, metric)
         claims = [metric] if metric else self.leading_metrics
-        catch = catch_text(self.trials, claims, self._baselines(None), self.describe)
+        catch = "" if question_of(self) else catch_text(self.trials, claims, self._baselines(None), self.describe)
         return " ".join(filter(None, [text, catch, *self.answer_cautions[:3]]))
 
     def failure_summary(self) -> str:
@@ -424,6 +444,8 @@ class Sweep(TrialResult):
         """Return the report as self-contained HTML."""
         from k8slab.analysis.sweeps.report import render
 
+        if metrics is not None and question_of(self):
+            return render(self.focus(metrics))
         return render(self, metrics)
 
     def manifest(self) -> dict[str, Any]:
@@ -440,9 +462,15 @@ class Sweep(TrialResult):
         }
 
     def write_tables(self, output: OutputFolder) -> list[Path]:
-        """Add the files of `save` to an open output folder. differences.csv covers the first of `main_metrics`."""
+        """Add the files of `save` to an open output folder.
+
+        differences.csv follows a question that has a baseline, and otherwise covers the first of `main_metrics`.
+        """
         self.trials.warn()
-        differences = self.differences(metric=next(iter(self.main_metrics), None))
+        if question_of(self).baseline is None:
+            differences = self.trials.differences(self._baselines(None), self.describe, self.main_metrics[:1])
+        else:
+            differences = self.differences(metric=None if question_of(self).metrics else self._plot_metrics()[0])
         frames = {"runs": self.frame, "summary": self.summary(), "differences": differences, "failures": self.failures}
         attributes = {"kind": self.kind, "units": dict(self.units), "featured": list(self.featured)}
         attributes |= {} if self.queue_parameter is None else {"queue_parameter": self.queue_parameter}
@@ -450,7 +478,9 @@ class Sweep(TrialResult):
         attributes |= {"input_sentences": list(self.input_sentences), "cautions": list(self.cautions)}
         attributes |= {"violated_rules": list(self.violated_rules)} if self.violated_rules else {}
         attributes |= {"answer_cautions": list(self.answer_cautions)} if self.answer_cautions else {}
-        return list(ResultWriter(output, "sweep").write(frames, self.manifest(), **attributes).values())
+        return list(
+            ResultWriter(output, "sweep", question_of(self)).write(frames, self.manifest(), **attributes).values()
+        )
 
     @classmethod
     def from_saved(cls, reader: ResultReader) -> Sweep:

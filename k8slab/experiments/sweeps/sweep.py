@@ -16,6 +16,7 @@ import numpy as np
 from k8slab._suggestions import caller_level
 from k8slab.analysis.methods import short_source
 from k8slab.analysis.sweeps.labels import Label
+from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError
 from k8slab.experiments import manifest as manifests
@@ -26,7 +27,7 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.saved.replacing import replace_earlier_result
 from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.sweeps.fingerprint import Fingerprinter, package_digest
-from k8slab.experiments.sweeps.grid import checked_grid, queue_parameter
+from k8slab.experiments.sweeps.grid import baseline_values, checked_grid, queue_parameter
 from k8slab.experiments.sweeps.journal import JOURNAL, Journal
 from k8slab.experiments.sweeps.outcome import WORKER_DIED, CustomMetrics, Outcome, attempt
 from k8slab.experiments.sweeps.result import SWEEP_FILES, Sweep
@@ -49,6 +50,9 @@ def sweep(
     workers: int | None = None,
     metrics: CustomMetrics | None = None,
     progress: bool = True,
+    metric: MetricNames = None,
+    baseline: Any = None,
+    better: Better = None,
 ) -> Sweep:
     """Call ``function(**parameters, seed=seed)`` for each combination of parameter values and each seed.
 
@@ -77,6 +81,13 @@ def sweep(
         Additional metrics. Each takes the function's result and returns a number.
     progress : bool, default True
         Whether to show a progress bar with the remaining time.
+    metric : str or list of str, optional
+        The metrics that the text, the table, the plot and the report are about; see `TrialResult.focus`.
+    baseline : mapping of str to value, optional
+        The reference, such as ``{"protocol": "Raft"}``. The other parameters are conditions, within which the runs are
+        paired. By default, the first queue, or else the first value of the first parameter that varies.
+    better : {"higher", "lower"}, optional
+        The direction of `metric`. It is known for the built-in metrics.
 
     Returns
     -------
@@ -86,7 +97,8 @@ def sweep(
     Raises
     ------
     InputError
-        Before the first run, if an argument is invalid.
+        Before the first run, if an argument is invalid. An unknown `metric` shows only after the runs, which are then
+        in `error.partial`.
     Interrupted
         After Ctrl-C. Its `partial` attribute is the Sweep of the finished runs, or None.
 
@@ -119,8 +131,9 @@ def sweep(
         metrics=dict(metrics or {}),
         queue_parameter=queue_parameter(values),
     )
+    question = Question().updated(metric, baseline_values(plan.grid, baseline), better)
     with nullcontext() if out is None else OutputFolder(out, (*SWEEP_FILES, JOURNAL)) as output:
-        result = run_plan(plan, output, client, workers, progress)
+        result = run_plan(plan, output, client, workers, progress, question)
         if output is not None:
             replace_earlier_result(output, result.report)
         return result
@@ -180,11 +193,28 @@ class Plan:
 
 
 def run_plan(
-    plan: Plan, output: OutputFolder | None, client: Client | None, workers: int | None, progress: bool
+    plan: Plan,
+    output: OutputFolder | None,
+    client: Client | None,
+    workers: int | None,
+    progress: bool,
+    question: Question | None = None,
 ) -> Sweep:
     """Make the runs that the folder lacks, and add the result to the folder. The caller commits the folder."""
     check_workers(workers, client)
     runs = _Runs(plan, output)
+    result = (question or Question()).run(partial(_completed, runs, output, client, workers, progress))
+    if output is not None:
+        result.write_tables(output)
+    if len(result.failures):
+        warnings.warn(result.failure_summary(), RuntimeWarning, stacklevel=caller_level())
+    return result
+
+
+def _completed(
+    runs: _Runs, output: OutputFolder | None, client: Client | None, workers: int | None, progress: bool
+) -> Sweep:
+    """Make the missing runs. An error gets the finished runs as its `partial`."""
     try:
         runs.complete(client, workers, progress)
     except KeyboardInterrupt:
@@ -196,10 +226,6 @@ def run_plan(
         raise
     result = runs.result()
     assert result is not None, "a sweep has at least one run"
-    if output is not None:
-        result.write_tables(output)
-    if len(result.failures):
-        warnings.warn(result.failure_summary(), RuntimeWarning, stacklevel=caller_level())
     return result
 
 

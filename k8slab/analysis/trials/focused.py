@@ -1,0 +1,136 @@
+"""The text and the table that answer a stated question."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from k8slab.analysis.dropped_work import dropped_work_text, impossible_text
+from k8slab.analysis.latex import TextTable
+from k8slab.analysis.methods import paragraph
+from k8slab.analysis.trials.contrast import Contrast, contrast_of
+from k8slab.analysis.trials.effects import subject_of
+from k8slab.analysis.trials.question import question_of
+from k8slab.analysis.trials.text import key_cells, omission_sentences
+from k8slab.units import counted, joined
+
+if TYPE_CHECKING:
+    from k8slab.experiments.result import TrialResult
+
+# With more variants or conditions, a text counts their verdicts.
+_MAX_NAMED: Final = 3
+_PHRASES: Final = {
+    "higher": "significantly higher",
+    "lower": "significantly lower",
+    "too few seeds": "not distinguishable (too few seeds)",
+}
+
+
+def asked_contrasts(result: TrialResult) -> list[Contrast]:
+    """Return the contrast of each stated metric, or else of the metric that the result leads with."""
+    return [contrast_of(result, metric) for metric in question_of(result).metrics] or [contrast_of(result)]
+
+
+def focused_answer(result: TrialResult) -> str:
+    """Compare the best other variant with the baseline in each metric, and say what the winners gave up."""
+    contrasts = asked_contrasts(result)
+    main = contrasts[0]
+    trials = main.trials
+    seeds = int(trials.omissions(main.metric).runs.any(axis=0).sum())
+    opening = f"Over {counted(seeds, 'sample' if trials.blocks else 'seed')}, the"
+    impossible = impossible_text(trials, main.describe)
+    if not main.others:
+        means = [f"{subject_of(result, one.metric)} is {joined(one.cells())}" for one in contrasts]
+        return paragraph(f"{opening} {'; the '.join(means)}. There is no other variant to compare.", impossible)
+
+    best, *rest = main.groups()
+    metrics = [contrast.metric for contrast in contrasts]
+    sentences = []
+    favored: list[int] = []
+    for contrast in contrasts:
+        first, *further = _quoted(contrast, best)
+        subject = f"{opening if contrast is main else 'The'} {subject_of(result, contrast.metric)}"
+        sentences.append(_pair_sentence(contrast, first, subject))
+        sentences += [f"At {main.conditions[one]}, it is {_gap(contrast, one)}." for one in further]
+        if len(best) > _MAX_NAMED:
+            sentences.append(verdicts_sentence(contrast, [best]))
+        named = [first, *further]
+        if contrast is main:
+            sentences.append(verdicts_sentence(main, rest))
+            named += [one for group in rest for one in _quoted(main, group) if len(rest) <= _MAX_NAMED]
+        winners = [side for one in named for side in contrast.favored(one) if side not in favored]
+        favored += winners
+        sentences.append(dropped_work_text(trials, winners, main.baselines, main.describe, metrics))
+        sentences += omission_sentences(contrast.trials, contrast.metric, main.describe)
+    if rest and not main.direction:
+        sentences.append(f'{main.names[best[0]]} differs most; to rank the variants, pass better="higher" or "lower".')
+    return paragraph(*sentences, impossible)
+
+
+def _quoted(contrast: Contrast, group: list[int]) -> list[int]:
+    """Return a variant in all its conditions, or only in those with the lowest and the highest difference."""
+    gaps = contrast.gaps["mean"][group].dropna()
+    if len(group) <= _MAX_NAMED or gaps.empty:
+        return group[:_MAX_NAMED]
+    return sorted({int(gaps.idxmin()), int(gaps.idxmax())})
+
+
+def _pair_sentence(contrast: Contrast, variant: int, subject: str) -> str:
+    where = f" at {contrast.conditions[variant]}" if contrast.conditions[variant] else ""
+    return (
+        f"{subject}{where} is {contrast.mean(variant)} with {contrast.names[variant]} and "
+        f"{contrast.mean(contrast.baselines[variant])} with the baseline {contrast.baseline}; the paired difference is "
+        f"{_gap(contrast, variant, '95 % CI ')}."
+    )
+
+
+def _gap(contrast: Contrast, variant: int, label: str = "") -> str:
+    """Give a difference and its verdict, and whether that is better."""
+    verdict = contrast.verdict(variant)
+    text = f"{contrast.difference(variant, label)}: {_PHRASES.get(verdict, verdict)}"
+    favored = contrast.favored(variant)
+    if contrast.is_distinguishable(variant) and len(favored) == 1:
+        text += ", which is better" if variant in favored else ", which is worse"
+    return text
+
+
+def verdicts_sentence(contrast: Contrast, groups: Sequence[list[int]]) -> str:
+    """Say how these `Contrast.groups` compare with the baseline; empty if there are none."""
+
+    def counts(variants: Sequence[int], noun: str) -> str:
+        verdicts = Counter(map(contrast.verdict, variants))
+        parts = [f"{_PHRASES.get(verdict, verdict)} in {count:,}" for verdict, count in verdicts.items()]
+        return f"{joined(parts)} of {counted(len(variants), noun)}"
+
+    if len(groups) > _MAX_NAMED:
+        clauses = [f"the other variants are {counts([one for group in groups for one in group], 'comparison')}"]
+    elif any(contrast.conditions):
+        clauses = [f"{contrast.names[group[0]]} is {counts(group, 'condition')}" for group in groups]
+    else:
+        clauses = [f"{contrast.names[variant]} differs by {_gap(contrast, variant)}" for (variant,) in groups]
+    return f"Against {contrast.baseline}, {'; '.join(clauses)}." if clauses else ""
+
+
+def focused_table(result: TrialResult, metrics: Sequence[str]) -> TextTable:
+    """Return the means of `metrics`, and then the difference and the verdict in each metric of the question."""
+    contrasts = asked_contrasts(result)
+    keys = contrasts[0].trials.keys
+    variants = range(len(keys))
+    means = [contrast_of(result, metric) for metric in metrics]
+    columns = [(contrast.heading, contrast.cells()) for contrast in means]
+    for contrast in contrasts:
+        prefix = f"{contrast.heading}: " if len(means) > 1 else ""
+        columns.append((f"{prefix}difference", list(map(contrast.difference, variants))))
+        columns.append((f"{prefix if len(contrasts) > 1 else ''}verdict", list(map(contrast.verdict, variants))))
+    rows = [[*names, *(cells[variant] for _, cells in columns)] for variant, names in enumerate(key_cells(keys))]
+    return TextTable(rows, columns=[*keys, *(heading for heading, _ in columns)])
+
+
+def pairing_note(contrast: Contrast) -> str:
+    """Say how to read a table of differences."""
+    scope = " in the same condition" if any(contrast.conditions) else ""
+    return (
+        f"A difference is the row minus {contrast.baseline}{scope}, paired by seed. Parentheses give 95 % confidence "
+        "intervals. Verdicts have Holm's correction within each metric."
+    )

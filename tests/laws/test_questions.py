@@ -1,0 +1,119 @@
+"""The text, table, plot and report of any result give the same numbers and verdict for a random question."""
+
+import html
+import pickle
+import re
+from functools import cache
+
+import numpy as np
+import pytest
+from matplotlib.figure import Figure
+
+import k8slab
+from k8slab import simulation as sim
+from k8slab._typography import typeset
+from k8slab.domain.directions import direction_of
+
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
+QUIET = {"workers": 1, "progress": False}
+POLICIES = ["kube-default", "best-fit", "first-fit"]
+QUEUES = ["fcfs", "easy", "sjf"]
+NUMBER = r"[+-]?\d[\d,]*(?:\.\d+)?"
+
+
+def service():
+    web = sim.Deployment("web", {"cpu": 1}, replicas=4, startup="1m", load=sim.Load(cpu=6))
+    tasks = sim.PodStream("tasks", k8slab.Workload.synthetic(9), sim.Poisson(every=20), sim.Exponential(mean=90))
+    return k8slab.Simulation(k8slab.Cluster.synthetic(3), [web, tasks])
+
+
+def noisy(design, load, seed):
+    noise = np.random.default_rng([seed, ord(design), load]).normal(size=2)
+    return {"latency": load * (ord(design) - 90) + noise[0], "noise": noise[1], "cost": load + seed}
+
+
+SCALERS = {f"target {target}": sim.HorizontalAutoscaler("web", 1, 20, target=target) for target in (50, 70, 90)}
+KINDS = {
+    "compare": lambda: k8slab.compare(
+        k8slab.Cluster.synthetic(12), k8slab.Workload.synthetic(90), POLICIES, 7, **QUIET
+    ),
+    "sweep": lambda: k8slab.sweep(noisy, {"design": list("abc"), "load": [1, 2]}, **QUIET),
+    "backtest": lambda: k8slab.backtest(service(), SCALERS, until="10m", seeds=7, **QUIET),
+    "counterfactual": lambda: service().run("10m").counterfactual(autoscalers=[SCALERS["target 50"]], seeds=6, **QUIET),
+    "replay": lambda: k8slab.replay(queues=QUEUES, **QUIET),
+    "samples": lambda: k8slab.replay(queues=QUEUES[:2], resample=3, block="2h", **QUIET),
+    "suite": lambda: k8slab.compare(suite="gpu:four nodes", policies=POLICIES, seeds=7, **QUIET),
+}
+
+
+@cache
+def result_of(kind):
+    return KINDS[kind]()
+
+
+def assert_rounds(text, values):
+    """Check that the numbers of a text are the values, to their last digit. An interval may be absent."""
+    numbers = re.findall(NUMBER, text)
+    assert numbers
+    for number, value in zip(numbers, values, strict=False):
+        assert abs(float(number.replace(",", "")) - value) <= 0.51 / 10 ** len(number.partition(".")[2]) + 1e-6
+
+
+def table_rows(page):
+    rows = re.findall(r"<tr.*?</tr>", page, re.DOTALL)
+    return [[html.unescape(cell) for cell in re.findall(r"<td[^>]*>(.*?)</td>", row)] for row in rows]
+
+
+@pytest.mark.usefixtures("undrawn")
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("kind", KINDS)
+def test_every_view_answers_the_same_question(kind, seed, tmp_path):
+    original = result_of(kind)
+    before = original.text
+    rng = np.random.default_rng(seed)
+    runs = original.trials.runs
+    metrics = [name for name in original.trials.metrics if np.isfinite(runs[name]).all() and runs[name].nunique() > 1]
+    metric = str(rng.choice([name for name in metrics if kind != "suite" or "allocated" in name]))
+    keys = list(original.trials.keys)
+    name = str(rng.choice(original.trials.keys[keys[0]]))
+    baseline = {"design": name} if kind == "sweep" else name
+    better = direction_of(metric) or "higher"
+    result = original.focus(metric, baseline, better)
+
+    expected = original.differences(baseline, metric)
+    assert result.differences().equals(expected)
+    assert result.leading_metrics == [metric]
+    table = {tuple(row[: len(keys)]): row[len(keys) :] for row in result.table().to_numpy().tolist()}
+    ax = result.plot(ax=Figure().subplots())
+    zero, points = ax.lines
+    assert list(zero.get_xdata()) == [0, 0]
+    assert list(points.get_xdata()) == pytest.approx(expected["difference"].tolist(), abs=1e-6)
+    report = result.report()
+    for row, label in zip(expected.to_dict("records"), ax.texts, strict=False):
+        key = tuple(str(row[column]) for column in keys)
+        *_, difference, verdict = table[key]
+        assert_rounds(difference, [row["difference"], row["low"], row["high"]])
+        assert verdict.startswith(row["verdict"])
+        assert label.get_text() == typeset(f"{difference}\n{verdict}")
+        assert verdict in result.to_latex()
+        for page in (report, result._repr_html_()):
+            cells = [cell for cells in table_rows(page) if cells[:1] == [typeset(key[0])] for cell in cells]
+            assert {typeset(difference), verdict} <= set(cells)
+
+    means = original.means(metric).groupby(keys[0], sort=False)[metric].mean().drop(name)
+    best = means.idxmax() if better == "higher" else means.idxmin()
+    mean, *_, difference, verdict = next(cells for key, cells in table.items() if key[0] == best)
+    reference = next(cells[0] for key, cells in table.items() if key[0] == name)
+    first = result.text.partition(". ")[0].replace("95 % CI ", "").replace("design=", "")
+    assert f"is {mean.split()[0]} with {best} and {reference.split()[0]} with the baseline {name};" in first
+    assert f"is {difference}: " in first
+    assert verdict in first
+    assert typeset(result.text) in html.unescape(report)
+
+    assert original.text == before
+    if seed == 0:
+        result.save(tmp_path)
+        loaded = k8slab.load(tmp_path)
+        assert loaded.text == pickle.loads(pickle.dumps(loaded)).text == result.text
+        assert loaded.focus(metrics[-1:] if kind != "suite" else "placed").leading_metrics != []
+        print(result.text, result.table().to_string(), sep="\n")
