@@ -106,14 +106,13 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     reference = next(cells[0] for key, cells in table.items() if key[0] == name)
     first = result.text.partition(". ")[0].replace("95 % CI ", "").replace("design=", "")
     assert f"is {mean.split()[0]} with {best} and {reference.split()[0]} with the baseline {name};" in first
-    assert f"is {difference}: " in first
+    assert f"difference is {difference}" in first
     assert verdict in first
-    assert typeset(result.text) in html.unescape(report)
+    assert typeset(result.text) in html.unescape(report).replace("\u00a0", " ")
 
     assert original.text == before
     if seed == 0:
         result.save(tmp_path)
         loaded = k8slab.load(tmp_path)
         assert loaded.text == pickle.loads(pickle.dumps(loaded)).text == result.text
-        assert loaded.focus(metrics[-1:] if kind != "suite" else "placed").leading_metrics != []
-        print(result.text, result.table().to_string(), sep="\n")
+        assert loaded.focus(baseline=best).text == result.focus(baseline=best).text

@@ -68,7 +68,7 @@ class Contrast:
         self._is_limit = self.trials.omissions(metric).bounded
         self._is_excluded = excluded(self.trials)
         self._mean_format = NumberFormat(self._intervals)
-        self._gap_format = NumberFormat(self.gaps)
+        self._gap_format = NumberFormat(self.gaps, least=self._mean_format.decimals)
 
     def describe(self, variant: int) -> str:
         """Return the name of a variant, with its condition."""
@@ -116,6 +116,8 @@ class Contrast:
         if row.mean and number(abs(row.mean)) == number(0):  # Larger differences have set too few decimals.
             number = NumberFormat(gap)
         interval = number.interval(row, signed=True)
+        if label and row.mean and row.low == row.high:
+            return f"{number(row.mean, signed=True)} on every seed"
         return number(row.mean, signed=True) + (f" ({label}{interval})" if interval else "")
 
     def verdict(self, variant: int) -> str:

@@ -119,23 +119,23 @@ def _unfinished_text(count: int, where: str = "") -> str:
 class NumberFormat:
     """Formats the values of one metric with equal decimals: enough to show the width of the intervals."""
 
-    def __init__(self, intervals: pd.DataFrame) -> None:
+    def __init__(self, intervals: pd.DataFrame, least: int = 0) -> None:
         shown = intervals[["mean", "low", "high"]].to_numpy(np.float64)
         widths = shown[:, 2] - shown[:, 1]
         values = shown[np.isfinite(shown)]
-        self._decimals = 0
+        self.decimals = 0
         if (values != np.round(values)).any():
             largest = float(np.abs(values).max())
             detail = float(np.median(widths[widths > 0])) if (widths > 0).any() else largest / 100
             # Show two significant digits of `detail`, but at most about six of the largest value.
-            self._decimals = max(0, 1 - math.floor(math.log10(max(detail, largest / 10_000))))
+            self.decimals = max(least, 1 - math.floor(math.log10(max(detail, largest / 10_000))))
 
     def __call__(self, value: float, *, signed: bool = False) -> str:
         """Return a number as text."""
         if not math.isfinite(value):
             return "n/a"
         sign = "+" if signed and value else ""
-        return f"{value:{sign}z,.{self._decimals}f}"
+        return f"{value:{sign}z,.{self.decimals}f}"
 
     def interval(self, row: Any, *, signed: bool = False) -> str:
         """Return the confidence interval of a row; empty if it has no width."""

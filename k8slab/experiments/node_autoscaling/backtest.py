@@ -451,12 +451,8 @@ class Backtest(TrialResult):
         str
             A few sentences.
         """
-        return " ".join(
-            [
-                focused_answer(self) if question_of(self) else answer(self),
-                *(self.setup or {}).get("answer_cautions", ()),
-            ]
-        )
+        text = focused_answer(self) if question_of(self) else answer(self)
+        return " ".join([text, *(self.setup or {}).get("answer_cautions", ())])
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""

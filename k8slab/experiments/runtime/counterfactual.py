@@ -320,11 +320,11 @@ class Counterfactual(TrialResult):
 
     def answer(self) -> str:
         """Name the settings that differ and the outcomes that they changed, and say whether that may be chance."""
+        if question_of(self):
+            return " ".join([focused_answer(self), *self._doubts])
         claims = [effect.metric for effect in self._effects]
         catch = catch_text(self._outcome_trials, claims, 0, self.names.__getitem__)
-        return " ".join(
-            filter(None, [focused_answer(self) if question_of(self) else text.answer(self), catch, *self._doubts])
-        )
+        return " ".join(filter(None, [text.answer(self), catch, *self._doubts]))
 
     def first_difference(self) -> RunExplanation:
         """Explain the first decision at which the two runs of the first seed differ.

@@ -19,12 +19,15 @@ from k8slab.analysis.dropped_work import (
     OVERFILLED,
     impossible_text,
 )
+from k8slab.analysis.frames.run_metrics import definition_of
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence
 from k8slab.analysis.runtime.result_names import DISPLACED
+from k8slab.analysis.scheduling.metric_text import label_of
 from k8slab.analysis.suites import text
 from k8slab.analysis.trials.contrast import Pairing
 from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.question import Better, MetricNames, question_of
+from k8slab.analysis.trials.text import run_heading
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.notices import Notice
@@ -234,7 +237,7 @@ class SuiteComparison(TrialResult):
         vars(result).update(
             metric=suite["metric"],
             higher_is_better=suite["higher_is_better"],
-            _metric_heading=self.heading(suite["metric"]),
+            _metric_heading=result.heading(suite["metric"]),
             _plan={**self._plan, "suite": suite, "baseline": question.baseline or self._plan["baseline"]},
         )
         return result
@@ -472,7 +475,12 @@ class SuiteComparison(TrialResult):
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric."""
-        return self._metric_heading if metric == self.metric else metric
+        if metric == self.metric:
+            return self._metric_heading
+        if not question_of(self):
+            return metric
+        definition = definition_of(metric)
+        return run_heading(metric, definition.unit) if definition else label_of(metric)
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return `summary` as text.
