@@ -10,8 +10,10 @@ from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_sen
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
 from k8slab.datasets.traces.card import changes_in
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.health.detection import all_detectors
-from k8slab.units import counted, joined
+from k8slab.simulation.runtime.setting_text import complete_text
+from k8slab.units import counted, format_amount, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.input_summary import InputRow
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
     from k8slab.policies import Policy
 
 # Other sentences state these settings in full.
-_STATED_ELSEWHERE: Final = ("cluster", "policy", "queue", "seed", "load_factor", "gpu_model", "actions")
+_STATED_ELSEWHERE: Final = ("cluster", "faults", "policy", "queue", "seed", "load_factor", "gpu_model", "actions")
 # A dump has hundreds of workloads with long settings.
 _MAX_ROWS: Final = 12
 _MAX_ROW_LENGTH: Final = 600
@@ -50,9 +52,9 @@ def placement_sentences(cluster: Cluster, workload: Workload, policies: Iterable
 
 
 def run_sentences(run: RunRecord) -> list[str]:
-    """Describe the changes to the inputs of a run, its policies, and the settings that are not the defaults."""
+    """Describe the cluster of a run, the changes to its inputs, its policies, its faults and its chosen settings."""
     simulation = run.simulation
-    sentences = [change_sentence("the cluster", simulation.cluster.changes)]
+    sentences = [_cluster_sentence(simulation.cluster), change_sentence("the cluster", simulation.cluster.changes)]
     for number, part in enumerate(simulation.parts, start=1):
         pods = getattr(part, "pods", part)
         if isinstance(pods, Workload):
@@ -67,7 +69,19 @@ def run_sentences(run: RunRecord) -> list[str]:
         if simulation.kueue is None or simulation.kueue.name != queue.name:
             sentences.append(queue_sentence(queue))
         sentences += estimate_sentences(queue, jobs)
+    for fault in simulation.faults:
+        sentences.append(f"Settings of {type(fault).__name__}: {complete_text(fault).replace(': ', ' = ')}.")
     return list(filter(None, [*sentences, _history_sentence(run), *setting_sentences(run.input_summary.rows)]))
+
+
+def _cluster_sentence(cluster: Cluster) -> str:
+    """State the number of nodes at the start, and their total CPU and memory."""
+    if not len(cluster):
+        return "The cluster began without nodes."
+    cpu, memory = (
+        format_amount(name, sum(cluster.allocatable[cluster.schema.index(name)].tolist())) for name in (CPU, MEMORY)
+    )
+    return f"The cluster began with {counted(len(cluster), 'node')}, with {cpu} and {memory} of memory in total."
 
 
 def _history_sentence(run: RunRecord) -> str:

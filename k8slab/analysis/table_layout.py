@@ -24,18 +24,30 @@ def has_long_word(cell: object) -> bool:
 
 
 def column_groups(headings: Sequence[object], rows: Sequence[Sequence[object]]) -> list[list[int]]:
-    """Return the column numbers of each of the tables that together show a wide one. Each repeats the first column."""
+    """Return the column numbers of each of the tables that together show a wide one. Each repeats the key columns."""
     # A heading wraps between its words.
     widths = [
         max(map(_cell_pixels, ["", *str(heading).split(" "), *(row[column] for row in rows)]))
         for column, heading in enumerate(headings)
     ]
-    groups = [[0]]
-    for column in range(1, len(widths)):
+    keys = list(range(_key_count(rows, widths)))
+    groups = [keys.copy()]
+    for column in range(len(keys), len(widths)):
         if sum(widths[shown] for shown in groups[-1]) + widths[column] > _PAGE_PIXELS:
-            groups.append([0])
+            groups.append(keys.copy())
         groups[-1].append(column)
     return groups
+
+
+def _key_count(rows: Sequence[Sequence[object]], widths: Sequence[float]) -> int:
+    """Return the fewest leading columns that tell the rows apart, as far as they leave room for another column."""
+    texts = {tuple(map(str, row)) for row in rows}
+    count = 1
+    while len({row[:count] for row in texts}) < len(texts):
+        if sum(widths[: count + 1]) + max(widths[count + 1 :], default=0) > _PAGE_PIXELS:
+            break
+        count += 1
+    return count
 
 
 def _cell_pixels(cell: object) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -11,9 +12,11 @@ from k8slab.analysis.node_autoscaling.backtest_text import default_x, drawbacks,
 from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.plot_namespace import bind
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.analysis.trials.report import differences_sections, means_figures, means_section, page
 from k8slab.analysis.trials.text import omission_marks
+from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, format_duration, joined
 
@@ -23,6 +26,7 @@ if TYPE_CHECKING:
 
     from k8slab.experiments.node_autoscaling.backtest import Backtest
 
+_CURVES: Final = {"replicas": "Serving replicas", "nodes": "Ready nodes"}
 # The title and the axis label of the panel for each elasticity metric.
 _ELASTICITY_PANELS: Final = {
     "under_accuracy": ("Under: accuracy", "Missing replicas"),
@@ -36,7 +40,10 @@ _ELASTICITY_PANELS: Final = {
 def render(result: Backtest) -> str:
     """Return the report as HTML with embedded plots."""
     manifest = result.manifest()
-    metrics = result._table_metrics()
+    candidates = result._table_metrics()
+    kept = {candidates[0], *result.leading_metrics}
+    zeros = [name for name in candidates if name not in kept and (result.frame[name] == 0).all()]
+    metrics = [name for name in candidates if name not in zeros]
     facts = [
         ("autoscalers", f"{len(result.names):,}"),
         ("seeds", f"{len(manifest['seeds']):,}"),
@@ -45,13 +52,27 @@ def render(result: Backtest) -> str:
     ]
     # Without a drawback, there is no trade-off to show.
     lead = _embedded_pareto(result, default_x(result)) if drawbacks(result) else means_figures(result, metrics[:1])[0]
-    sections = [means_section(result, metrics)]
+    means = means_section(result, metrics)
+    if zeros:
+        means["text"] += f" Omitted because they are 0 in every run: {joined(_name(result, name) for name in zeros)}."
+    sections = [means]
+    if figures := _timeline_figures(result):
+        sections.append(section("Scaling over time", figures=figures))
     of_reporters = [name for name in manifest.get("custom_units", ()) if result.frame[name].nunique() > 1]
     if of_reporters:
         figures = [_embedded_pareto(result, metric) for metric in of_reporters]
         sections.append(section("Metrics of reporters", figures=figures))
     sections += folded(differences_sections(result, metrics))
     return page(result, f"Backtest of {joined(result.names)}", lead, facts, sections, manifest.get("notices", ()))
+
+
+def _timeline_figures(result: Backtest) -> list[dict[str, str]]:
+    """Return a plot of the replicas if there are any, and one of the nodes if their number varies."""
+    if result.timeline is None:
+        return []
+    is_shown = {"replicas": result.timeline["replicas"].any(), "nodes": result.timeline["nodes"].nunique() > 1}
+    columns = [column for column in is_shown if is_shown[column]]
+    return [embed_plot(partial(timeline, result, name), 3.8, f"{_CURVES[name]} over time") for name in columns]
 
 
 def _embedded_pareto(result: Backtest, x: str) -> dict[str, str]:
@@ -120,6 +141,50 @@ def pareto(result: Backtest, x: str | None = None, y: str = "cost", ax: Axes | N
     return style.finish(ax, title, x_label, y_label, note=note)
 
 
+def timeline(result: Backtest, column: str = "replicas", ax: Axes | None = None) -> Axes:
+    """Plot the serving replicas or the ready nodes of each autoscaler over time, for the first seed.
+
+    Parameters
+    ----------
+    result : Backtest
+        The backtest.
+    column : {"replicas", "nodes"}, default "replicas"
+        What to plot. Replicas are the total of the workloads with a load, or else of all workloads.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. The default is a new figure.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    InputError
+        If the column is unknown, or the result has no `timeline`.
+    """
+    if column not in _CURVES:
+        raise UnknownName("column", column, _CURVES)
+    if result.timeline is None:
+        raise InputError("this backtest has no timeline, which releases before 0.8.0 did not keep. Run it again")
+    ax = style.new_axes(ax, 9.0, 3.8)
+    until_s = result.until_ns / SECOND_NS
+    unit = time_unit(until_s)
+    curves = dict(list(result.timeline.groupby("autoscaler", sort=False)))
+    first_name, first = next(iter(curves.items()))
+    edges = np.append(first["time_s"], until_s) / UNIT_SECONDS[unit]
+    note = f"First seed, with means over {format_duration(result.until_ns // len(first))}."
+    if column == "replicas" and first["load_replicas"].notna().any():
+        ax.stairs(first["load_replicas"], edges, fill=True, color=style.theme().faint, alpha=0.25, label="load")
+        note += f" Load: CPU demand / a replica's request under {first_name}."
+    for name, rows in curves.items():
+        draw_steps(ax, rows[column], edges, label=name, **style.line(result.names.index(name)))
+    ax.set(xlim=(0, edges[-1]), ylim=(0, None))
+    style.whole_ticks(ax.yaxis)
+    style.legend(ax)
+    return style.finish(ax, f"{_CURVES[column]} over time", f"Simulated time ({unit})", _CURVES[column], note=note)
+
+
 def elasticity(result: Backtest, name: str | None = None) -> Figure:
     """Plot the mean of each elasticity metric by autoscaler, with its 95 % confidence interval.
 
@@ -177,4 +242,5 @@ class BacktestPlots(TrialPlots):
     """The plots of a backtest, available as `Backtest.plot`."""
 
     pareto = bind(pareto)
+    timeline = bind(timeline)
     elasticity = bind(elasticity)

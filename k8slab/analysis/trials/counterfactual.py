@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Iterator, Sequence, Sized
 from dataclasses import fields, is_dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -15,6 +16,8 @@ from k8slab.analysis.trials.effects import are_doubtful, chance_sentence
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.simulation.health.fault_base import Fault
+from k8slab.simulation.health.specs import Health
+from k8slab.simulation.runtime.setting_text import object_rows, value_text
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
@@ -33,7 +36,10 @@ def changed_settings(base: Simulation, other: Simulation) -> dict[str, tuple[str
     for key in manifests[0] | manifests[1]:
         if manifests[0].get(key) != manifests[1].get(key) and hasattr(base, key):
             name = "workload" if key == "parts" else key
-            differences = list(_differing(name, getattr(base, key), getattr(other, key)))
+            values = getattr(base, key), getattr(other, key)
+            differences = list(_differing(name, *values))
+            if key == "health":  # None stands for the default settings.
+                differences = list(_differing(name, values[0] or Health(), values[1] or Health())) or differences
             if not differences:  # Only the manifests show the difference.
                 changes[name] = ("original", "modified")
             for path, first, second in differences:
@@ -46,28 +52,47 @@ def _differing(path: str, first: Any, second: Any) -> Iterator[tuple[str, str, s
     """Yield the path and the two texts of each difference between two values.
 
     Tuples of equal length are compared item by item, and other tuples by the items that only one side has. Two
-    dataclasses with the same short text are compared field by field, except policies and queues. All other values are
-    compared whole.
+    objects of one class with the same short text are compared setting by setting. All other values are compared whole.
     """
     if first is second:
         return
     if isinstance(first, tuple) and isinstance(second, tuple):
         yield from _differing_items(path, first, second)
         return
-    is_compared_by_field = _text(first) == _text(second) and is_dataclass(first) and path not in ("policy", "queue")
-    if not is_compared_by_field:
-        if repr(first) != repr(second):
-            yield path, _text(first), _text(second)
-    elif type(first) is type(second):
-        for field in fields(first):
-            yield from _differing(f"{path}.{field.name}", getattr(first, field.name), getattr(second, field.name))
+    is_alike = type(first) is type(second) and _text(first) == _text(second)
+    if is_alike and path not in ("policy", "queue") and (names := _setting_names(first)):
+        for name in names:
+            yield from _differing(f"{path}.{name}", getattr(first, name), getattr(second, name, None))
+    elif path.endswith("_ns") and repr(first) != repr(second):
+        yield path.removesuffix("_ns"), value_text(first, path), value_text(second, path)
+    elif repr(first) != repr(second):
+        describe = _detailed_text if first is None or second is None else _text
+        yield path, describe(first), describe(second)
+
+
+def _setting_names(value: Any) -> list[str]:
+    """Return the fields of a dataclass, or else the public attributes that hold a number or a text."""
+    if is_dataclass(value):
+        return [field.name for field in fields(value)]
+    attributes = getattr(value, "__dict__", {}).items()
+    return [name for name, item in attributes if not name.startswith("_") and isinstance(item, str | int | float)]
+
+
+def _detailed_text(value: Any) -> str:
+    """Like `_text`, with the chosen settings of an object if they are short."""
+    settings = object_rows([value])[0].text if is_dataclass(value) else ""
+    return f"{_text(value)} ({settings})" if 0 < len(settings) <= _MAX_NAME_WIDTH else _text(value)
 
 
 def _differing_items(path: str, first: tuple[Any, ...], second: tuple[Any, ...]) -> Iterator[tuple[str, str, str]]:
     """Like `_differing`, for two tuples."""
     if len(first) == len(second):
-        for first_item, second_item in zip(first, second, strict=True):
-            yield from _differing(path, first_item, second_item)
+        by_item = [list(_differing(path, *pair)) for pair in zip(first, second, strict=True)]
+        # A setting that changes differently in several items needs the position of each.
+        counts = Counter(name for name, _, _ in set().union(*by_item))
+        for position, differences in enumerate(by_item):
+            for name, before, after in differences:
+                yield name.replace(path, f"{path}[{position}]", 1) if counts[name] > 1 else name, before, after
         return
     common = set(map(repr, first)) & set(map(repr, second))
     only_first = [item for item in first if repr(item) not in common]

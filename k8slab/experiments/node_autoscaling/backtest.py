@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
@@ -28,6 +28,7 @@ from k8slab.analysis.node_autoscaling.backtest_metrics import (
     UNITS,
 )
 from k8slab.analysis.node_autoscaling.backtest_text import answer, default_x
+from k8slab.analysis.node_autoscaling.backtest_timeline import run_timeline
 from k8slab.analysis.outcomes import candidate_outcomes
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.input_summary import summarize_inputs
@@ -84,6 +85,7 @@ class _Outcome(NamedTuple):
     input_sentences : what the methods paragraph says about the inputs
     cautions        : the cautions among the run's notices
     answer_cautions : the cautions that the answer gives too
+    timeline        : the replicas and nodes over time, for the first seed
     """
 
     row: dict[str, Any]
@@ -93,6 +95,7 @@ class _Outcome(NamedTuple):
     input_sentences: tuple[str, ...]
     cautions: list[str]
     answer_cautions: list[str]
+    timeline: pd.DataFrame | None = None
 
 
 @overload
@@ -232,11 +235,12 @@ def backtest(  # type: ignore[misc]
     def run_task(task: tuple[str, int]) -> _Outcome:
         name, seed = task
         run = copy_for_run(setups[name].replaced(seed=seed)).run(until_ns / SECOND_NS, progress=False)
-        return _outcome(name, run, slo_ns, is_fixed=is_fixed)
+        outcome = _outcome(name, run, slo_ns, is_fixed=is_fixed)
+        return outcome._replace(timeline=run_timeline(run)) if seed == chosen_seeds[0] else outcome
 
     def collect(runs: list[_Outcome]) -> Backtest:
         result = Backtest.of([run.row for run in runs], tuple(variants), slo_ns, until_ns)
-        return replace(result, setup=described | _remarks(runs, len(variants), relocated))
+        return replace(result, setup=described | _remarks(runs, len(variants), relocated), timeline=_timeline(runs))
 
     label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen_seeds), 'seed')}"
     return question.run(
@@ -251,6 +255,14 @@ def _duration_ns(run: Run | Simulation, until: Duration | None) -> int:
             raise InputError("a backtest of a Simulation needs a duration; pass until, such as until='7d'")
         until = run.until_ns / SECOND_NS
     return duration_ns(until or 0, "until", least_ns=1)
+
+
+def _timeline(runs: Sequence[_Outcome]) -> pd.DataFrame | None:
+    """Return `Backtest.timeline`, or None if no run of the first seed has finished."""
+    parts = {run.row["autoscaler"]: run.timeline for run in runs if run.timeline is not None}
+    if not parts:
+        return None
+    return pd.concat(parts, names=["autoscaler"]).reset_index("autoscaler").reset_index(drop=True)
 
 
 def _remarks(runs: Sequence[_Outcome], variant_count: int, relocated: Sequence[str]) -> dict[str, Any]:
@@ -296,6 +308,9 @@ class Backtest(TrialResult):
         The simulated duration of each run, in ns.
     setup : mapping, optional
         The manifest of the simulation, with the variants, the data sources and the notices.
+    timeline : pandas.DataFrame, optional
+        For the first seed, by `autoscaler` and `time_s`: the mean serving `replicas`, the CPU load in units of a
+        replica's request (`load_replicas`), and the ready `nodes`. Results of releases before 0.8.0 have None.
     """
 
     frame: pd.DataFrame
@@ -303,6 +318,7 @@ class Backtest(TrialResult):
     slo_ns: int
     until_ns: int
     setup: Mapping[str, Any] | None = None
+    timeline: pd.DataFrame | None = field(default=None, kw_only=True)
 
     @classmethod
     def of(cls, rows: Sequence[Mapping[str, Any]], names: tuple[str, ...], slo_ns: int, until_ns: int) -> Backtest:
@@ -475,15 +491,19 @@ class Backtest(TrialResult):
         }
 
     def write_tables(self, output: OutputFolder) -> list[Path]:
-        """Add runs.csv, summary.csv, differences.csv, manifest.json and result.json to an open output folder."""
+        """Add runs.csv, summary.csv, differences.csv, timeline.csv, manifest.json and result.json to an open folder."""
         frames = {"runs": self.frame, "summary": self.summary(), "differences": self.differences()}
+        if self.timeline is not None:
+            frames["timeline"] = self.timeline
         return list(ResultWriter(output, "backtest", question_of(self)).write(frames, self.manifest()).values())
 
     @classmethod
     def from_saved(cls, reader: ResultReader) -> Backtest:
         """Reverse `write_tables`. Use `k8slab.load` instead."""
         saved = reader.manifest
-        return cls(reader.frame("runs"), tuple(saved["names"]), saved["slo_ns"], saved["until_ns"], saved)
+        timeline = reader.frame("timeline") if "timeline" in reader.frame_names else None
+        names = tuple(saved["names"])
+        return cls(reader.frame("runs"), names, saved["slo_ns"], saved["until_ns"], saved, timeline=timeline)
 
     def report(self) -> str:
         """Return the report as self-contained HTML."""

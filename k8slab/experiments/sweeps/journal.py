@@ -81,7 +81,7 @@ class Journal:
 
     def append(self, parameters: Mapping[str, Label], seed: int, inputs: str, outcome: Outcome) -> None:
         """Store a finished or failed run."""
-        recorded = {name: value for name, value in vars(outcome).items() if value}
+        recorded = {name: value for name, value in vars(outcome).items() if value and name != "warnings"}
         self._write({**Entry(parameters, seed, inputs, self._function, outcome)._asdict(), "outcome": recorded})
 
     def accept(self, dependencies: Mapping[str, str]) -> None:

@@ -34,10 +34,11 @@ from k8slab.experiments.scheduling.placement_metrics import (
     overfill_notices,
 )
 from k8slab.experiments.sweeps.fingerprint import file_digest
+from k8slab.experiments.sweeps.run_warnings import RunWarning, recorded_warnings
 from k8slab.files.inputs import observed_inputs
 from k8slab.simulation.raft.run import LabRun
-from k8slab.simulation.raft.setting_text import describe_lab
-from k8slab.units import counted, shortened
+from k8slab.simulation.raft.setting_text import lab_sentences
+from k8slab.units import counted
 
 CustomMetrics = Mapping[str, Callable[[Any], float]]
 # These follow the custom metrics and the allocation of the scarcest resource.
@@ -49,7 +50,7 @@ _NOT_METRICS: Final = ("seed", "first_seed", "seconds")
 
 @dataclass
 class Outcome:
-    """The record of one run. It holds only JSON-compatible data.
+    """The record of one run. Apart from `warnings`, it holds only JSON-compatible data.
 
     metrics  : the measured values by name
     kind     : what the function returned: "placement", "run" or "values"
@@ -66,6 +67,7 @@ class Outcome:
     cautions : the warnings for a table of the results
     violated_rules : the rules of Raft that the run violated
     answer_cautions : the cautions that the answer gives too
+    warnings : the warnings that the run issued, which the journal omits
     """
 
     metrics: dict[str, float] = field(default_factory=dict)
@@ -83,6 +85,7 @@ class Outcome:
     cautions: list[str] = field(default_factory=list)
     violated_rules: list[str] = field(default_factory=list)
     answer_cautions: list[str] = field(default_factory=list)
+    warnings: list[RunWarning] = field(default_factory=list)
 
 
 WORKER_DIED: Final = Outcome(error="the worker process died: it crashed, ran out of memory or was killed")
@@ -91,8 +94,9 @@ WORKER_DIED: Final = Outcome(error="the worker process died: it crashed, ran out
 def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False) -> Outcome:
     """Make one run and measure it. With `jobs`, add its job metrics. An exception becomes the outcome's error."""
     started = time.perf_counter()
+    issued: list[RunWarning] = []
     try:
-        with hidden_progress(), observed_inputs() as files:
+        with hidden_progress(), recorded_warnings(issued), observed_inputs() as files:
             result = run()
             outcome = _measure(result, jobs, has_custom_metrics=bool(custom))
             for name, metric in custom.items():
@@ -104,6 +108,7 @@ def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False
         raise
     except (Exception, SystemExit) as error:
         outcome = Outcome(error=f"{type(error).__name__}: {error}".removesuffix(": "), traceback=traceback.format_exc())
+    outcome.warnings = issued
     outcome.seconds = time.perf_counter() - started
     return outcome
 
@@ -131,12 +136,10 @@ def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
     if isinstance(result, LabRun):
         # Released sweeps have `ended_ns` as their first metric.
         measured = {"ended_ns": result.ended_ns, **result.metrics}
-        settings = describe_lab(result.schedule, result.config, result.protocol)
-        settings["actions"] = shortened(list(map(repr, result.schedule.actions)) or ["none"], 5)
         return Outcome(
             {name: _number(name, value) for name, value in measured.items()},
             featured=[name for name in result.metrics if name not in AFTER_START.values()],
-            input_sentences=[f"The lab's {name}: {text}." for name, text in settings.items() if name != "seed"],
+            input_sentences=lab_sentences(result.schedule, result.config, result.protocol),
             violated_rules=[result.violation.rule] if result.violation else [],
             cautions=["A fault hit no member."] if result.missed_actions else [],
         )

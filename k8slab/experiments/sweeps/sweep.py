@@ -238,6 +238,7 @@ class _Runs:
 
     def __init__(self, plan: Plan, output: OutputFolder | None) -> None:
         self._plan = plan
+        self._warned: set[str] = set()
         self._labels = Product(*plan.grid.values())
         self.table = RunTable(plan.grid, plan.seeds, len(plan.arguments) * len(plan.seeds))
         hasher = Fingerprinter()
@@ -308,6 +309,10 @@ class _Runs:
             labels = dict(zip(self._plan.grid, self._labels[combination], strict=True))
             self._journal.append(labels, self._plan.seeds[position], self._inputs[combination], outcome)
         self.table.add(run, outcome)
+        for warning in outcome.warnings:
+            if warning.message not in self._warned:
+                self._warned.add(warning.message)
+                warnings.warn_explicit(*warning)
 
     def _restore(self, journal: Journal) -> None:
         """Take the valid runs from the journal, and warn of the runs that must be repeated."""

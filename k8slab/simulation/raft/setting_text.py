@@ -1,11 +1,14 @@
-"""The settings of a `RaftLab` in words, for its card and the report of a run."""
+"""The settings of a `RaftLab` in words, for its card, the report of a run and the methods paragraph of a sweep."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import fields
 
 from k8slab.domain.raft import Raft, RaftConfig
-from k8slab.simulation.raft.faults import MS, Schedule
+from k8slab.simulation.raft import faults
+from k8slab.simulation.raft.faults import LEADER, MS, Schedule
+from k8slab.units import counted, joined
 
 # These fields have rows of their own.
 _MAIN_OPTIONS = ("election_ticks", "heartbeat_ticks", "election_timeout", "heartbeat", "pre_vote", "check_quorum")
@@ -25,6 +28,8 @@ def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = 
     timeout_ns, heartbeat_ns = timers_ns(config, schedule.clocks.tick_ns)
     changed = [field.name for field in fields(config) if getattr(config, field.name) != field.default]
     others = [f"{name}={getattr(config, name)!r}" for name in changed if name not in _MAIN_OPTIONS]
+    disk = schedule.disk
+    clocks = schedule.clocks
     settings = {
         "members": ", ".join(schedule.members),
         "seed": str(schedule.seed),
@@ -33,12 +38,74 @@ def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = 
         "PreVote": "on" if config.pre_vote else "off",
         "CheckQuorum": "on" if config.check_quorum else "off",
         "other options": ", ".join(others) or "none",
-        "network": str(schedule.network),
-        "disk": str(schedule.disk),
-        "clocks": str(schedule.clocks),
+        "network": _network_text(schedule.network),
+        "disk": f"a sync takes {_range_text(disk.sync_ns)}, and a crash tears a write with probability {disk.torn:g}",
+        "clocks": f"a tick every {_ms(clocks.tick_ns)}, with a drift of up to {100 * clocks.drift:g} %",
     }
     if protocol.draw_election_timeout is not Raft.draw_election_timeout:
         settings["election timeout"] = (
             f"drawn by {protocol.__name__}, with a configured value of {timeout_ns / MS:,g} ms"
         )
     return settings if protocol is Raft else {"protocol": protocol.__name__, **settings}
+
+
+def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) -> list[str]:
+    """State the settings of a lab and each of its faults, and count the requests of its clients."""
+    settings = describe_lab(schedule, config, protocol)
+    settings["members"] = f"{len(schedule.members)} ({settings['members']})"
+    sentences = [f"The lab's {name}: {text}." for name, text in settings.items() if name != "seed"]
+    requests = 0
+    times: defaultdict[str, list[str]] = defaultdict(list)
+    for action in sorted(schedule.actions, key=lambda action: action.at_ns):
+        if isinstance(action, faults.Request):
+            requests += 1
+        else:
+            times[_action_text(action)].append(_ms(action.at_ns))
+    events = "; ".join(f"{text} at {joined(at)}" for text, at in times.items())
+    return [*sentences, f"We injected {events or 'no fault'}.", f"Clients sent {counted(requests, 'request')}."]
+
+
+def _action_text(action: faults.Action) -> str:
+    """Describe an action without its time, as a noun phrase."""
+    match action:
+        case faults.Crash():
+            return f"a crash of {_member(action.member)}" + (f" for {_ms(action.down_ns)}" if action.down_ns else "")
+        case faults.Restart():
+            return f"a restart of {_member(action.member)}"
+        case faults.Partition():
+            return "a partition into " + " and ".join(f"({', '.join(group)})" for group in action.groups)
+        case faults.Isolate():
+            return f"the isolation of {_member(action.member)}"
+        case faults.CutOneWay():
+            return f"a cut of the link from {_member(action.source)} to {_member(action.target)}"
+        case faults.Heal():
+            return "the healing of all links"
+        case faults.SlowDisk():
+            return f"a disk that is {action.factor:,} times as slow on {_member(action.member)}"
+        case faults.ChangeMembers():
+            changes = (f"{change.kind} {change.member}" for change in action.changes)
+            return f"a membership change ({', '.join(changes) or 'leave the joint configuration'})"
+        case faults.Transfer():
+            return f"a transfer of leadership to {_member(action.member)}"
+        case faults.Compact():
+            return f"a log compaction on {_member(action.member)}"
+    return "a client request"
+
+
+def _network_text(network: faults.NetworkModel) -> str:
+    fates = {"lost": network.loss, "duplicated": network.duplicate, "delayed tenfold": network.late}
+    shares = [f"{100 * share:g} % of the messages {fate}" for fate, share in fates.items() if share]
+    tail = f" plus an exponential delay with a mean of {_ms(network.tail_ns)}" if network.tail_ns else ""
+    return f"a delay of {_range_text(network.delay_ns)}{tail}, with {joined(shares or ['no loss'])}"
+
+
+def _member(name: str) -> str:
+    return "the leader" if name == LEADER else name
+
+
+def _range_text(range_ns: tuple[int, int]) -> str:
+    return " to ".join(map(_ms, dict.fromkeys(range_ns)))
+
+
+def _ms(time_ns: int) -> str:
+    return f"{time_ns / MS:,.10g} ms"

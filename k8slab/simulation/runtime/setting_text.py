@@ -26,6 +26,8 @@ from k8slab.units import amount, counted, format_amount, format_bytes, format_cp
 
 # The most items of one list or type that are shown. The manifest has all of them.
 _MAX_ITEMS: Final = 6
+# The same for `complete_text`. A log of failures can have thousands of events.
+_MAX_COMPLETE_ITEMS: Final = 50
 # The most entries of one mapping that are shown.
 _MAX_ENTRIES: Final = 20
 # The attributes of a custom object can refer to each other without end.
@@ -87,6 +89,21 @@ def _rows(item: object) -> list[Row]:
         else:
             chosen.append(entry_text(field.name, value, str(field.type)))
     return [Row(kind, "; ".join(chosen) or "default settings", "; ".join(defaults)), *nested]
+
+
+def complete_text(item: object) -> str:
+    """List the settings of an object, with those left at their defaults, and with long lists."""
+    if not _is_settings_object(item):
+        return value_text(item)
+    entries = []
+    for field in _shown_fields(item):
+        value = getattr(item, field.name)
+        if isinstance(value, list | tuple) and len(value) > _MAX_ITEMS:
+            texts = [value_text(part, field.name, str(field.type)) for part in value[:_MAX_COMPLETE_ITEMS]]
+            entries.append(f"{_label(field.name)}: {_listing(texts, len(value))}")
+        else:
+            entries.append(entry_text(field.name, value, str(field.type)))
+    return "; ".join(entries) or "none"
 
 
 def value_row(label: str, value: object, name: str = "") -> Row:
