@@ -259,7 +259,7 @@ class CheapestNodesPlan(Plan):
         if self.consolidation_shortfall:
             facts.append(Fact(f"Keeping current nodes costs no more, but they {self.consolidation_shortfall}."))
         elif pending := int((self.moves["from_node"] == "").sum()):
-            facts.append(Fact(f"The new nodes also hold {counted(pending, 'Pending pod')}.", is_optional=True))
+            facts.append(Fact(f"The new nodes also hold {counted(pending, 'Pending pod')}."))
         if not self.group_names:  # The groups are then the instance types.
             return facts
         types = [f"{count:,} {name}" for name, count in self._new_nodes["instance_type"].value_counts().items()]

@@ -17,7 +17,7 @@ class Fact(NamedTuple):
 
     label       : the sentence, or the words before the list
     items       : the list, whose end is left out where it does not fit
-    is_optional : whether the fact may be left out, because the notes or a table repeat it
+    is_optional : whether the fact may be left out. A cause of the result is never optional
     """
 
     label: str
@@ -90,7 +90,7 @@ def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequen
 
 
 def paragraph(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequence[Fact]) -> str:
-    """Return the same facts in at most 80 words, with as many names as fit."""
+    """Return the same facts with as many names as fit into 80 words. Only required facts can exceed that limit."""
     required = [fact for fact in facts if not fact.is_optional]
     # From the longest text to the shortest: the number of items to name in each list, and the facts to state.
     attempts = [(_MAX_NAMED_IN_TEXT, [*facts, *losses]), (3, [*facts, *losses]), (3, [*required, *losses])]
@@ -98,5 +98,5 @@ def paragraph(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Seque
     for count, shown in attempts:
         words = " ".join(part for fact in shown for part in fact.parts(count)).split()
         if len(words) <= MAX_WORDS:
-            return " ".join(words)
-    return f"{' '.join(words[:MAX_WORDS])}..."
+            break
+    return " ".join(words)

@@ -412,7 +412,8 @@ class Plan(Answer):
         if current is not None and current.ok and self._gains_nothing_over(current):
             facts.append(Fact("The current requests allow at least the same saving."))
         if self.replayed is not None:
-            facts += [Fact(line, is_optional=True) for line in (*self.replayed.peaks, self.replayed.verdict)]
+            facts += [Fact(line, is_optional=not self.replayed.changes_peaks) for line in self.replayed.peaks]
+            facts.append(Fact(self.replayed.verdict, is_optional=True))
         return facts
 
     def _losses(self) -> list[Fact]:

@@ -98,6 +98,12 @@ class Replayed:
         ]
 
     @property
+    def changes_peaks(self) -> bool:
+        """Whether an HPA peaks at other replicas than before, which changes the nodes that a plan needs."""
+        scaled = self._autoscaled
+        return not scaled.empty and bool((scaled["peak_replicas"] != scaled["old_peak_replicas"]).any())
+
+    @property
     def peaks(self) -> list[str]:
         """The most replicas that the HPAs ask for."""
         scaled = self._autoscaled

@@ -110,7 +110,7 @@ def test_stranded_pods_fail_the_plan_unless_they_are_accepted():
 def test_changes_name_the_types_only_if_the_groups_do_not():
     facts = replacement(moves=PENDING, group_names=dict.fromkeys("abc", "main"), spare=SPARE)._changes()
     assert_says([fact.label for fact in facts], "cost 0.500", "keeps its number", "2 Pending pods", "New nodes")
-    assert [fact.is_optional for fact in facts] == [True, False, True, True]
+    assert [fact.is_optional for fact in facts] == [True, False, False, True]
     assert facts[-1].items == ["2 small", "1 large"]
 
 

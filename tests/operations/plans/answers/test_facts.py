@@ -48,7 +48,7 @@ def test_losses_that_share_a_line_count_as_shortened():
         (71, "Down: a and 5 more. No zone left."),
         (73, "Down: a and 5 more. Zones."),
         (75, "Down: 6. Zones."),
-        (79, "Down:..."),
+        (79, "Down: 6. Zones."),
     ],
 )
 def test_paragraph_drops_names_then_optional_facts_and_then_details_of_losses(words, ending):

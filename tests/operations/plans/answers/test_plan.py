@@ -117,7 +117,7 @@ def test_new_requests_are_stated_with_their_replay():
         "up to 20%",
     )
     assert list(plan.tables) == ["limits", "moves", "usage", "resized", "replay", "node_groups", "left_alone"]
-    assert [fact.is_optional for fact in plan._new_requests()] == [False, True, True]
+    assert [fact.is_optional for fact in plan._new_requests()] == [False, False, True]
 
 
 def test_document_has_copies_of_the_patches_and_the_plan_with_the_current_requests():

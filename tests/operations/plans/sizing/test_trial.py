@@ -42,6 +42,7 @@ def test_plan_keeps_the_nodes_for_the_replicas_that_the_cut_adds():
     plan = pickle.loads(pickle.dumps(cluster.consolidate(requests=ONE_CORE.assign(memory="1Gi"), effort=0.05)))
     assert (len(plan.drainable), len(plan.removed), plan.ok) == (3, 3, True)
     assert "The HPA of shop/cart peaks at 12 replicas instead of 6." in plan.overview
+    assert "The HPA of shop/cart peaks at 12 replicas instead of 6." in plan.text
     assert "the replay of the new requests needs it" in plan.limits["reason"].tolist()
     assert [line.split()[1] for line in plan.commands if line[0] != "#"] == ["-e", "patch", "rollout", "drain"]
     assert plan.patches[0]["metadata"] == {"name": "cart", "namespace": "shop"}
