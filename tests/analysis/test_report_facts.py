@@ -34,7 +34,10 @@ def test_backtest_and_sweep_state_the_cluster(backtest):
 
 def test_methods_state_each_of_many_faults_and_events():
     events = [{"at": f"{second}s", "node": "a", "duration": "1s"} for second in range(10, 58, 2)]
-    faults = [sim.ListedFailures(events=events[:10]), *(sim.ListedFailures(events=[one]) for one in events[10:])]
+    faults = [
+        sim.ListedFailures(events=events[:10]),
+        *(sim.ListedFailures(events=[one], name=one["at"]) for one in events[10:]),
+    ]
     methods = SERVICE.replaced(faults=faults).run("1m").methods()
     assert [event for event in events if f"at = {event['at']}" not in methods] == []
 

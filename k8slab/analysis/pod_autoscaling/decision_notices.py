@@ -11,8 +11,9 @@ import numpy as np
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.runtime.settings import built_in_autoscalers
+from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.specs import Deployment, StatefulSet
-from k8slab.simulation.workloads.usage import AssumedShare, Usage
+from k8slab.simulation.workloads.usage import is_default_share
 from k8slab.units import counted, joined, shortened
 
 if TYPE_CHECKING:
@@ -53,26 +54,33 @@ def conflict_notices(run: RunRecord) -> list[Notice]:
 
 
 def assumption_notices(run: RunRecord) -> list[Notice]:
-    """Return a notice for each resource whose default usage decided the replicas of a workload."""
+    """Return a notice for each resource whose assumed usage decided the replicas of a workload."""
     decided = list(_decided_by_assumption(run)) if run.world.parts.scaling else []
     notices = []
     for resource, label, setting in (CPU, "CPU", "load=Load(...)"), (MEMORY, "memory", "usage=Usage(memory=...)"):
-        if names := list(dict.fromkeys(workload for workload, cause in decided if cause == resource)):
-            message = (
-                f"An assumed {label} usage of {100 * getattr(Usage, resource):.0f} % of the request decided the "
-                f"replicas of {shortened(names, _NAMES_SHOWN)}. Give the real value with the workload's {setting}."
-            )
-            notices.append(Notice(_ASSUMED, message, len(names)))
+        parts = {part.name: part for part, cause in decided if cause == resource}
+        if not parts:
+            continue
+        percents = sorted({round(100 * getattr(part.usage, resource)) for part in parts.values()})
+        share = f"{percents[0]} to {percents[-1]}" if len(percents) > 1 else percents[0]
+        remedy = f"the workload's {setting}"
+        if resource == MEMORY and any(isinstance(part, Imported) for part in parts.values()):
+            remedy = "the simulation's usage={NAME: Usage(memory=...)}"
+        message = (
+            f"An assumed {label} usage of {share} % of the request decided the replicas of "
+            f"{shortened(list(parts), _NAMES_SHOWN)}. Give the real value with {remedy}."
+        )
+        notices.append(Notice(_ASSUMED, message, len(parts)))
     return notices
 
 
-def _decided_by_assumption(run: RunRecord) -> Iterator[tuple[str, str]]:
+def _decided_by_assumption(run: RunRecord) -> Iterator[tuple[Deployment | StatefulSet, str]]:
     """Yield each workload and resource for which an assumed metric set the replicas at a recorded sync."""
     parts = {part.name: part for part in run.world.workload_parts if isinstance(part, Deployment | StatefulSet)}
     scalers = {item.name: item for item in built_in_autoscalers(run.simulation)}
     for record in run.world.parts.scaling:
         assumed = [
-            np.array([_has_default_usage(parts[workload], metric.resource) for metric in metrics])
+            np.array([_has_assumed_usage(parts[workload], metric.resource) for metric in metrics])
             for workload, metrics in zip(record.workloads, record.metrics, strict=True)
         ]
         if not any(map(np.any, assumed)):
@@ -98,10 +106,12 @@ def _decided_by_assumption(run: RunRecord) -> Iterator[tuple[str, str]]:
                 matters = wanted > np.where(is_known, wanted, current)[:, ~is_assumed].max(axis=1, keepdims=True)
             wins = is_known & (wanted == wanted.max(axis=1, keepdims=True))
             for column in np.flatnonzero(is_assumed & (wins & matters).any(axis=0)):
-                yield part.name, resources[column]
+                yield part, resources[column]
 
 
-def _has_default_usage(part: Deployment | StatefulSet, resource: str) -> bool:
+def _has_assumed_usage(part: Deployment | StatefulSet, resource: str) -> bool:
     if resource == CPU and part.load is not None:
         return False
-    return resource in part.requests and isinstance(getattr(part.usage, resource, None), AssumedShare)
+    if resource == MEMORY and isinstance(part, Imported) and part.usage is part.usage_on_target:
+        return True
+    return resource in part.requests and is_default_share(part.usage, resource)

@@ -197,5 +197,6 @@ def _with_usage(part: Scalable, hpa: ApiObject, pods: PodCounts) -> Scalable:
             count = pods.desired if observed is None else pods.ready
             part = replace(part, load=Load(f"{int(per_pod * count * 1000)}m"))
         elif resource == MEMORY and request:
-            part = replace(part, usage=replace(part.usage, memory=float(per_pod / request)))
+            usage = replace(part.usage, memory=float(per_pod / request))
+            part = replace(part, usage=usage, usage_on_target=usage if observed is None else None)
     return part

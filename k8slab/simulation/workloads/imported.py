@@ -15,6 +15,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import ResourceSchema
 from k8slab.simulation.workloads.declared_containers import DeclaredPod
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet
+from k8slab.simulation.workloads.usage import Usage
 from k8slab.units import Quantity
 
 # "true" on a pod whose Ready condition was not True in the dump.
@@ -51,6 +52,7 @@ class Imported:
     capped        : the resources whose limits in `constraints` bound the whole pod, because every container has one
     declared      : the requests and limits of each container
     missing_requests : the (container, resource) pairs for which an HPA cannot compute a utilization
+    usage_on_target : the `usage` whose memory was assumed to meet an HPA's target. It applies until `usage` is replaced
     """
 
     constraints: PodSpec = field(repr=False)
@@ -66,6 +68,7 @@ class Imported:
     capped: tuple[str, ...] = field(default=(), repr=False)
     declared: DeclaredPod | None = field(default=None, repr=False)
     missing_requests: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    usage_on_target: Usage | None = field(default=None, repr=False, compare=False)
     limits: Mapping[str, Quantity] | None = field(default=None, repr=False)
 
     @property

@@ -15,7 +15,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.distributions import Duration
-from k8slab.simulation.workloads.usage import Usage, mark_defaults
+from k8slab.simulation.workloads.usage import KeepsDefaultShares, Usage
 from k8slab.simulation.workloads.usage_series import Assignment, Track
 from k8slab.units import duration_ns
 
@@ -28,7 +28,7 @@ _MAX_STEP_NS: Final = 12 * 3600 * 10**9
 
 
 @dataclass(frozen=True)
-class RandomUsage:
+class RandomUsage(KeepsDefaultShares):
     """Usage that differs between pods and changes over time, drawn with the seed of the simulation.
 
     A pod uses its request times the mean fraction, a constant factor and a factor that changes at each step. Both
@@ -65,7 +65,6 @@ class RandomUsage:
     gpu: float = 1.0
 
     def __post_init__(self) -> None:
-        mark_defaults(self)
         for name in ("cpu", "memory", "spread", "cpu_variation", "memory_variation", "gpu"):
             value = getattr(self, name)
             if not (isinstance(value, Real) and math.isfinite(value) and float(value) >= 0):

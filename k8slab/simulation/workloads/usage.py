@@ -40,18 +40,34 @@ _LOAD_SAMPLES: Final = 20_000
 
 
 class AssumedShare(float):
-    """A default of `Usage`. The type tells it from an equal value that the user gave."""
+    """Marks a default share of `Usage` in a pickle. The attributes themselves are plain floats."""
 
 
-def mark_defaults(usage: object) -> None:
-    """Convert the CPU and memory shares that the caller left out. Only those are the class's own float objects."""
-    for name in (CPU, MEMORY):
-        if getattr(usage, name) is getattr(Usage, name):
-            object.__setattr__(usage, name, AssumedShare(getattr(Usage, name)))
+def is_default_share(usage: object, resource: str) -> bool:
+    """Return whether the caller left out the CPU or memory share, as opposed to giving an equal value.
+
+    A default is the float object of the class. Unlike a flag, that identity survives `dataclasses.replace`.
+    """
+    return resource in (CPU, MEMORY) and getattr(usage, resource, None) is getattr(Usage, resource)
+
+
+class KeepsDefaultShares:
+    """Lets `is_default_share` give the same answer after pickling, which creates new float objects."""
+
+    def __getstate__(self) -> dict[str, Any]:
+        defaults = [name for name in (CPU, MEMORY) if is_default_share(self, name)]
+        return vars(self) | {name: AssumedShare(getattr(self, name)) for name in defaults}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        for name, value in state.items():
+            if isinstance(value, AssumedShare):
+                default = getattr(Usage, name, None)
+                value = default if value == default else float(value)
+            vars(self)[name] = value
 
 
 @dataclass(frozen=True)
-class Usage:
+class Usage(KeepsDefaultShares):
     """The fraction of its requests that a pod uses.
 
     The fraction applies to the requests in the workload's pod template, even if a vertical autoscaler has resized the
@@ -80,7 +96,6 @@ class Usage:
         return f"{type(self).__qualname__}(cpu={self.cpu!r}, memory={self.memory!r}, spread={self.spread!r}{gpu})"
 
     def __post_init__(self) -> None:
-        mark_defaults(self)
         for name in ("cpu", "memory", "spread", "gpu"):
             value = getattr(self, name)
             if not (isinstance(value, Real) and math.isfinite(value) and float(value) >= 0):
