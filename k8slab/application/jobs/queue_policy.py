@@ -401,7 +401,7 @@ def _renamed(queue: QueuePolicy, name: str) -> QueuePolicy:
 
 def as_queues(given: QueueLike | Iterable[QueueLike] | Mapping[str, QueueLike]) -> list[QueuePolicy]:
     """Apply `as_queue` to one value, or to each of several. The keys of a mapping become the policies' names."""
-    if names_variants(given):
+    if names_variants(given, as_queue):
         return [_renamed(as_queue(queue), str(name)) for name, queue in given.items()]
     if isinstance(given, str) or not isinstance(given, Iterable):
         return [as_queue(given)]

@@ -210,7 +210,7 @@ def _policies(given: Iterable[PolicyLike] | None) -> dict[str, str | Policy]:
     published_names = {name: label for label, k8slab_name in POLICIES.items() for name in (label, k8slab_name)}
     chosen = set()
     others = dict[str, Policy]()
-    if names_variants(given):
+    if names_variants(given, lambda item: as_policy(POLICIES.get(str(item), item))):
         # The study's own names stand for its policies only if the value is that policy too.
         given = [
             name if published_names.get(name, "") == published_names.get(value) else as_policies({name: value})[0]
