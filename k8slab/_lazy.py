@@ -11,7 +11,7 @@ from types import FrameType
 from typing import Any, Final
 
 from k8slab._compat import released_attribute
-from k8slab._public import PACKAGE, home_of, names_of_subpackages, public_modules, stub_imports
+from k8slab._public import PACKAGE, completed_names, home_of, public_modules, stub_imports
 
 # Python locks a submodule before its package. If two threads enter a package such as NumPy by different modules, it
 # resolves the deadlock by giving one of them a half-initialized module. So threads load exports one at a time.
@@ -25,7 +25,7 @@ def lazy_exports(module: str) -> tuple[list[str], Callable[[str], Any], Callable
 
     def list_names() -> list[str]:
         """List also the names that are not loaded yet, for Tab completion."""
-        return sorted({*names, *names_of_subpackages()}) if module == PACKAGE else list(names)
+        return sorted({*names, *completed_names()}) if module == PACKAGE else list(names)
 
     return names, lazy_getattr(module, sources), list_names
 

@@ -15,6 +15,17 @@ from typing import Final
 PACKAGE: Final = "k8slab"
 _RAFT: Final = "k8slab.raft"
 _ENVS: Final = "k8slab.envs"
+# The classes of other public modules that the guides construct. A test compares this list with the guides.
+_CLASSES_OF_GUIDES: Final = (
+    "ClusterAutoscaler", "Crash", "Deployment", "Diurnal", "Drain", "Elasticity", "ElectionSetup", "Energy",
+    "Exponential", "FixedTimeout", "Health", "HorizontalAutoscaler", "InstanceCatalogue", "InstanceType", "Isolate",
+    "Karpenter", "LeaseMonitor", "ListedFailures", "Load", "LocalNetwork", "LocalitySpeed", "LogNormal",
+    "LostHeartbeats", "Metric", "NetworkModel", "NodeFailures", "NodeGroup", "NodePool", "PhiAccrual", "PodScheduler",
+    "PodStream", "Poisson", "PrometheusExporter", "PrometheusSource", "RecordedLoad", "RedisConsensus",
+    "ReportedHealth", "Request", "ResponseTime", "SpotInterruptions", "SqlStorage", "SqliteLogStore", "StatefulSet",
+    "Store", "ThresholdAutoscaler", "Traffic", "UnavailableOfferings", "Usage", "VerticalAutoscaler", "VirtualClock",
+    "WorkloadUpdate", "ZmqNetwork",
+)  # fmt: skip
 
 
 @cache
@@ -50,9 +61,10 @@ def home_of(name: str, module: str) -> str:
     raise AttributeError(f"module {module!r} has no attribute {name!r}{ending}")
 
 
-def names_of_subpackages() -> list[str]:
-    """Return the names that the package takes from the other public modules."""
-    return [name for name, homes in _homes().items() if _RAFT not in homes or len(homes) == 1]
+def completed_names() -> list[str]:
+    """Return what Tab completion offers besides `__all__`: the public subpackages and the classes of the guides."""
+    subpackages = {module.split(".")[1] for module in public_modules()[1:]}
+    return [*subpackages, *_CLASSES_OF_GUIDES]
 
 
 @cache

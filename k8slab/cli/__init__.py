@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from typing import Annotated
+from collections.abc import Callable
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -70,21 +71,7 @@ def _k8slab(
     snapshot reads it, scheduler --bind binds its pods, and what-if
     --server-dry-run sends it dry-run requests, which need rights to deploy.
 
-    [bold]Start here[/bold]
-
-      k8slab compare            compare policies on a production GPU cluster
-      k8slab compare --help     compare them on your own nodes and pods
-      k8slab policies           list the policies
-      k8slab pack --help        pack pods into the fewest nodes, with a bound
-      k8slab conform --help     check k8slab against recorded decisions
-      k8slab reproduce --help   reproduce a published study
-      k8slab simulate --help    simulate a cluster over days or weeks
-      k8slab sweep --help       simulate a grid of settings, with many seeds
-      k8slab what-if --help     ask what a drain or a zone outage would do
-      k8slab replay --help      replay a job trace under queue policies
-      k8slab snapshot --help    save a running cluster to a file
-      k8slab scheduler --help   run a policy as a scheduler of a real cluster
-      k8slab warmup             compile the kernels in advance
+    [bold]Start here:[/bold] `k8slab compare` needs no arguments or files.
 
     [bold]From Python[/bold]
 
@@ -94,18 +81,23 @@ def _k8slab(
     """
 
 
-app.command("compare", cls=Command)(errors_in_one_line(compare_command))
-app.command("schedule", cls=Command)(errors_in_one_line(schedule_command))
-app.command("pack", cls=Command)(errors_in_one_line(pack_command))
-app.command("policies", cls=Command)(errors_in_one_line(policies_command))
-app.command("conform", cls=Command)(errors_in_one_line(conform_command))
-app.command("reproduce", cls=Command)(errors_in_one_line(reproduce_command))
+_PANELS: Final[dict[str, dict[str, Callable[..., Any]]]] = {
+    "Research": {
+        "compare": compare_command,
+        "simulate": simulate_command,
+        "sweep": sweep_command,
+        "replay": replay_command,
+        "schedule": schedule_command,
+        "pack": pack_command,
+        "policies": policies_command,
+        "reproduce": reproduce_command,
+    },
+    "Your cluster": {"snapshot": snapshot_command, "what-if": what_if_command, "scheduler": scheduler_command},
+    "Installation": {"conform": conform_command, "warmup": warmup_command},
+}
+
+for _panel, _commands in _PANELS.items():
+    for _name, _command in _commands.items():
+        app.command(_name, cls=Command, rich_help_panel=_panel)(errors_in_one_line(_command))
 raft_app.command("soak", cls=Command)(errors_in_one_line(soak_command))
-app.add_typer(raft_app)
-app.command("simulate", cls=Command)(errors_in_one_line(simulate_command))
-app.command("sweep", cls=Command)(errors_in_one_line(sweep_command))
-app.command("replay", cls=Command)(errors_in_one_line(replay_command))
-app.command("snapshot", cls=Command)(errors_in_one_line(snapshot_command))
-app.command("scheduler", cls=Command)(errors_in_one_line(scheduler_command))
-app.command("what-if", cls=Command)(errors_in_one_line(what_if_command))
-app.command("warmup", cls=Command)(errors_in_one_line(warmup_command))
+app.add_typer(raft_app, rich_help_panel="Research")

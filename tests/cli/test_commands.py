@@ -312,6 +312,12 @@ def test_help_names_every_command_that_uses_a_real_cluster() -> None:
     assert all(command in claim for command in ("snapshot", "scheduler --bind", "what-if --server-dry-run"))
 
 
+def test_help_lists_each_command_once_with_research_first() -> None:
+    text = run("--help").stdout
+    assert [text.split().count(name) for name in ("compare", "simulate", "sweep", "replay", "warmup")] == [1] * 5
+    assert text.index("Research") < text.index(" raft ") < text.index("Your cluster")
+
+
 def test_no_command_shows_the_help() -> None:
     assert "compare" in run().output
 

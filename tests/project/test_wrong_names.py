@@ -4,6 +4,7 @@ import enum
 import inspect
 import marshal
 import pickle
+import re
 import subprocess
 import sys
 import traceback
@@ -45,10 +46,9 @@ def test_every_result_and_plot_suggests_attributes():
 
 
 @pytest.mark.long
-def test_package_offers_and_lists_every_public_name():
+def test_package_offers_every_public_name():
     found = [(name, value) for _, name, value in exports() if name != AMBIGUOUS]
     assert [name for name, value in found if getattr(k8slab, name) is not value] == []
-    assert set(dir(k8slab)) == {"__version__", *(name for name, _ in found)}
     with pytest.raises(AttributeError, match=r"from k8slab.domain.ports import Change or: from k8slab.raft import"):
         getattr(k8slab, AMBIGUOUS)
 
@@ -58,6 +58,19 @@ def test_public_modules_offer_each_others_names_except_for_raft():
     names = {name for module, name, _ in exports() if module != "k8slab.raft"}
     for module in set(public_modules()) - {"k8slab", "k8slab.raft"}:
         assert [name for name in names if not hasattr(import_module(module), name)] == [], module
+
+
+@pytest.mark.long
+def test_tab_completion_offers_few_names_and_the_classes_of_the_guides():
+    pages = [page.read_text("utf-8") for page in (ROOT / "docs" / "guides").glob("*.md")]
+    code = "".join(block for page in pages for block in re.findall(r"```python(.*?)```", page, re.DOTALL))
+    called = set(re.findall(r"\b([A-Z]\w+)(?:\.\w+)?\(", code))
+    classes = {name for module, name, value in exports() if inspect.isclass(value) and module != "k8slab.envs"}
+    offered = set(dir(k8slab))
+    assert (called & classes) - offered == set()
+    assert len(offered) <= 150
+    assert offered.isdisjoint({"f1", "MS", "no_drains"})
+    assert all(hasattr(k8slab, name) for name in offered)
 
 
 def test_name_of_another_module_is_found():
