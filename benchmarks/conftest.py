@@ -68,6 +68,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Run the benchmarks that measure wall time last. Only they need an idle machine."""
     items.sort(key=lambda item: item.path.stem.removeprefix("test_") in WALL_TIME)
+    for item in items:
+        item.add_marker(pytest.mark.timeout(3600))
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -45,6 +45,18 @@ def test_startup(benchmark, tmp_path, code, limit_s):
     assert_full_size(seconds < limit_s)
 
 
+def test_imports_of_a_drain(tmp_path):
+    """Import the modules that a drain needs, against NumPy and pandas alone."""
+    write_dump(tmp_path / "dump.json", production_dump(5))
+    drain = "import sys, k8slab; k8slab.ClusterWhatIf('dump.json', progress=False).drain('node-1'); print(*sys.modules)"
+    modules = [name for name in run_in_new_process(["-c", drain], tmp_path)[1].split() if name.startswith("k8slab.")]
+    assert "k8slab.operations.what_if.questions" in modules
+    seconds = cpu_seconds_of(f"import {', '.join(modules)}; print(k8slab.__name__)", tmp_path)
+    ratio = seconds / cpu_seconds_of("import numpy, pandas", tmp_path)
+    report("The imports of a drain", f"{seconds:.2f} s, {ratio:.1f} times those of NumPy and pandas")
+    assert_full_size(ratio < 4)
+
+
 def test_default_comparison(benchmark, tmp_path):
     command = [
         sys.executable,

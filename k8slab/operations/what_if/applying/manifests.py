@@ -24,6 +24,7 @@ from k8slab.operations.what_if.applying.scalers import changes_only_thresholds, 
 from k8slab.operations.what_if.checks.applied_objects import check_manifest, check_update
 from k8slab.operations.what_if.checks.components import check_components, check_reloads
 from k8slab.operations.what_if.checks.object_counts import check_object_counts
+from k8slab.operations.what_if.checks.resized_claims import check_resized_claims
 from k8slab.operations.what_if.checks.workloads import check_new_pods, refusal
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 
@@ -47,8 +48,6 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     schedulers : the scheduler names that the policy serves
     node_pools : whether Karpenter is simulated, so that a NodePool is evaluated
     """
-    from k8slab.operations.what_if.checks.resized_claims import check_resized_claims
-
     namespace = manifests.namespace
     for entry in manifests.entries:
         for remark in entry.remarks:

@@ -12,14 +12,13 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
 from k8slab.operations.what_if.applying.manifest_files import Manifests
 from k8slab.operations.what_if.applying.manifests import apply_manifests
+from k8slab.operations.what_if.dry_run.namespace_labels import judge_namespace_labels
 from k8slab.operations.what_if.dry_run.objects import validate_objects
 from k8slab.operations.what_if.dry_run.pods import creating_controllers, validate_pod
 
 
 def validate(api: DryRunApi, manifests: Manifests, schedulers: Collection[str], *, progress: bool) -> Manifests:
     """Return the manifests with the results of their dry runs. `schedulers` are the names that the policy serves."""
-    from k8slab.operations.what_if.dry_run.namespace_labels import judge_namespace_labels
-
     dump = manifests.dump.copy()
     if _is_other_cluster(api, dump):
         dump.report.add("other-cluster", api.server)
