@@ -92,6 +92,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             if test in seen:
                 item.add_marker(pytest.mark.long)
             seen.add(test)
+        # Long tests compile kernels, and CI runs them at a low priority.
+        if item.get_closest_marker("long") or item.get_closest_marker("servers") or _CHOSEN_MODE == "0":
+            item.add_marker(pytest.mark.timeout(1800))
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -7,9 +7,10 @@ import pytest
 
 import k8slab
 from k8slab.analysis.frames import FRAMES
-from tests.compat import programs_3e35c30f, programs_b49626d
+from tests.compat import programs_3e35c30f, programs_21f6301c, programs_b49626d
+from tests.support.columns import assert_extends
 
-RELEASED_FRAMES = json.loads(programs_3e35c30f.STORED.with_name("surface.json").read_bytes())["frames"]
+RELEASED_FRAMES = json.loads(programs_21f6301c.STORED.with_name("surface.json").read_bytes())["frames"]
 
 
 def run():
@@ -47,15 +48,18 @@ def header(file):
         pytest.param(programs_3e35c30f, replay, marks=pytest.mark.long),
         (programs_b49626d, placement),
         (programs_b49626d, comparison),
+        (programs_21f6301c, programs_21f6301c.grid_sweep),
+        (programs_21f6301c, programs_21f6301c.detector_sweep),
+        (programs_21f6301c, programs_21f6301c.suite_backtest),
     ],
 )
 @pytest.mark.usefixtures("undrawn")
 def test_saved_files_begin_with_the_released_columns(release, program, tmp_path):
     program().save(tmp_path / "result")
-    released = {file.name: header(file) for file in (release.STORED / program.__name__).glob("*.csv")}
+    released = {file.name: header(file) for file in (release.STORED / program.__name__.replace("_", "-")).glob("*.csv")}
     assert released
-    current = {name: header(tmp_path / "result" / name)[: len(columns)] for name, columns in released.items()}
-    assert current == released
+    for name, columns in released.items():
+        assert_extends(header(tmp_path / "result" / name), columns)
 
 
 @pytest.mark.parametrize("name", RELEASED_FRAMES)

@@ -1,6 +1,9 @@
 """Rules for the package tree: no import cycles, a feature for every package, and known dependencies between them."""
 
+import json
 import re
+import subprocess
+import sys
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from typing import NamedTuple
@@ -9,6 +12,7 @@ import pytest
 
 from tests.support.documentation import read
 from tests.support.imports import all_imports, files, module_of_file, modules
+from tests.support.paths import ROOT
 
 # Parsing all source files takes seconds. CI runs these tests in its stage `lint`.
 pytestmark = pytest.mark.long
@@ -169,3 +173,9 @@ def test_numba_internals_are_isolated():
 
 def test_package_imports_no_released_alias():
     assert [str(found) for found in all_imports() if found.ours and found.module not in modules()] == []
+
+
+def test_accesses_to_private_members_do_not_increase():
+    options = ["--select", "SLF001", "--ignore-noqa", "--exit-zero", "--output-format", "json"]
+    found = json.loads(subprocess.check_output([sys.executable, "-m", "ruff", "check", "k8slab", *options], cwd=ROOT))
+    assert len(found) <= 245, "Pass the value as an argument, or make the member public."
