@@ -1,8 +1,8 @@
 """The one rule for what a run, sweep, counterfactual, backtest or replay leads with.
 
 A result leads with the outcomes that are bad (one variant) or that moved (several variants): by rank, one per topic,
-and at most three. Slight changes come after large ones, and doubtful changes last.
-`analysis/frames/run_metrics.py` defines the outcomes.
+and at most three. Slight changes come after large ones, and doubtful changes last. A significant or exact change
+counts at any size. `analysis/frames/run_metrics.py` defines the outcomes.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ _MOVED_SHARE_OF_USER_METRIC: Final = 0.002
 _LARGE_SHARE: Final = 0.2
 # A first start that adds fewer percentage points to an outcome does not show in a text.
 VISIBLE_POINTS: Final = 0.05
+SCALING_EVENTS: Final = "scaling_told"
 
 
 class Candidate(NamedTuple):
@@ -42,59 +43,78 @@ class Candidate(NamedTuple):
     rank, topic   : as in `Outcome`. The tails of a topic are a topic of their own
     is_large      : whether it moves its topic ahead of those that changed slightly
     is_substitute : whether another metric would stand for its topic better
+    is_tiny       : whether it counts only because it is significant or exact
     """
 
     rank: int
     topic: str
     is_large: bool = True
     is_substitute: bool = False
+    is_tiny: bool = False
 
 
 def choose_outcomes(
     means: Mapping[str, npt.ArrayLike],
     user_metrics: Sequence[str] = (),
     is_doubtful: Callable[[str], bool] = lambda metric: False,
+    is_firm: Callable[[str], bool] = lambda metric: False,
 ) -> list[str]:
     """Return the metrics that a result leads with, the most important first.
 
     means        : by metric, the mean of each variant, or NaN if it has none. A single run is one variant
     user_metrics : the metrics that the user defined. They rank first
     is_doubtful  : whether the seeds leave a difference in doubt. Such a metric comes after all others
+    is_firm      : whether a difference is significant or exact
 
     >>> choose_outcomes({"cost": [9, 5], "pending_p95": [0, 0.2], "recovery_mean": [80, 680]})
     ['recovery_mean', 'cost']
     >>> choose_outcomes({"cost": 9, "pending_p95": 45, "pending_mean": 20, "oom_kills": 0})
     ['pending_p95']
     """
-    candidates = candidate_outcomes(means, user_metrics)
-    doubtful = set(filter(is_doubtful, candidates))
+    candidates = candidate_outcomes(means, user_metrics, is_firm)
+    doubtful = {name for name, one in candidates.items() if not one.is_tiny and is_doubtful(name)}
     large_topics = {one.topic for name, one in candidates.items() if one.is_large and name not in doubtful}
     by_topic: dict[str, str] = {}
-    for metric in sorted(candidates, key=lambda name: (name in doubtful, candidates[name].is_substitute)):
+    for metric in sorted(
+        candidates, key=lambda name: (name in doubtful, candidates[name].is_tiny, candidates[name].is_substitute)
+    ):
         by_topic.setdefault(candidates[metric].topic, metric)
     chosen = [name for name in candidates if name in by_topic.values()]
-    chosen.sort(key=lambda name: (name in doubtful, candidates[name].topic not in large_topics))
+    chosen.sort(
+        key=lambda name: (name in doubtful, candidates[name].is_tiny, candidates[name].topic not in large_topics)
+    )
     pair = [name for name in chosen if name in DETECTOR_TRADEOFF]
     if pair and pair[0] == chosen[0]:
         chosen = list(dict.fromkeys([*pair, *chosen]))
     return chosen[:MAX_OUTCOMES]
 
 
-def candidate_outcomes(means: Mapping[str, npt.ArrayLike], user_metrics: Sequence[str] = ()) -> dict[str, Candidate]:
+def candidate_outcomes(
+    means: Mapping[str, npt.ArrayLike],
+    user_metrics: Sequence[str] = (),
+    is_firm: Callable[[str], bool] = lambda metric: False,
+) -> dict[str, Candidate]:
     """Return the metrics that are bad or that moved, by rank. `choose_outcomes` describes the arguments."""
     kept = _without_first_start(means, user_metrics)
     values = {name: np.atleast_1d(np.asarray(given, dtype=np.float64)) for name, given in kept.items()}
     candidates = {
         name: Candidate(rank - len(user_metrics), f"the user's {name}")
         for rank, name in enumerate(user_metrics)
-        if name in values and _moved(values[name], 0.0, _MOVED_SHARE_OF_USER_METRIC)
+        if name in values and (_moved(values[name], 0.0, _MOVED_SHARE_OF_USER_METRIC) or is_firm(name))
     }
     outcomes = {name: outcome for name in values if name not in user_metrics and (outcome := outcome_of(name))}
     for name, outcome in sorted(outcomes.items(), key=lambda item: item[1].rank):
-        if not _matters(name, values, _MOVED_SHARE) or _covers_unlike_events(name, values):
+        # Any overload that a text can show precedes the requests that it saved.
+        is_overload = outcome.topic == "overload" and _moved(values[name], VISIBLE_POINTS, _MOVED_SHARE)
+        is_tiny = not is_overload and not _matters(name, values, _MOVED_SHARE)
+        if _covers_unlike_events(name, values) or (is_tiny and not is_firm(name)):
             continue
-        is_large = is_reported(name) or _matters(name, values, _LARGE_SHARE)
-        of_topic = [other for other, one in candidates.items() if one.topic == outcome.topic]
+        is_large = not is_tiny and (is_reported(name) or _matters(name, values, _LARGE_SHARE))
+        if outcome.topic == "unavailability" and np.any(values.get(SCALING_EVENTS, 0)):
+            is_large = False  # It includes the replicas that start after a scale-up.
+        of_topic = [
+            other for other, one in candidates.items() if one.topic == outcome.topic and (is_tiny or not one.is_tiny)
+        ]
         if outcome.is_tail and of_topic:
             # A tail adds to the mean only if it moves much, and the mean moves little or the other way.
             mean = values[of_topic[0]]
@@ -108,8 +128,18 @@ def candidate_outcomes(means: Mapping[str, npt.ArrayLike], user_metrics: Sequenc
             is_large=is_large and not outcome.is_minor,
             is_substitute=bool(np.isnan(values[name]).any())
             or (not is_large and (outcome.is_minor or outcome.is_tail)),
+            is_tiny=is_tiny and outcome.topic != "overload",
         )
-    return candidates
+    others = {name: one for name, one in candidates.items() if one.topic != "unavailability"}
+    return others if others and _scale_differently(values) else candidates
+
+
+def _scale_differently(values: Mapping[str, Floats]) -> bool:
+    """Return whether the variants differ in pod autoscaling. Unavailable replicas then favor one that never scales."""
+    if SCALING_EVENTS in values:
+        return _moved(values[SCALING_EVENTS], 0.0, 0.0)
+    # A backtest counts no events. Its variants are autoscalers, which need a load to scale pods.
+    return any(name.startswith("overload") and len(means) > 1 for name, means in values.items())
 
 
 def _covers_unlike_events(metric: str, values: Mapping[str, Floats]) -> bool:

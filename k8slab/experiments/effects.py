@@ -9,9 +9,10 @@ import numpy as np
 
 from k8slab.analysis.frames.run_metrics import PER_EVENT, outcome_of
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, TOTAL_WAIT, waits_again
-from k8slab.analysis.outcomes import choose_outcomes
+from k8slab.analysis.outcomes import SCALING_EVENTS, choose_outcomes
 from k8slab.analysis.trials.effects import SEEDS_FOR_A_TEST, Certainty, Effect
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.experiments import statistics
 from k8slab.experiments.trials import Trials
 
 
@@ -20,11 +21,22 @@ def find_effects(
     user_metrics: Sequence[str] = (),
     test: Callable[[str], Certainty] | None = None,
     omitted: Container[str] = (),
+    baselines: Ints | None = None,
 ) -> list[Effect]:
     """Apply `choose_outcomes` to the metrics that are not `omitted`. By default, `test` is `certainty_of`."""
-    certainty = cache(test or partial(certainty_of, trials, np.zeros(len(trials.keys), dtype=np.int64)))
+    references = np.zeros(len(trials.keys), dtype=np.int64) if baselines is None else baselines
+    certainty = cache(test or partial(certainty_of, trials, references))
     means = {name: values for name, values in outcome_means(trials, user_metrics).items() if name not in omitted}
-    chosen = choose_outcomes(means, user_metrics, lambda metric: certainty(metric) is Certainty.DOUBTFUL)
+
+    def is_firm(metric: str) -> bool:
+        known = means[metric][np.isfinite(means[metric])]
+        if len(known) < 2 or np.allclose(known, known[0], rtol=1e-12, atol=0.0):
+            return False
+        # The test of a grid also covers the parameters that are conditions under these baselines.
+        is_effect = test is not None and certainty(metric) in (Certainty.EXACT, Certainty.SIGNIFICANT)
+        return is_effect or trials.differs(metric, references)
+
+    chosen = choose_outcomes(means, user_metrics, lambda metric: certainty(metric) is Certainty.DOUBTFUL, is_firm)
     return [Effect(metric, certainty(metric)) for metric in chosen]
 
 
@@ -32,7 +44,7 @@ def outcome_means(trials: Trials, user_metrics: Sequence[str]) -> dict[str, Floa
     """Return the means that `choose_outcomes` reads, of the variants that have runs."""
     # Of the two mean waits, only the one that tables show is a candidate. The tails also end at the first start.
     other_waits = FIRST_WAITS if waits_again(trials.runs) else (TOTAL_WAIT,)
-    needed = {*user_metrics, *(count for count, _ in PER_EVENT.values())}
+    needed = {*user_metrics, SCALING_EVENTS, *(count for count, _ in PER_EVENT.values())}
     metrics = [name for name in trials.metrics if name in needed or (outcome_of(name) and name not in other_waits)]
     has_runs = trials.finished.any(axis=1)
     return {name: _means(trials.used_values(name))[has_runs] for name in metrics}
@@ -56,9 +68,22 @@ def certainty_of(trials: Trials, baselines: Ints, metric: str) -> Certainty:
     baseline = baselines[lowest]
     is_below = lowest == baseline or verdicts.get(lowest) == "lower"
     is_above = highest == baseline or verdicts.get(highest) == "higher"
-    if is_below and is_above and baselines[highest] == baseline:
+    if is_below and is_above and baselines[highest] == baseline and _ends_differ(trials, values[[lowest, highest]]):
         return Certainty.SIGNIFICANT
     if {"lower", "higher"} & set(verdicts.values()):
         return Certainty.PARTLY
-    is_tested = len(trials.seeds) >= SEEDS_FOR_A_TEST and "too few seeds" not in verdicts.values()
+    has_seeds = "too few seeds" not in verdicts.values()
+    if has_seeds and baseline not in (lowest, highest) and _ends_differ(trials, values[[lowest, highest]]):
+        # The ends were chosen on these seeds, so their gap must also exceed the range that chance gives.
+        ranked = values[np.isfinite(means)]
+        complete = ranked[:, np.isfinite(ranked).all(axis=0)]
+        if complete.size and statistics.range_p(complete, means[highest] - means[lowest]) <= 1 - statistics.CONFIDENCE:
+            return Certainty.SIGNIFICANT
+    is_tested = len(trials.seeds) >= SEEDS_FOR_A_TEST and has_seeds
     return Certainty.DOUBTFUL if is_tested or (values[highest] < values[lowest]).any() else Certainty.UNTESTED
+
+
+def _ends_differ(trials: Trials, ends: Floats) -> bool:
+    """Return whether two variants pass a test of their own. `ends` is float64[2, seeds]."""
+    has_pairs = bool(np.isfinite(ends).all(axis=0).any())
+    return has_pairs and statistics.paired_differences(ends[1:], ends[0], blocks=trials.blocks)[0].distinguishable

@@ -139,7 +139,10 @@ def _seed_note(result: Backtest, effects: Sequence[Effect]) -> str:
     is_untested = all(effect.certainty not in (Certainty.EXACT, Certainty.PARTLY) for effect in effects)
     if effects and is_untested and result.frame["seed"].nunique() < result.seeds_needed:
         return f"Too few seeds: a significant difference needs at least {result.seeds_needed}."
-    return chance_sentence(result, effects)
+    # The text also quotes costs that differ too little to lead.
+    costs = result.trials.lower_limits(result.cost_metric)
+    quotes_cost = costs.min() < costs.max()
+    return chance_sentence(result, effects, quotes_more=quotes_cost and result.cost_metric not in dict(effects))
 
 
 def _lowest(values: pd.Series) -> list[str]:

@@ -48,6 +48,10 @@ _SENTENCES: Final = {
     "unavailable_mean": "On average, {} of the replicas were unavailable.",
     "unavailable_after_start_mean": "On average, {} of the replicas were unavailable, apart from their first start.",
 }
+_CAUSES_OF_UNAVAILABILITY: Final = (
+    "faults_told", "healing_told", "restarts", "pods_evicted", "pods_never_placed", "pods_refused", "rollouts_complete",
+    "rollouts_stuck",
+)  # fmt: skip
 
 Values = dict[str, float]
 
@@ -114,6 +118,10 @@ def _values(run: RunRecord) -> Values:
         # With `usage`, pods can use idle CPU above their requests, and only throttling harms them.
         value.pop("overload_percent", None)
         value.pop("overload_after_start_percent", None)
+    if value.get("scaling_told") and not any(map(value.get, _CAUSES_OF_UNAVAILABILITY)):
+        # The unavailable replicas were starting after a scale-up. If that did harm, the overload shows it.
+        value.pop("unavailable_mean", None)
+        value.pop("unavailable_after_start_mean", None)
     if value["pods_never_placed"] and _end_cut_off_the_waits(run):
         value["pods_never_placed"] = 0
     return value

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -10,8 +10,10 @@ import pandas as pd
 
 from k8slab.analysis.methods import paragraph
 from k8slab.analysis.outcomes import leads_with_tradeoff, shortened
-from k8slab.analysis.sweeps.labels import label_text
+from k8slab.analysis.sweeps.labels import describe_combination, label_text
+from k8slab.analysis.trials.contrast import contrast_of
 from k8slab.analysis.trials.effects import Certainty, Effect, chance_sentence, subject_of
+from k8slab.analysis.trials.focused import verdicts_sentence
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 from k8slab.units import joined
 
@@ -21,14 +23,16 @@ if TYPE_CHECKING:
 
 EFFECTS_METHOD: Final = (
     "The effect of a parameter is averaged over the other parameters and paired by seed. Its sign-flip test covers all "
-    "its values, with Holm's correction over the parameters and their interactions."
+    "its values, with Holm's correction over the parameters and their interactions. The two values that are quoted "
+    "must also pass a test of their own."
 )
 
 
 def grid_answer(sweep: Sweep, metrics: Sequence[str], caveats: Sequence[str]) -> str:
     """Give each parameter's effect on the first metric, and then one effect on each other metric."""
     metric = metrics[0]
-    effects = sweep._parameter_effects(metric)
+    by_metric = {name: sweep._parameter_effects(name) for name in metrics}
+    effects = by_metric.pop(metric)
     found = [effect for effect in effects if effect.is_detected]
     seeds = len(effects[0].gaps)
     opening = f"Over {seeds:,} seeds," if seeds > 1 else "With one seed,"
@@ -36,36 +40,72 @@ def grid_answer(sweep: Sweep, metrics: Sequence[str], caveats: Sequence[str]) ->
     omissions = omission_sentences(sweep.trials, metric, sweep.describe)
     if not found:
         names = " or ".join(effect.parameter for effect in effects)
-        lead = f"{opening} there is no detectable effect of {names} on {subject}."
+        lead = f"{opening} there is no detectable effect of {names} on {subject} across the grid."
         return paragraph(lead, *omissions, _single_differences(sweep, metric), *caveats)
     clause = partial(_clause, certainty=found[0].test.certainty)
     first = clause(found[0], subject)
-    # A parameter that affects only another metric must not look idle, so it stands for that metric.
-    # The two halves of a trade-off, however, concern the same parameter.
-    avoided = {effect.parameter for effect in (effects[1:] if leads_with_tradeoff(metrics) else found)}
-    others = {
-        name: min(options, key=lambda effect: not effect.is_detected or effect.parameter in avoided)
-        for name in metrics[1:]
-        if (options := sweep._parameter_effects(name))
-    }
-    clauses = [clause(effect, f"the {subject_of(sweep, name)}") for name, effect in others.items()]
-    # The other half of a trade-off is never left out.
-    required = int(leads_with_tradeoff([metric, *others]))
+    others, required = _on_other_metrics(by_metric, found, is_tradeoff=leads_with_tradeoff(metrics))
+    clauses = [clause(effect, f"the {subject_of(sweep, name)}") for name, effect in others]
     absent = _have(effects[len(found) :], "no detectable effect on it")
+    quoted = [describe_combination({effect.parameter: end}) for effect in found for end in effect.ends]
+    against = baseline_sentence(sweep, metric, quoted)
 
     def write(count: int) -> str:
         further = [f"Changing {clause(effect, 'it')}." for effect in found[1:count]]
         smaller = _have(found[count:], "a smaller effect")
         shown = max(count - len(found), required)
-        tested = [(metric, found[0]), *others.items()][: 1 + shown]
+        tested = [(metric, found[0]), *others][: 1 + shown]
         chance = chance_sentence(sweep, [Effect(name, effect.test.certainty) for name, effect in tested])
         if len({effect.test.certainty for effect in found}) > 1:
             firm = [effect.parameter for effect in found if effect.test.certainty is Certainty.SIGNIFICANT]
             chance = f"For {subject}, only the effect of {' and of '.join(firm)} is significant."
+        stated = [*found[:count], *(effect for _, effect in tested)]
+        has_exception = any(effect.changes[-1].failed_test for effect in stated)
+        if has_exception and all(effect.test.certainty is Certainty.SIGNIFICANT for effect in (*found, *stated)):
+            chance = "The amounts given are significant."
         rest = [f"Changing {words}." for words in clauses[:shown]]
-        return paragraph(f"{opening} changing {first}.", *further, smaller, absent, *omissions, *rest, chance, *caveats)
+        return paragraph(
+            f"{opening} changing {first}.", *further, smaller, absent, *omissions, *rest, chance, against, *caveats
+        )
 
     return shortened(write, len(found) + len(others))
+
+
+def _on_other_metrics(
+    by_metric: Mapping[str, Sequence[ParameterEffect]], found: Sequence[ParameterEffect], *, is_tradeoff: bool
+) -> tuple[list[tuple[str, ParameterEffect]], int]:
+    """Return effects on the further metrics, and the number of first ones that no word limit drops.
+
+    These are the other half of a trade-off, and an effect of each parameter that is not among those `found` so far.
+    """
+    options = [(metric, effect) for metric, effects in by_metric.items() for effect in effects]
+    required = []
+    if is_tradeoff and options:  # Its two halves concern the same parameter.
+        metric = options[0][0]
+        half = min(
+            by_metric[metric], key=lambda effect: not effect.is_detected or effect.parameter != found[0].parameter
+        )
+        required.append((metric, half))
+    for metric, effect in options:
+        named = {one.parameter for one in (*found, *(one for _, one in required))}
+        if effect.is_detected and effect.parameter not in named:
+            required.append((metric, effect))
+    repeats = [
+        (metric, effects[0]) for metric, effects in by_metric.items() if effects and metric not in dict(required)
+    ]
+    return [*required, *repeats], len(required)
+
+
+def baseline_sentence(sweep: Sweep, metric: str, quoted: Sequence[str]) -> str:
+    """Compare with the baseline those variants that the text has not. `quoted` are the variants that it names."""
+    contrast = contrast_of(sweep, metric)
+    groups = contrast.groups()
+    if contrast.baseline in quoted:
+        groups = [group for group in groups if contrast.names[group[0]] not in quoted]
+    omits_baseline = contrast.baseline not in quoted and any(name in quoted for name in contrast.names)
+    if not omits_baseline and not any(contrast.is_distinguishable(variant) for group in groups for variant in group):
+        return ""
+    return verdicts_sentence(contrast, groups, f" in {contrast.heading}")
 
 
 def _clause(effect: ParameterEffect, subject: str, certainty: Certainty) -> str:
@@ -79,9 +119,10 @@ def _clause(effect: ParameterEffect, subject: str, certainty: Certainty) -> str:
     if not effect.depends_on:
         return f"{text} by {number(abs(change.amount))} on average, to {number(change.after)}"
     weakest = effect.changes[1]
+    amount = "no significant change" if weakest.failed_test else number(weakest.amount, signed=True)
     return (
         f"{text} by {number(abs(change.amount))} with {change.where}, but this depends on {joined(effect.depends_on)}: "
-        f"{number(weakest.amount, signed=True)} with {weakest.where}"
+        f"{amount} with {weakest.where}"
     )
 
 
@@ -100,26 +141,28 @@ def _have(effects: Sequence[ParameterEffect], what: str) -> str:
 
 def _single_differences(sweep: Sweep, metric: str) -> str:
     """Say what the table of differences adds if no parameter has a detectable effect."""
-    rows = sweep.differences(metric=metric)
-    if passed := int(rows["distinguishable"].sum()):
-        return f"In the table of differences, {passed:,} of {len(rows):,} rows passed their separate test."
-    return "More seeds may show one." if (rows["verdict"] == "too few seeds").any() else ""
+    lacks_seeds = any(test.verdict == "too few seeds" for test in contrast_of(sweep, metric).tests.values())
+    return baseline_sentence(sweep, metric, ()) or ("More seeds may show one." if lacks_seeds else "")
 
 
 def effects_table(sweep: Sweep, metric: str) -> pd.DataFrame:
-    """Return `Sweep.effects` as text."""
+    """Return the effects that the text quotes."""
     rows = []
-    for effect, row in zip(sweep._parameter_effects(metric), sweep.effects(metric).itertuples(), strict=True):
+    for effect in sweep._parameter_effects(metric):
         number = _number_format(effect)
-        amounts = [f"{number(change.amount, signed=True)} with {change.where}" for change in effect.changes]
+        amounts = [
+            f"{number(change.amount, signed=True)} with {change.where}"
+            + (" (not significant)" if change.failed_test else "")
+            for change in effect.changes
+        ]
         rows.append(
             {
                 "metric": sweep.heading(metric),
-                "change": f"{row.parameter} from {' to '.join(map(label_text, effect.ends))}",
-                "effect": "; ".join(amounts) if effect.depends_on else number(row.effect, signed=True),
-                "95 % CI": "" if effect.depends_on else number.interval(row, signed=True),
-                "p-value": "" if pd.isna(row.p_value) else f"{row.p_value:.3g}",
-                "verdict": row.verdict,
+                "change": f"{effect.parameter} from {' to '.join(map(label_text, effect.ends))}",
+                "effect": "; ".join(amounts) if effect.depends_on else number(effect.interval.mean, signed=True),
+                "95 % CI": "" if effect.depends_on else number.interval(effect.interval, signed=True),
+                "p-value": "" if pd.isna(effect.test.p_value) else f"{effect.test.p_value:.3g}",
+                "verdict": effect.verdict,
             }
         )
     return pd.DataFrame(rows)

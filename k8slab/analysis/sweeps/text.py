@@ -14,8 +14,9 @@ from k8slab.analysis.outcomes import NO_EFFECT, leads_with_tradeoff, shortened
 from k8slab.analysis.runtime.metric_text import RECOVERY_TIMES, UNFINISHED_RECOVERIES
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, grid_answer
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
+from k8slab.analysis.trials.contrast import contrast_of
 from k8slab.analysis.trials.effects import NO_CLEAR_EFFECT, are_doubtful, chance_sentence, ranges_sentence, subject_of
-from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.focused import focused_answer, verdicts_sentence
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 from k8slab.units import counted, joined
@@ -51,6 +52,7 @@ def answer(sweep: Sweep, metric: str | None) -> str:
     if metric:
         lead = _extremes(sweep, metric)
         omissions = omission_sentences(sweep.trials, metric, sweep.describe)
+        caveats.insert(0, _against_baseline(sweep, metric))
     elif has_outcomes:
         lead = [f"{over_seeds} {NO_EFFECT}."]
     if has_outcomes and are_doubtful(effects):
@@ -65,6 +67,15 @@ def answer(sweep: Sweep, metric: str | None) -> str:
         return paragraph(*lead, *omissions, others, chance_sentence(sweep, effects[:count]), *caveats)
 
     return shortened(write, len(effects), first)
+
+
+def _against_baseline(sweep: Sweep, metric: str) -> str:
+    """Compare the variants with the baseline, unless the range of the means begins or ends with it."""
+    means = sweep.trials.lower_limits(metric)[sweep.trials.omissions(metric).ranked]
+    if means.nunique() < 2 or 0 not in means.index or 0 in (means.idxmin(), means.idxmax()):
+        return ""
+    contrast = contrast_of(sweep, metric)
+    return verdicts_sentence(contrast, contrast.groups(), f" in {contrast.heading}")
 
 
 def _violations(sweep: Sweep) -> str:

@@ -56,8 +56,11 @@ def are_doubtful(effects: Sequence[Effect]) -> bool:
     return bool(effects) and all(effect.certainty is Certainty.DOUBTFUL for effect in effects)
 
 
-def chance_sentence(result: TrialResult, effects: Sequence[Effect]) -> str:
-    """Say whether chance can explain the effects; empty if no effect has two means to compare."""
+def chance_sentence(result: TrialResult, effects: Sequence[Effect], *, quotes_more: bool = False) -> str:
+    """Say whether chance can explain the effects; empty if no effect has two means to compare.
+
+    quotes_more : whether the text has other means than the two ends of each effect, which were not tested
+    """
     if all(effect.certainty is Certainty.UNRANKED for effect in effects):
         return ""
     if result.trials.seed_independent.all():
@@ -68,6 +71,8 @@ def chance_sentence(result: TrialResult, effects: Sequence[Effect]) -> str:
     for metric, certainty in effects:
         names[certainty].append(result.heading(metric).partition(" (")[0])
     firm = names[Certainty.EXACT] + names[Certainty.SIGNIFICANT]
+    if len(firm) == len(effects) and quotes_more:
+        return f"The largest difference in {' and in '.join(firm)} is significant."
     if len(firm) == len(effects):
         return f"{'The' if len(firm) == 1 else 'Each'} difference is significant."
     if partly := names[Certainty.PARTLY]:

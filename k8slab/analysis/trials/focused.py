@@ -95,8 +95,8 @@ def _gap(contrast: Contrast, variant: int, label: str = "") -> str:
     return text
 
 
-def verdicts_sentence(contrast: Contrast, groups: Sequence[list[int]]) -> str:
-    """Say how these `Contrast.groups` compare with the baseline; empty if there are none."""
+def verdicts_sentence(contrast: Contrast, groups: Sequence[list[int]], scope: str = "") -> str:
+    """Say how these `Contrast.groups` compare with the baseline, which `scope` follows; empty if there are none."""
 
     def counts(variants: Sequence[int], noun: str) -> str:
         verdicts = Counter(map(contrast.verdict, variants))
@@ -109,7 +109,7 @@ def verdicts_sentence(contrast: Contrast, groups: Sequence[list[int]]) -> str:
         clauses = [f"{contrast.names[group[0]]} is {counts(group, 'condition')}" for group in groups]
     else:
         clauses = [f"{contrast.names[variant]} differs by {_gap(contrast, variant)}" for (variant,) in groups]
-    return f"Against {contrast.baseline}, {'; '.join(clauses)}." if clauses else ""
+    return f"Against {contrast.baseline}{scope}, {'; '.join(clauses)}." if clauses else ""
 
 
 def focused_table(result: TrialResult, metrics: Sequence[str]) -> TextTable:

@@ -90,7 +90,8 @@ def answer(result: QueueComparison) -> str:
         # A replay of a trace with one seed has no chance, and samples have their own caveats.
         is_random = len(trials.seeds) > 1 and not trials.blocks and not trials.seed_independent.all()
         stated = [effect for effect in result._effects if effect not in effects[count:]]
-        chance = chance_sentence(result, stated) if is_random else ""
+        quotes_more = len(queues) > 2 or "jct_mean" not in dict(stated)
+        chance = chance_sentence(result, stated, quotes_more=quotes_more) if is_random else ""
         winners = [*favored(trials, ["jct_mean", *(effect.metric for effect in shown)]), *ahead]
         dropped = dropped_work_text(trials, winners, 0, queues.__getitem__)
         if shown and shown[0] == result._effects[0] and not ranks:

@@ -32,6 +32,7 @@ def answer(comparison: Comparison) -> str:
     sentences = [
         *_ranking(comparison, best),
         _dropped_work(comparison, best),
+        _nodes_of_full_placement(comparison, best),
         _current(comparison),
         _unschedulable(comparison, best),
     ]
@@ -166,6 +167,14 @@ def _most_pods(comparison: Comparison, best: str) -> str:
         return ""
     count = f"{placed[most]:,.0f} of {len(comparison.workload):,}"
     return f"{most} places the most pods, {count}; {best} places {placed[best]:,.0f}."
+
+
+def _nodes_of_full_placement(comparison: Comparison, best: str) -> str:
+    """Give the nodes of a policy that leads in allocation because it alone places all pods."""
+    if comparison.headline in NODE_COUNTS or _placed(comparison)[best] < len(comparison.workload):
+        return ""
+    nodes = comparison.summary("nodes_used").set_index("policy").loc[best, "mean"]
+    return f"{best} places all pods, on {_count(nodes)} of {counted(len(comparison.cluster), 'node')}."
 
 
 def _current(comparison: Comparison) -> str:

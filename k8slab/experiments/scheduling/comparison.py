@@ -45,7 +45,7 @@ from k8slab.experiments.scheduling.node_order_sensitivity import measure_sensiti
 from k8slab.experiments.scheduling.orders import ORDER_RULES, order_pods, reorder_departures
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import input_notices
-from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS
+from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, workload_fits
 from k8slab.experiments.scheduling.schedule import schedule
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder, write_text
@@ -163,16 +163,17 @@ class Comparison(TrialResult):
     def headline(self) -> str:
         """The metric that ranks the policies: the allocation of the dominant resource.
 
-        The metric is the number of nodes used instead if all pods fit, if they already run in the cluster, or if the
-        runs differ in node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
+        The metric is the number of nodes used instead if the pods fit under all or at least two policies, if they
+        already run in the cluster, or if the runs differ in node count but not in allocation. The pods fit if half of a
+        policy's runs place all, or all but one of 20 or more. Nodes with only DaemonSet and static pods do not count.
         """
         frame = self.frame[self.frame["policy"].isin([policy.name for policy in self._contenders])]
         allocated = percent_column(self.dominant, "allocated")
         nodes = self._node_metric
         allocations_differ = bool(np.ptp(frame[allocated].to_numpy()))
         only_nodes_differ = not allocations_differ and bool(np.ptp(frame[nodes].to_numpy()))
-        all_fit = (frame["placed"] == frame["pods"]).all()
-        return nodes if all_fit or only_nodes_differ or self.current is not None else allocated
+        fits = workload_fits(frame, frame["policy"])
+        return nodes if fits.all() or fits.sum() > 1 or only_nodes_differ or self.current is not None else allocated
 
     @property
     def notices(self) -> tuple[Notice, ...]:

@@ -281,3 +281,12 @@ def curves_frame(runs: Sequence[Measurement], names: Sequence[str]) -> pd.DataFr
             **dict(zip(columns, points, strict=True)),
         }
     )
+
+
+def workload_fits(runs: pd.DataFrame, variants: Any) -> pd.Series:
+    """Return for each variant whether the workload fits in at least half of its runs. `variants` has that of each run.
+
+    A run may leave one pod of 20 or more unplaced, so that neither one run nor one pod decides what a study measures.
+    """
+    fits = (runs["pods"] - runs["placed"]) <= np.minimum(1, runs["pods"] // 20)
+    return fits.groupby(variants).mean() >= 0.5

@@ -3,11 +3,12 @@
 Each seed gives a whole grid of values, from which each parameter gets two terms, as in an analysis of variance: its
 main effect, and its interaction with all other parameters. The sign-flip test asks whether a term's mean over the seeds
 is zero. It covers all values of the parameter at once, so choosing the extreme values afterwards does not bias it.
+The two values that an effect quotes must also pass a test of their own, and the effect has the larger p-value.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from functools import cached_property
 from typing import Final, NamedTuple
 
@@ -23,15 +24,21 @@ from k8slab.experiments.effects import certainty_of, outcome_means
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.trials import Trials
 
+# The positions of two values of a parameter.
+Pair = tuple[int, int]
+
 _LEVEL: Final = 1 - statistics.CONFIDENCE
 # 2**13 sign patterns resolve the corrected p-values of ten parameters, and keep the many tests of an answer fast.
 _EXACT_SIZE: Final = 13
 # An effect depends strongly on another parameter if a value of that parameter leaves less than this share of it.
 _STRONG_DEPENDENCE: Final = 0.5
+# If the values that differ most fail their test, this many other values are tried against the first one.
+_MAX_PAIRS: Final = 8
+# In a larger table, only the quoted pairs are tested. The test of the whole term allows for their choice.
+_MAX_FAMILY: Final = 50
 _VERDICTS: Final = {
     Certainty.EXACT: "exact",
     Certainty.SIGNIFICANT: "significant",
-    Certainty.PARTLY: "significant",
     Certainty.UNTESTED: "too few seeds",
     Certainty.DOUBTFUL: "not detectable",
 }
@@ -50,6 +57,7 @@ class Change(NamedTuple):
     before: float
     after: float
     where: str = ""
+    failed_test: bool = False
 
     @property
     def amount(self) -> float:
@@ -74,6 +82,16 @@ class ParameterEffect(NamedTuple):
     depends_on: tuple[str, ...] = ()
 
     @property
+    def interval(self) -> statistics.Interval:
+        """The mean of `gaps`, with its confidence interval."""
+        return statistics.bootstrap_mean(self.gaps)
+
+    @property
+    def verdict(self) -> str:
+        """The result of the test in words."""
+        return _VERDICTS[self.test.certainty]
+
+    @property
     def is_detected(self) -> bool:
         """Whether the effect passed its test or, with too few seeds for a test, all seeds agree."""
         return self.test.certainty is not Certainty.DOUBTFUL
@@ -86,26 +104,53 @@ class GridEffects:
         self.grid = {name: labels for name, labels in grid.items() if len(labels) > 1}
         self._trials = trials
         self._user_metrics = user_metrics
+        self._found: dict[tuple[str, tuple[bool, ...]], list[ParameterEffect]] = {}
 
-    def of(self, metric: str) -> list[ParameterEffect]:
-        """Return the detected effects and then the others, each by size. Empty unless the grid is full."""
+    def of(self, metric: str, compared: Container[str] = ()) -> list[ParameterEffect]:
+        """Return the detected effects and then the others, each by size. Empty unless the grid is full.
+
+        An effect quotes the two values that differ most. That of a `compared` parameter starts from its first value.
+        """
+        anchored = tuple(name in compared for name in self.grid)
+        if (metric, anchored) not in self._found:
+            self._found[metric, anchored] = self._find(metric, anchored)
+        return self._found[metric, anchored]
+
+    def _find(self, metric: str, anchored: Sequence[bool]) -> list[ParameterEffect]:
         values = self._values(metric)
         if values is None:
             return []
         terms = _terms(values)
-        if len(self.grid) == 1 and terms[0].any():  # The table of differences tests the same, and the two must agree.
-            baselines = np.zeros(len(values), dtype=np.int64)
-            p_value = pd.Series([gap.p_value for gap, _ in self._trials.tests(metric, baselines).values()]).min()
-            return [self._contrast(values, 0, (), Term(p_value, certainty_of(self._trials, baselines, metric)))]
+        if len(self.grid) == 1 and terms[0].any():
+            return [self._single_effect(metric, values)]
         p_values = np.maximum(_p_values(terms), self._least_p_values.get(metric, 0.0))
         needed = statistics.seeds_needed(int(np.isfinite(p_values).sum()))
         tests = [self._judge(*pair, seeds_needed=needed) for pair in zip(terms, p_values, strict=True)]
-        count = len(self.grid)
-        # Two parameters share their one interaction.
-        effects = [
-            self._effect(values, axis, tests[axis], tests[min(count + axis, len(tests) - 1)]) for axis in range(count)
-        ]
+        effects = []
+        for axis, is_anchored in enumerate(anchored):
+            interaction = tests[min(len(self.grid) + axis, len(tests) - 1)]  # Two parameters share their one.
+            from_first = _pairs_from_first(values, axis)[:_MAX_PAIRS]
+            pairs = [*from_first, None] if is_anchored else [None, *from_first]
+            options = (self._effect(values, axis, tests[axis], interaction, pair) for pair in pairs)
+            first = next(options)
+            effects.append(first if first.is_detected else next((one for one in options if one.is_detected), first))
         return sorted(effects, key=lambda effect: (not effect.is_detected, -abs(effect.changes[0].amount)))
+
+    def _single_effect(self, metric: str, values: Floats) -> ParameterEffect:
+        """Return the effect of the only parameter, with the test that `differences` gives for the same two values."""
+        lowest, *_, highest = np.argsort(values.mean(axis=1), kind="stable").tolist()
+        extremes = min(lowest, highest), max(lowest, highest)
+        pairs = [extremes, *_pairs_from_first(values, 0)]
+        gaps = {pair: self._trials.tests(metric, np.full(len(values), pair[0]))[pair[1]][0] for pair in pairs}
+        pair = next((pair for pair in pairs if gaps[pair].distinguishable), extremes)
+        if gaps[pair].distinguishable:
+            certainty = Certainty.EXACT if np.isnan(gaps[pair].p_value) else Certainty.SIGNIFICANT
+        elif certainty_of(self._trials, np.zeros(len(values), dtype=np.int64), metric) is Certainty.UNTESTED:
+            certainty = Certainty.UNTESTED
+        else:
+            certainty = Certainty.DOUBTFUL
+        effect = self._contrast(values, 0, (), Term(np.nan, Certainty.UNTESTED), pair)
+        return effect._replace(test=Term(gaps[pair].p_value, certainty))
 
     def _values(self, metric: str) -> Floats | None:
         """Return an axis per parameter and one for the shared seeds, or None if some combination cannot be ranked."""
@@ -117,17 +162,25 @@ class GridEffects:
 
     @cached_property
     def _least_p_values(self) -> dict[str, float]:
-        """For each outcome that moved, the p-value for any effect on any of them, because an answer picks among them.
+        """The lower limit of the p-values of each outcome that moved.
 
-        It has Bonferroni's correction for the number of topics, as far as seeds that all agree can still pass.
+        An answer picks among these outcomes, so an effect is significant only if the smallest p-value of any outcome
+        passes Bonferroni's correction for the number of their topics.
         """
         candidates = candidate_outcomes(outcome_means(self._trials, self._user_metrics), self._user_metrics)
         topics = len({candidate.topic for candidate in candidates.values()})
         least = 1.0
         for values in map(self._values, candidates):
-            if values is not None and np.isfinite(p_values := _p_values(_terms(values))).any():
-                attainable = np.isfinite(p_values).sum() * 2 / 2 ** min(values.shape[-1], _EXACT_SIZE)
-                least = min(least, np.nanmin(p_values) * np.clip(_LEVEL // attainable, 1, topics))
+            if values is None:
+                continue
+            p_values = _p_values(_terms(values))
+            test_count = np.isfinite(p_values).sum()
+            if not test_count:
+                continue
+            # The correction stops where even seeds that all agree would fail.
+            p_if_all_agree = test_count * 2 / 2 ** min(values.shape[-1], _EXACT_SIZE)
+            factor = np.clip(_LEVEL // p_if_all_agree, 1, topics)
+            least = min(least, factor * np.nanmin(p_values))
         return dict.fromkeys(candidates, least)
 
     def _judge(self, term: Floats, p_value: float, *, seeds_needed: int) -> Term:
@@ -142,22 +195,24 @@ class GridEffects:
         seeds_agree = 2 * len(rows) >= len(term) and (rows @ rows.T > 0).all()
         return Term(p_value, Certainty.UNTESTED if seeds_agree else Certainty.DOUBTFUL)
 
-    def _effect(self, values: Floats, axis: int, main: Term, interaction: Term) -> ParameterEffect:
+    def _effect(self, values: Floats, axis: int, main: Term, interaction: Term, pair: Pair | None) -> ParameterEffect:
         others = tuple(other for other in range(len(self.grid)) if other != axis)
         is_less_certain = (main.certainty, interaction.certainty) == (Certainty.SIGNIFICANT, Certainty.UNTESTED)
         if others and interaction.certainty is not Certainty.DOUBTFUL and not is_less_certain:
-            options = [self._contrast(values, axis, (other,), interaction) for other in others]
+            options = [self._contrast(values, axis, (other,), interaction, pair) for other in others]
             options.sort(key=lambda effect: -abs(effect.changes[0].amount - effect.changes[1].amount))
             if main.certainty is Certainty.DOUBTFUL:  # The effect may cancel out over each single other parameter.
-                options.append(self._contrast(values, axis, others, interaction))
+                options.append(self._contrast(values, axis, others, interaction, pair))
             for effect in options:
                 strongest, weakest = (change.amount for change in effect.changes)
-                if strongest and weakest / strongest < _STRONG_DEPENDENCE:
+                if effect.is_detected and strongest and weakest / strongest < _STRONG_DEPENDENCE:
                     return effect
-        return self._contrast(values, axis, (), main)
+        return self._contrast(values, axis, (), main, pair)
 
-    def _contrast(self, values: Floats, axis: int, given: tuple[int, ...], test: Term) -> ParameterEffect:
-        """Compare the two values of a parameter that differ most, at each combination of the `given` parameters."""
+    def _contrast(
+        self, values: Floats, axis: int, given: tuple[int, ...], test: Term, pair: Pair | None
+    ) -> ParameterEffect:
+        """Compare two values, by default those that differ most, at each combination of the `given` parameters."""
         names = list(self.grid)
         labels = self.grid[names[axis]]
         depends_on = tuple(names[other] for other in given)
@@ -165,16 +220,46 @@ class GridEffects:
         moved = np.moveaxis(values, (axis, *given), range(1 + len(given)))
         by_seed = moved.reshape(len(labels), len(cells), -1, values.shape[-1]).mean(axis=2)
         means = by_seed.mean(axis=2)
-        strongest = int(np.ptp(means, axis=0).argmax())
-        lowest, *_, highest = np.argsort(means[:, strongest], kind="stable").tolist()
+        rows = np.arange(len(labels)) if pair is None else np.array(pair)
+        strongest = int(np.ptp(means[rows], axis=0).argmax())
+        lowest, *_, highest = rows[np.argsort(means[rows, strongest], kind="stable")].tolist()
         weakest = int((means[highest] - means[lowest]).argmin())
         first, second = sorted([lowest, highest])
+        quoted = (strongest, weakest) if given else (strongest,)
+        failed = []
+        if test.certainty is Certainty.SIGNIFICANT:
+            own = _pair_tests(by_seed, (first, second), quoted)
+            failed = [cell for cell in quoted if not own[cell].distinguishable]
+            certainty = Certainty.DOUBTFUL if strongest in failed else Certainty.SIGNIFICANT
+            test = Term(max(test.p_value, own[strongest].p_value), certainty)
         changes = []
-        for cell in (strongest, weakest) if given else (strongest,):
+        for cell in quoted:
             where = describe_combination(dict(zip(depends_on, cells[cell], strict=True)))
-            changes.append(Change(means.item(first, cell), means.item(second, cell), where))
+            changes.append(Change(means.item(first, cell), means.item(second, cell), where, cell in failed))
         gaps = (by_seed[second] - by_seed[first]).mean(axis=0)
         return ParameterEffect(names[axis], (labels[first], labels[second]), gaps, tuple(changes), test, depends_on)
+
+
+def _pairs_from_first(values: Floats, axis: int) -> list[Pair]:
+    """Pair the first value of a parameter with each other value, the largest difference first."""
+    means = np.moveaxis(values.mean(axis=-1), axis, 0).reshape(values.shape[axis], -1)
+    sizes = np.abs(means[1:] - means[0]).mean(axis=1)
+    return [(0, 1 + other) for other in np.argsort(-sizes, kind="stable").tolist()]
+
+
+def _pair_tests(by_seed: Floats, pair: Pair, quoted: Sequence[int]) -> dict[int, statistics.Difference]:
+    """Test two values against each other in the quoted cells. `by_seed` is float64[values, cells, seeds].
+
+    As in `differences`, Holm's correction covers all values and cells, if the seeds are enough for that.
+    """
+    first, second = pair
+    value_count, cell_count, seeds = by_seed.shape
+    family = [(value, cell) for value in range(value_count) if value != first for cell in range(cell_count)]
+    if len(family) > _MAX_FAMILY or seeds < statistics.seeds_needed(len(family)):
+        family = [(second, cell) for cell in quoted]
+    values, cells = np.transpose(family)
+    gaps = statistics.paired_differences(by_seed[values, cells], by_seed[first, cells])
+    return {cell: gaps[family.index((second, cell))] for cell in quoted}
 
 
 def _terms(values: Floats) -> list[Floats]:
@@ -207,7 +292,7 @@ def effects_frame(effects: Sequence[ParameterEffect], metric: str) -> pd.DataFra
     """Return the frame of `Sweep.effects`."""
     rows = []
     for effect in effects:
-        interval = statistics.bootstrap_mean(effect.gaps)
+        interval = effect.interval
         certainty = effect.test.certainty
         strongest, weakest = (change.amount for change in effect.changes) if effect.depends_on else (np.nan, np.nan)
         rows.append(
@@ -221,7 +306,7 @@ def effects_frame(effects: Sequence[ParameterEffect], metric: str) -> pd.DataFra
                 "high": interval.high,
                 "p_value": effect.test.p_value,
                 "distinguishable": effect.is_detected and certainty is not Certainty.UNTESTED,
-                "verdict": _VERDICTS[certainty],
+                "verdict": effect.verdict,
                 "depends_on": ", ".join(effect.depends_on),
                 "strongest": strongest,
                 "weakest": weakest,

@@ -36,6 +36,7 @@ from k8slab.experiments import statistics
 from k8slab.experiments.effects import certainty_of, find_effects
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import INDEX, MANIFEST, ResultReader, ResultWriter
+from k8slab.experiments.scheduling.placement_metrics import workload_fits
 from k8slab.experiments.sweeps.grid import ERROR, baseline_values, value_position
 from k8slab.experiments.sweeps.outcome import FEATURED_OF_PLACEMENTS
 from k8slab.experiments.sweeps.parameter_effects import GridEffects, ParameterEffect, effects_frame
@@ -155,7 +156,11 @@ class Sweep(TrialResult):
             name for name in totals if not self._parameter_effects(name) and self._parameter_effects(totals[name])
         ]
         effects = find_effects(
-            self.trials, self._user_metrics, self._certainty, omitted=set(partial) - set(self._user_metrics)
+            self.trials,
+            self._user_metrics,
+            self._certainty,
+            omitted=set(partial) - set(self._user_metrics),
+            baselines=self._baselines(self._default_baseline),
         )
         if not len(self._violating_runs):
             return effects
@@ -167,7 +172,7 @@ class Sweep(TrialResult):
         """Judge a metric by the table of `effects` if the report has it, or else by that of `differences`."""
         if effects := self._parameter_effects(metric):
             return effects[0].test.certainty
-        return certainty_of(self.trials, self._baselines(None), metric)
+        return certainty_of(self.trials, self._baselines(self._default_baseline), metric)
 
     @cached_property
     def _grid_effects(self) -> GridEffects:
@@ -175,7 +180,7 @@ class Sweep(TrialResult):
 
     def _parameter_effects(self, metric: str) -> list[ParameterEffect]:
         """Return the effects on a metric if several parameters vary and their grid is full."""
-        return self._grid_effects.of(metric) if len(self._grid_effects.grid) > 1 else []
+        return self._grid_effects.of(metric, self._default_baseline) if len(self._grid_effects.grid) > 1 else []
 
     @property
     def _is_of_labs(self) -> bool:
@@ -197,13 +202,21 @@ class Sweep(TrialResult):
         if self.kind == "placement":
             # As in `compare`, the allocation of the scarcest resource decides if the workload does not fit.
             *custom, allocated = (name for name in self.featured if name not in FEATURED_OF_PLACEMENTS)
-            fits = (self.frame["placed_percent"] == 100).any()
+            fits = workload_fits(self._pod_counts, self.trials.variants).all()
             return custom if fits else [*custom, allocated]
         if self._is_of_labs:
             return [name for name in self.metrics if not outcome_of(name) and name != "ended_ns"]
         # A built-in metric has a unit, as in `Run.metrics` or the result of a replay.
         names = dict.fromkeys([*self.featured, *self.metrics])
         return [name for name in names if not (name in self.units and definition_of(name))]
+
+    @property
+    def _pod_counts(self) -> pd.DataFrame:
+        """The columns `pods` and `placed` of the successful placements, even if a parameter has taken such a name."""
+        runs = self.trials.runs
+        return pd.DataFrame(
+            {name: runs[f"{name}_result" if name in self.grid else name] for name in ("pods", "placed")}
+        )
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:
         """Return the mean of each combination over the seeds, with a 95 % bootstrap confidence interval.
@@ -295,10 +308,10 @@ class Sweep(TrialResult):
         -------
         DataFrame
             One row per parameter that varies, with the largest detectable effect first. `effect` is the change from
-            `from_value` to `to_value`, the two values that differ most. Its 95 % interval, `low` to `high`, does not
-            allow for that choice, but `p_value`, `distinguishable` and `verdict` do. If another parameter can more than
-            halve the effect, `depends_on` names it, `strongest` and `weakest` are the effects at its extreme values,
-            and the test is that of the interaction.
+            `from_value` to `to_value`: the two values that differ most or, if they fail their test, the first value and
+            one that passes. Its 95 % interval, `low` to `high`, does not allow for that choice. If another parameter
+            can more than halve the effect, `depends_on` names it, `strongest` and `weakest` are the effects at its
+            extreme values, and the test is that of the interaction and of `strongest`.
 
         Raises
         ------
@@ -308,8 +321,8 @@ class Sweep(TrialResult):
         Notes
         -----
         The sign-flip test has Holm's correction over the parameters and their interactions. As far as the number of
-        seeds permits, it also allows for the choice among the outcomes. A single parameter has the test of
-        `differences`.
+        seeds permits, it also allows for the choice among the outcomes. The two values must also pass a test of their
+        own, and `p_value` is the larger of both. A single parameter has the test of `differences` for the two values.
         """
         metric = self._checked(metric) or next(iter(self._plot_metrics()), "")
         if not metric or not (effects := self._grid_effects.of(metric)):

@@ -244,8 +244,7 @@ def test_one_seed_is_not_taken_for_the_default():
         (k8slab.compare, {"suite": "queues"}, "run it with replay"),
         (k8slab.compare, {"suite": "gpu", "policies": ["fgd"]}, "Add at least one baseline"),
         (k8slab.compare, {"suite": "gpu", "departures": np.arange(3)}, "combined with departures"),
-        (k8slab.compare, {"metric": "placed"}, "rank the policies of a suite"),
-        (k8slab.replay, {"metric": "wait_max"}, "rank the policies of a suite"),
+        (k8slab.replay, {"suite": "queues", "baseline": "esay"}, "did you mean 'easy'"),
         (k8slab.replay, {"suite": "queues", "metric": "wait_men"}, "did you mean 'wait_mean'"),
         (k8slab.replay, {"suite": "queues", "metric": "wait_max", "better": "less"}, "expected 'higher' or 'lower'"),
         (k8slab.replay, {"suite": "gpu"}, "run it with compare"),
@@ -303,12 +302,6 @@ def test_command_line_prints_a_command_that_repeats_the_worst_input(command, wri
 def test_command_line_refuses_settings_beside_a_suite(command):
     finished = CliRunner().invoke(app, command.split())
     assert "--suite cannot be combined with" in " ".join(f"{finished.output}{finished.exception}".split())
-
-
-@pytest.mark.parametrize("command", ["compare --metric placed", "replay --better lower"])
-def test_command_line_refuses_a_metric_without_a_suite(command):
-    finished = CliRunner().invoke(app, command.split())
-    assert "require --suite" in " ".join(f"{finished.output}{finished.exception}".split())
 
 
 @pytest.mark.parametrize(
@@ -380,7 +373,7 @@ def test_too_many_runs_are_refused_before_any_input_is_drawn(monkeypatch):
     ("function", "allowed"),
     [
         (k8slab.compare, {"policies", "baseline", "metrics", "on_run", "client"}),
-        (k8slab.replay, {"queues"}),
+        (k8slab.replay, {"queues", "baseline"}),
     ],
 )
 def test_suite_refuses_every_argument_that_it_would_ignore(function, allowed):

@@ -1,0 +1,150 @@
+"""The user states the metric and the baseline."""
+
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+import k8slab
+from k8slab import simulation as sim
+from k8slab.cli import app
+from k8slab.errors import InputError, Interrupted, UnknownName
+
+QUIET = {"workers": 1, "progress": False}
+GRID = {"design": ["a", "b", "c"]}
+
+
+def trial(design, seed, load=1):
+    size = {"a": 10, "b": 7, "c": 20}[design]
+    return {"speed": load * size + seed, "noise": size * (-1) ** seed, "pods_never_placed": 3 * (design == "b")}
+
+
+@pytest.fixture(scope="module")
+def swept():
+    return k8slab.sweep(trial, GRID, **QUIET)
+
+
+def test_first_sentence_has_both_means_the_difference_and_the_verdict(swept):
+    assert swept.focus("speed", better="higher").text.startswith(
+        "Over 10 seeds, the speed is 24.5 with design=c and 14.5 with the baseline design=a; the paired difference is "
+        "+10 on every seed: significantly higher, which is better."
+    )
+    assert swept.focus("noise").text.partition(". ")[0].endswith("): not distinguishable")
+    assert "is better" not in swept.focus("speed").text
+
+
+def test_winner_is_named_with_what_it_gave_up(swept):
+    result = swept.focus("speed", better="lower")
+    assert "design=b leaves 3 more pods unscheduled" in result.text
+    assert result.table()["pods never placed"].tolist() == ["0", "3", "0"]
+
+
+def test_focus_keeps_the_parts_that_are_not_given(swept):
+    result = swept.focus(["noise", "speed"]).focus(baseline="c")
+    assert result.leading_metrics == ["noise", "speed"]
+    assert result.differences()["difference"].tolist() == [0, 0, -10, -13]
+    assert len(swept.differences()) == 6
+
+
+def test_baseline_names_the_compared_parameter(tmp_path):
+    grid = {"load": [1, 2], **GRID}
+    k8slab.sweep(trial, grid, 2, metric="speed", baseline={"design": "b"}, out=tmp_path, **QUIET)
+    assert k8slab.load(tmp_path).differences()["difference"].tolist() == [3, 13, 6, 26]
+
+
+@pytest.mark.parametrize(
+    ("question", "message"),
+    [
+        ({"metric": []}, "expected a name"),
+        ({"metric": {"mine": len}}, "as metrics="),
+        ({"better": "lower"}, "name the metric"),
+        ({"metric": "speed", "better": "less"}, "expected 'higher' or 'lower'"),
+        ({"baseline": "d"}, "value of design"),
+        ({"baseline": {"desing": "a"}}, "did you mean 'design'"),
+    ],
+)
+def test_invalid_question_is_refused_before_any_run(question, message):
+    with pytest.raises(InputError, match=message) as caught:
+        k8slab.sweep(trial, GRID, **question, **QUIET)
+    assert caught.value.partial is None
+
+
+def test_unknown_metric_keeps_the_runs():
+    with pytest.raises(UnknownName, match="did you mean 'speed'") as caught:
+        k8slab.sweep(trial, GRID, 2, metric="sped", **QUIET)
+    assert len(caught.value.partial.frame) == 6
+
+
+def test_interrupted_study_keeps_its_question():
+    def stopping(design, seed):
+        if design == "c":
+            raise KeyboardInterrupt
+        return trial(design, seed)
+
+    with pytest.raises(Interrupted) as caught:
+        k8slab.sweep(stopping, GRID, metric="speed", baseline="c", **QUIET)
+    assert "n/a with the baseline design=c; the paired difference is n/a: not ranked" in caught.value.partial.text
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
+def test_card_and_report_list_the_other_outcomes_that_differ():
+    result = k8slab.sweep(lambda x, seed: dict.fromkeys("abcd", x + seed) | {"e": seed}, {"x": [0, 1]}, **QUIET)
+    for page in (result.report(), result._repr_html_()):
+        assert "each tested alone: d. To focus on one, call result.focus(" in page
+    assert "Paired differences in a from x=0" in result.report()
+    assert "Other outcomes" not in result.focus("d").report()
+
+
+@pytest.mark.long
+def test_impossible_placement_is_not_ranked():
+    policies = {
+        "spread": "kube-default",
+        "full": k8slab.policy("first-fit").without("NodeResourcesFit"),
+        "fit": "best-fit",
+    }
+    inputs = k8slab.Cluster.synthetic(12), k8slab.Workload.synthetic(60)
+    with pytest.warns(k8slab.errors.InputWarning, match="NodeResourcesFit"):
+        result = k8slab.compare(*inputs, policies, 7, metric="nodes_used", **QUIET)
+    assert "with fit and" in result.text
+    assert "impossible" in result.text
+    assert result.table()["verdict"].tolist() == ["lower", "baseline", "not ranked"]
+
+
+@pytest.mark.long
+def test_backtest_takes_a_question():
+    web = sim.Deployment("web", {"cpu": 1}, replicas=4, load=sim.Load(cpu=8, swing=0))
+    variants = {"HPA": sim.HorizontalAutoscaler("web", 1, 20), "fixed": []}
+    simulation = k8slab.Simulation(k8slab.Cluster.synthetic(2), web, start_ready=True)
+    result = k8slab.backtest(simulation, variants, until="9m", metric="overload_percent", baseline="fixed", **QUIET)
+    assert "50.00 with the baseline fixed" in result.text
+
+
+@pytest.mark.long
+def test_suite_scores_again_as_a_new_run_would_or_refuses():
+    options = {"suite": "gpu:four nodes", "policies": ["best-fit", "worst-fit"], "seeds": 6, **QUIET}
+    result = k8slab.compare(**options)
+    assert result.focus("placed").summary().equals(k8slab.compare(metric="placed", **options).summary())
+    with pytest.raises(InputError, match="Run the suite with metric='nodes_used'"):
+        result.focus("nodes_used")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("command", "metric", "baseline"),
+    [
+        ("compare -p first-fit -p best-fit --cluster nodes.csv --workload pods.csv", "imbalance_percent", "best-fit"),
+        ("replay", "wait_p95", "easy"),
+        ("sweep scenario.toml --until 2m --set cluster.nodes=12,14", "cpu_requested_mean", "cluster.nodes=14"),
+    ],
+)
+def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    k8slab.Cluster.synthetic(5).save("nodes.csv")
+    k8slab.Workload.synthetic(20).save("pods.csv")
+    (tmp_path / "scenario.toml").write_text(CliRunner().invoke(app, ["simulate", "--example"]).stdout, encoding="utf-8")
+    arguments = f"{command} --metric {metric} --baseline {baseline} --seeds 1 --workers 1 --no-report -o out".split()
+    assert "verdict" in CliRunner().invoke(app, arguments).stdout
+    answer = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)["answer"]
+    assert f"with the baseline {baseline};" in answer
+    assert k8slab.load("out").leading_metrics == [metric]
