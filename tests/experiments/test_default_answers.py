@@ -20,7 +20,9 @@ def cluster_of(count, **resources):
 
 
 def pods_of(cpu, **requests):
-    return k8slab.Workload.from_frame({"pod": [f"p{i}" for i in range(len(cpu))], "cpu": cpu, **requests})
+    return k8slab.Workload.from_frame(
+        {"pod": [f"p{i}" for i in range(len(cpu))], "cpu": cpu, "memory": "1Gi", **requests}
+    )
 
 
 @pytest.mark.parametrize("others", [{}, {"y": [0, 1]}])
@@ -36,6 +38,7 @@ def test_p_value_belongs_to_the_quoted_pair(others):
         assert row[["from_value", "to_value", "verdict"]].tolist() == [0, 1, "significant"]
     assert others or row["p_value"] == pairs.loc[1, "p_value"] == 2 * 2 / 2**10
     assert "from 0 to 2" not in result.text
+    assert "no detectable" not in result.text
 
 
 def test_small_firm_difference_counts_after_those_that_matter():

@@ -38,17 +38,22 @@ def grid_answer(sweep: Sweep, metrics: Sequence[str], caveats: Sequence[str]) ->
     opening = f"Over {seeds:,} seeds," if seeds > 1 else "With one seed,"
     subject = f"the {subject_of(sweep, metric)}"
     omissions = omission_sentences(sweep.trials, metric, sweep.describe)
+    # One noisy value can hide a steady difference from the test of all values.
+    unconfirmed = {one.parameter: _unconfirmed(sweep, metric, one.parameter) for one in effects[len(found) :]}
+    idle = [effect for effect in effects[len(found) :] if not unconfirmed[effect.parameter]]
     if not found:
-        names = " or ".join(effect.parameter for effect in effects)
-        lead = f"{opening} there is no detectable effect of {names} on {subject} across the grid."
-        return paragraph(lead, *omissions, _single_differences(sweep, metric), *caveats)
+        names = " or ".join(effect.parameter for effect in idle)
+        lead = f"{opening} there is no detectable effect of {names} on {subject}." if idle else ""
+        lacks_seeds = any(test.verdict == "too few seeds" for test in contrast_of(sweep, metric).tests.values())
+        advice = "More seeds may show one." if idle and lacks_seeds else ""
+        return paragraph(*unconfirmed.values(), lead, *omissions, advice, *caveats)
     clause = partial(_clause, certainty=found[0].test.certainty)
     first = clause(found[0], subject)
     others, required = _on_other_metrics(by_metric, found, is_tradeoff=leads_with_tradeoff(metrics))
     clauses = [clause(effect, f"the {subject_of(sweep, name)}") for name, effect in others]
-    absent = _have(effects[len(found) :], "no detectable effect on it")
+    absent = _have(idle, "no detectable effect on it")
     quoted = [describe_combination({effect.parameter: end}) for effect in found for end in effect.ends]
-    against = baseline_sentence(sweep, metric, quoted)
+    against = paragraph(_other_values(sweep, metric, quoted), *unconfirmed.values())
 
     def write(count: int) -> str:
         further = [f"Changing {clause(effect, 'it')}." for effect in found[1:count]]
@@ -96,16 +101,26 @@ def _on_other_metrics(
     return [*required, *repeats], len(required)
 
 
-def baseline_sentence(sweep: Sweep, metric: str, quoted: Sequence[str]) -> str:
-    """Compare with the baseline those variants that the text has not. `quoted` are the variants that it names."""
+def _other_values(sweep: Sweep, metric: str, quoted: Sequence[str]) -> str:
+    """Compare the values that the effect of the first parameter leaves out with the baseline, within conditions."""
     contrast = contrast_of(sweep, metric)
+    if set(quoted).isdisjoint(contrast.names):
+        return ""
     groups = contrast.groups()
     if contrast.baseline in quoted:
         groups = [group for group in groups if contrast.names[group[0]] not in quoted]
-    omits_baseline = contrast.baseline not in quoted and any(name in quoted for name in contrast.names)
-    if not omits_baseline and not any(contrast.is_distinguishable(variant) for group in groups for variant in group):
-        return ""
+        if not any(contrast.is_distinguishable(variant) for group in groups for variant in group):
+            return ""
     return verdicts_sentence(contrast, groups, f" in {contrast.heading}")
+
+
+def _unconfirmed(sweep: Sweep, metric: str, parameter: str) -> str:
+    """Give the significant differences from the first value of a parameter that has no detected effect."""
+    contrast = contrast_of(sweep, metric, {parameter: sweep.grid[parameter][0]})
+    if not any(map(contrast.is_distinguishable, contrast.others)):
+        return ""
+    verdicts = verdicts_sentence(contrast, contrast.groups(), f" in {contrast.heading}")
+    return f"{verdicts} The test of the whole grid does not confirm this."
 
 
 def _clause(effect: ParameterEffect, subject: str, certainty: Certainty) -> str:
@@ -137,12 +152,6 @@ def _number_format(effect: ParameterEffect) -> NumberFormat:
 def _have(effects: Sequence[ParameterEffect], what: str) -> str:
     names = [effect.parameter for effect in effects]
     return f"Changing {' or '.join(names)} has {what}." if names else ""
-
-
-def _single_differences(sweep: Sweep, metric: str) -> str:
-    """Say what the table of differences adds if no parameter has a detectable effect."""
-    lacks_seeds = any(test.verdict == "too few seeds" for test in contrast_of(sweep, metric).tests.values())
-    return baseline_sentence(sweep, metric, ()) or ("More seeds may show one." if lacks_seeds else "")
 
 
 def effects_table(sweep: Sweep, metric: str) -> pd.DataFrame:
