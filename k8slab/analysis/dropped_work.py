@@ -74,6 +74,12 @@ def with_added_last(runs: pd.DataFrame, custom: Container[str] = ()) -> pd.DataF
     return runs.drop(columns=list(added)).assign(**added)
 
 
+def added_after(runs: pd.DataFrame, last: str) -> list[str]:
+    """Return the built-in `ADDED_METRICS` of a table. A user's metric of such a name precedes the column `last`."""
+    later = runs.columns[runs.columns.get_loc(last) :] if last in runs else []
+    return [name for name in later if name.removeprefix(DISPLACED) in ADDED_METRICS]
+
+
 def with_dropped_work(trials: Trials, metrics: Iterable[str]) -> list[str]:
     """Return the metrics of a default table, with the capacity beside a count of nodes, and `dropped_work_columns`."""
     shown = [name for metric in metrics for name in (metric, *_capacity(trials, [metric]))]
@@ -125,21 +131,58 @@ def dropped_work_text(
     return " ".join(sentences)
 
 
-def catch_text(trials: Trials, metrics: Sequence[str], baselines: Ints | int, describe: Callable[[int], str]) -> str:
-    """Return what must follow a text that gives the best variant of each metric; empty if there is nothing."""
-    dropped = dropped_work_text(trials, favored(trials, metrics), baselines, describe, metrics)
-    return f"{dropped} {impossible_text(trials, describe)}".strip()
+def catch_text(trials: Trials, metrics: Sequence[str], shape: Sequence[int], describe: Callable[[int], str]) -> str:
+    """Return what must follow a text that gives the best values of the parameters of a grid; empty if nothing.
+
+    Each parameter is judged alone, against its first value, in the condition in which a favored value gave up most.
+    """
+    sentences = []
+    numbers = np.arange(len(trials.keys)).reshape(shape)
+    for axis, size in enumerate(shape):
+        by_value = np.moveaxis(numbers, axis, 0).reshape(size, -1)  # int64[values, conditions]
+        baselines = np.broadcast_to(numbers.take([0], axis), shape).ravel()
+        variants = []
+        for metric in metrics:
+            means = _ranked_means(trials, metric)[by_value]
+            # A text gives the average effect, or the strongest one.
+            strongest = np.ma.masked_invalid(means).ptp(axis=0).argmax()
+            for value in dict.fromkeys([*_best(_means(means), metric), *_best(means[:, strongest], metric)]):
+                variants += by_value[value, _worst_conditions(trials, by_value, value, metrics)].tolist()
+        sentences.append(dropped_work_text(trials, variants, baselines, describe, metrics))
+    return " ".join(filter(None, [*sentences, impossible_text(trials, describe)]))
+
+
+def _worst_conditions(trials: Trials, by_value: Ints, value: int, metrics: Sequence[str]) -> list[int]:
+    """Return few conditions that together show each kind of work that one value of a parameter gave up."""
+    conditions: list[int] = []
+    for metric in (*_differing(trials), *_capacity(trials, metrics)):
+        undone = np.where(excluded(trials), np.nan, _means(_undone(trials, metric)))[by_value]
+        least = np.fmin.reduce(undone)
+        reference = np.fmax(undone[0], least) if value else least
+        amounts = np.nan_to_num(undone[value] - reference)
+        if amounts.max() > _TOLERANCE and not (amounts[conditions] > _TOLERANCE).any():
+            conditions.append(int(amounts.argmax()))
+    return conditions
 
 
 def favored(trials: Trials, metrics: Iterable[str]) -> list[int]:
-    """Return the variant with the best mean of each metric that differs. Without a direction, both ends count."""
-    variants = []
-    for metric in metrics:
-        means = np.where(trials.omissions(metric).ranked, _means(trials.used_values(metric)), np.nan)
-        known = direction_of(metric)
-        if _differ(means):
-            variants += [int(np.nanargmin(as_cost(means, end))) for end in ([known] if known else [LOWER, HIGHER])]
-    return variants
+    """Return the variants with the best mean of each metric that differs."""
+    return [variant for metric in metrics for variant in _best(_ranked_means(trials, metric), metric)]
+
+
+def _best(means: Floats, metric: str) -> list[int]:
+    """Return the position of the best mean, or the first and last of a tie. Without a direction, both ends count."""
+    if not _differ(means):
+        return []
+    positions = []
+    for direction in [direction_of(metric)] if direction_of(metric) else [LOWER, HIGHER]:
+        costs = as_cost(means, direction)
+        positions += np.flatnonzero(costs == np.nanmin(costs))[[0, -1]].tolist()
+    return positions
+
+
+def _ranked_means(trials: Trials, metric: str) -> Floats:
+    return np.where(trials.omissions(metric).ranked, _means(trials.used_values(metric)), np.nan)
 
 
 def impossible(trials: Trials) -> Mask:
@@ -201,8 +244,9 @@ def _undone(trials: Trials, metric: str) -> Floats:
     values = trials.used_values(metric)
     if metric != "placed":
         return values
-    # The variants of a sweep can have different workloads.
-    return trials.used_values("pods") - values if "pods" in trials.metrics else -values
+    # The variants of a sweep can have different workloads, and a parameter can take the name "pods".
+    pods = "pods_result" if "pods" in trials.keys else "pods"
+    return trials.used_values(pods) - values if pods in trials.metrics else -values
 
 
 def _means(values: Floats) -> Floats:

@@ -274,6 +274,7 @@ def test_removed_nodes_are_neither_chosen_nor_counted() -> None:
         ),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
 def test_fit_skips_ignored_extended_resources(ignoring: dict[str, tuple[str, ...]], reasons: dict[str, int]) -> None:
     schema = ResourceSchema.of([GPU, FPGA])
     cluster = Cluster.of(["n0", "n1"], [[1, 10], [10, 10], [5, 5], [0, 8], [0, 8]], schema)

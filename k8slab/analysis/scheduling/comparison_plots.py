@@ -352,7 +352,7 @@ def _summary_and_metric(comparison: Comparison | pd.DataFrame, metric: str | Non
         known = list(comparison["metric"].unique())
         metric = metric or next((name for name in known if name.endswith(_ALLOCATED)), known[0])
     else:
-        summary = comparison.summary()
+        summary = comparison.trials.summary().round(6)
         metric = metric or next(iter(comparison.leading_metrics), comparison.headline)
         known = list(summary["metric"].unique())
     if metric not in known:

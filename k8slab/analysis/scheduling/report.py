@@ -112,7 +112,7 @@ def _headings(comparison: Comparison, metrics: Sequence[str]) -> list[str]:
 
 def _rows(comparison: Comparison, metrics: Sequence[str]) -> list[dict[str, Any]]:
     """The rows of the main table, each with a text and a confidence interval for each of `_headings`."""
-    summary = list(comparison.summary().itertuples())
+    summary = list(comparison.trials.summary().round(6).itertuples())
     means: dict[Any, Any] = {(row.policy, row.metric): row.mean for row in summary}
     ranges: dict[Any, str] = {(row.policy, row.metric): interval_text(row) for row in summary}
     names = comparison.ranked()

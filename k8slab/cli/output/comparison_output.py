@@ -71,7 +71,7 @@ def _ranking(result: Comparison) -> Table:
     added = [name for name in with_dropped_work(result.trials, [metric]) if name not in (metric, "placed")]
     for name in added:
         table.add_column(label_of(name).replace(" ", "\n", 1), justify="right", no_wrap=True)
-    summary = {(row.policy, row.metric): row for row in result.summary().itertuples()}
+    summary = {(row.policy, row.metric): row for row in result.trials.summary().round(6).itertuples()}
     gaps = gap_texts(result)
     differences = {
         row.policy: f"{number(metric, row.difference, signed=True)} {verdict_text(row)}"

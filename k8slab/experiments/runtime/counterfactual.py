@@ -323,7 +323,7 @@ class Counterfactual(TrialResult):
         if question_of(self):
             return " ".join([focused_answer(self), *self._doubts])
         claims = [effect.metric for effect in self._effects]
-        catch = catch_text(self._outcome_trials, claims, 0, self.names.__getitem__)
+        catch = catch_text(self._outcome_trials, claims, [len(self.names)], self.names.__getitem__)
         return " ".join(filter(None, [text.answer(self), catch, *self._doubts]))
 
     def first_difference(self) -> RunExplanation:

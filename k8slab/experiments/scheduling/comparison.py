@@ -22,6 +22,7 @@ from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.dropped_work import (
     NODE_COUNTS,
     OVERFILLED,
+    added_after,
 )
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.latex import TextTable
@@ -106,7 +107,7 @@ class Comparison(TrialResult):
     share of capacity on the remaining nodes.
 
     Unequal nodes add `occupied_capacity_percent`, running pods add `running_pods_evicted`, and an `impossible` policy
-    adds `nodes_overfilled_by_policy`.
+    adds `nodes_overfilled_by_policy`. These three are not in `metrics`, but every method accepts their names.
 
     Statistics are rounded to six decimals.
 
@@ -144,7 +145,8 @@ class Comparison(TrialResult):
     def trials(self) -> Trials:
         """The runs by policy and seed."""
         exact = [name in self.seed_independent for name in self._names]
-        return replace(Trials.by_name(self.frame, "policy", self._names, self.metrics, exact), seeds=self.seeds)
+        metrics = [*self.metrics, *self._added_columns]
+        return replace(Trials.by_name(self.frame, "policy", self._names, metrics, exact), seeds=self.seeds)
 
     @property
     def main_metrics(self) -> list[str]:
@@ -155,8 +157,8 @@ class Comparison(TrialResult):
 
     @property
     def metrics(self) -> list[str]:
-        """The names of the metric columns of `frame`."""
-        non_metrics = ("policy", "seed", "pods", "path")
+        """The names of the metric columns of `frame` that `summary` and `differences` cover by default."""
+        non_metrics = ("policy", "seed", "pods", "path", *self._added_columns)
         return [str(column) for column in self.frame.columns if column not in non_metrics]
 
     @property
@@ -183,13 +185,13 @@ class Comparison(TrialResult):
     @functools.cached_property
     def impossible(self) -> tuple[str, ...]:
         """The policies that put more requests on a node than its capacity. They come last, and have no gap."""
-        overfilled = self._added_columns.filter(like=OVERFILLED).any(axis="columns")
+        overfilled = self._added_columns.filter(like=OVERFILLED).to_numpy().any(axis=1)
         return tuple(self.frame.loc[overfilled, "policy"].unique())
 
     @property
     def _added_columns(self) -> pd.DataFrame:
         """The built-in metrics that follow the columns of earlier releases."""
-        return self.frame.loc[:, "path":].drop(columns="path")
+        return self.frame[added_after(self.frame, "path")]
 
     @property
     def _contenders(self) -> tuple[Policy, ...]:
@@ -236,7 +238,11 @@ class Comparison(TrialResult):
         DataFrame
             One row per policy and metric, with the columns policy, metric, mean, low, high and seeds.
         """
-        return self._summary[self._summary["metric"].isin(self.trials.select(metric))].reset_index(drop=True)
+        return self._summary[self._summary["metric"].isin(self._selected(metric))].reset_index(drop=True)
+
+    def _selected(self, metrics: MetricNames) -> list[str]:
+        """Return the named metrics. The default gives the same rows of statistics as in earlier releases."""
+        return self.trials.select(self.metrics if metrics is None else metrics)
 
     def differences(self, baseline: str | None = None, metric: str | None = None) -> pd.DataFrame:
         """Return each policy's difference from a baseline, paired by seed.
@@ -257,7 +263,7 @@ class Comparison(TrialResult):
         """
         baseline, metrics = self._asked(baseline, metric)
         name = self.baseline if baseline is None else baseline
-        return _rounded(self._trials_against(name).differences_from(name, metrics))
+        return _rounded(self._trials_against(name).differences_from(name, self._selected(metrics)))
 
     def focus(self, metric: MetricNames = None, baseline: Any = None, better: Better = None) -> Self:
         """Return this result for another question; see `TrialResult.focus`. `headline` and its `bound` stay."""
@@ -292,7 +298,7 @@ class Comparison(TrialResult):
             # Add the current placement as one more policy, which has the same metrics for every seed.
             runs = pd.concat([self.frame, pd.DataFrame({"policy": CURRENT, "seed": self.seeds, **current})])
             exact = [*trials.seed_independent, True]
-            trials = Trials.by_name(runs, "policy", [*self._names, CURRENT], self.metrics, exact)
+            trials = Trials.by_name(runs, "policy", [*self._names, CURRENT], trials.metrics, exact)
         return trials
 
     @functools.cached_property
@@ -504,7 +510,7 @@ class Comparison(TrialResult):
         with_rows = [table for table in tables if len(table)]
         # If all tables are empty, the first one supplies the columns.
         differences = pd.concat(with_rows or tables[:1], ignore_index=True)
-        frames = {"runs": self.frame, "curves": self.curves, "summary": self._summary, "differences": differences}
+        frames = {"runs": self.frame, "curves": self.curves, "summary": self.summary(), "differences": differences}
         return write_comparison(self, output, frames, vars(self).get("_examples", {}), vars(self).get("_sensitivity"))
 
     def to_html(self, path: str | Path, *, recipe: str | None = None) -> Path:

@@ -15,13 +15,12 @@ import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.dropped_work import (
-    ADDED_METRICS,
     OVERFILLED,
+    added_after,
     impossible_text,
 )
 from k8slab.analysis.frames.run_metrics import definition_of
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence
-from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.scheduling.metric_text import label_of
 from k8slab.analysis.suites import text
 from k8slab.analysis.trials.contrast import Pairing
@@ -303,7 +302,7 @@ class SuiteComparison(TrialResult):
             found.append(Notice("too-few-seeds", message))
         if overfilling := impossible_text(self.trials, self.policies.__getitem__):
             found.append(Notice("failed-runs", f"{overfilling} Those runs count as infinitely bad."))
-        left_out = self.frame["failed"] & ~self.frame.filter(like=OVERFILLED).any(axis="columns")
+        left_out = self.frame["failed"] & ~self.frame.filter(like=OVERFILLED).to_numpy().any(axis=1)
         for policy, count in self.frame[left_out].groupby("policy", sort=False).size().items():
             message = (
                 f"In {counted(count, 'run')}, {policy} left out more pods or jobs than another policy. "
@@ -545,7 +544,7 @@ class SuiteComparison(TrialResult):
     @cached_property
     def _hash(self) -> str:
         # The hashes in stored manifests do not cover the metrics that later releases added.
-        added = [name for name in self.frame.loc[:, "exact":] if name.removeprefix(DISPLACED) in ADDED_METRICS]
+        added = added_after(self.frame, "exact")
         return hashlib.sha256(
             self.frame.drop(columns=added).to_csv(index=False, lineterminator="\n").encode()
         ).hexdigest()

@@ -398,7 +398,7 @@ class Sweep(TrialResult):
 
         text = answer(self, metric)
         claims = [metric] if metric else self.leading_metrics
-        catch = "" if question_of(self) else catch_text(self.trials, claims, self._baselines(None), self.describe)
+        catch = "" if question_of(self) else catch_text(self.trials, claims, self._shape, self.describe)
         return " ".join(filter(None, [text, catch, *self.answer_cautions[:3]]))
 
     def failure_summary(self) -> str:

@@ -309,7 +309,8 @@ def test_state_contains_the_placed_pods():
 
 def test_policy_without_resource_filter_overcommits_nodes():
     careless = k8slab.policy("first-fit").without("NodeResourcesFit")
-    placement = schedule(cluster_of((10, 10, 1)), workload_of((20, 1), (20, 1)), careless)
+    with pytest.warns(UserWarning, match="filter NodeResourcesFit is missing"):
+        placement = schedule(cluster_of((10, 10, 1)), workload_of((20, 1), (20, 1)), careless)
     assert placement.requested().tolist() == [[40], [2], [2]]
     state = placement.state()
     state.check()

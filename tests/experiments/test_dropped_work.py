@@ -1,0 +1,137 @@
+"""Worked examples of what a variant gave up, of impossible placements, and of the direction of metrics."""
+
+import dataclasses
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab.analysis.dropped_work import ADDED_METRICS, OVERFILLED, catch_text, dropped_work_columns
+from k8slab.analysis.frames.run_metrics import OUTCOMES
+from k8slab.domain.directions import direction_of
+from k8slab.errors import InputWarning
+from k8slab.experiments.node_autoscaling.backtest import Backtest
+from k8slab.experiments.trials import Trials
+from k8slab.simulation import Deployment, Load
+from tests.support import bad_designs as bad
+from tests.support.bad_designs import QUIET, nodes, pods
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+
+
+def trials_of(**metrics):
+    names = list("abcd")[: len(metrics["cost"])]
+    return Trials.by_name(pd.DataFrame({"name": names, "seed": 0, **metrics}), "name", names, metrics, exact=1)
+
+
+@pytest.mark.parametrize(
+    ("metrics", "expected"),
+    [
+        ({"cost": [2, 1], "placed": [9, 8]}, "Against a, b leaves 1 more pod unplaced."),
+        ({"cost": [1, 2], "evictions": [5, 2]}, "Against b, a evicts 3 more running pods."),
+        ({"cost": [2, 1], "jobs_unfinished": [0, 0.04]}, "Against a, b leaves 0.04 more jobs unfinished."),
+        ({"cost": [2, 1], "unserved_percent": [1, 91]}, "Against a, b leaves a further 90 % of the load unserved."),
+        ({"cost": [2, 1], "placed": [8, 9]}, ""),
+        ({"cost": [2, 1], "placed": [9, 4], "pods": [9, 4]}, ""),
+    ],
+)
+def test_winner_is_named_with_what_it_gave_up(metrics, expected):
+    assert catch_text(trials_of(**metrics), ["cost"], [2], "ab".__getitem__) == expected
+
+
+def test_grid_gives_the_condition_in_which_the_favored_value_gave_up_most():
+    trials = trials_of(cost=[2, 1, 20, 10], placed=[9, 9, 9, 2], evictions=[1, 1, 1, 1])
+    assert catch_text(trials, ["cost"], [2, 2], "abcd".__getitem__) == "Against c, d leaves 7 more pods unplaced."
+    assert dropped_work_columns(trials) == ["placed"]
+
+
+def test_every_outcome_has_a_direction_unless_it_is_neutral():
+    assert {name for name in OUTCOMES if not direction_of(name)} == {"recoveries_completed", "running_mean"}
+
+
+def backtest_of(**metrics):
+    return Backtest(pd.DataFrame({"autoscaler": ["good", "bad"], "seed": 0, **metrics}), ("good", "bad"), 1, 1)
+
+
+def test_pareto_front_prefers_more_useful_work():
+    assert backtest_of(cost=[1, 1], useful_work_percent=[100, 76]).pareto("useful_work_percent") == ["good"]
+
+
+@pytest.mark.parametrize("wait", [0, 60])
+def test_default_pareto_front_has_the_autoscaler_that_serves_the_load(wait):
+    result = backtest_of(cost=[5, 1], pending_p95=[wait, 0], overload_percent=[1, 91])
+    assert result.pareto() == ["good", "bad"]
+    assert result.pareto("pending_p95") == ["bad"]
+
+
+def test_overfilling_policy_comes_last_and_has_no_gap():
+    with pytest.warns(InputWarning, match=r'with_weight\("NodeResourcesFit", 0\)'):
+        result = k8slab.compare(nodes(), pods(), [bad.OVERFILLING, "best-fit"], 1, **QUIET)
+    assert result.frame[["nodes_used", OVERFILLED]].to_numpy().tolist() == [[1, 1], [2, 0]]
+    assert result.ranked() == ["best-fit", "bad"]
+    np.testing.assert_equal(result.gaps()[["bound", "gap"]].to_numpy(), [[2, 0], [2, np.nan]])
+    assert np.isnan(result.placement("bad", 0).gap())
+
+
+def test_score_of_weight_zero_keeps_the_filter():
+    policy = k8slab.policy("kube-default").with_weight("NodeResourcesFit", 0)
+    assert k8slab.schedule(nodes(1), pods(), policy).placed == 2
+
+
+@pytest.mark.parametrize(("departures", "overfilled"), [([3, 3, 3, -1], 1), ([2, 3, -1, -1], 0)])
+def test_node_counts_as_overfilled_even_if_its_pods_depart(departures, overfilled):
+    placement = k8slab.schedule(nodes(1), pods(), bad.OVERFILLING, departures=departures)
+    assert placement.metrics.get(OVERFILLED, 0) == overfilled
+
+
+def test_run_counts_the_nodes_that_its_policy_overfilled():
+    with pytest.warns(InputWarning, match="NodeResourcesFit"):
+        run = k8slab.Simulation(nodes(1), pods(3, duration_s=10), policy=bad.OVERFILLING).run("1m")
+    assert run.metrics[OVERFILLED] == (1, "count")
+
+
+def test_node_that_was_overfilled_at_the_start_is_not_blamed_on_the_policy():
+    cluster = dataclasses.replace(bad.half_full_cluster(), bound_node=np.full(4, 3))
+    policy = k8slab.policy("first-fit").without("NodeResourcesFit")
+    assert OVERFILLED not in k8slab.schedule(cluster, pods(2), policy).metrics
+    assert OVERFILLED not in k8slab.Simulation(cluster, pods(2), policy=policy).run("1m").metrics
+
+
+def test_custom_metrics_keep_the_names_of_added_metrics():
+    custom = dict.fromkeys(ADDED_METRICS, lambda placement: 7.5)
+    result = k8slab.compare(bad.half_full_cluster(), pods(), ["best-fit", "first-fit"], 1, metrics=custom, **QUIET)
+    assert (result.frame[list(custom)] == 7.5).all(axis=None)
+    assert "impossible" not in result.text
+
+
+def test_occupied_capacity_stands_beside_the_count_of_unequal_nodes():
+    cluster = k8slab.Cluster.from_frame({"node": ["huge", "s"], "cpu": [184, 4], "memory": "64Gi", "count": [1, 4]})
+    result = k8slab.compare(cluster, pods(8, cpu=1), ["best-fit", "first-fit"], 1, **QUIET)
+    assert result.table().iloc[:, :3].to_numpy().tolist() == [["first-fit", "1", "92.00"], ["best-fit", "2", "4.00"]]
+    assert "first-fit occupies a further 88 % of the cluster's capacity" in result.text
+
+
+def test_tenant_without_a_completed_job_leaves_the_fairness_undefined():
+    cluster, jobs = bad.two_tenants()
+    result = k8slab.replay(jobs, cluster, ["fcfs", bad.REJECTING], **QUIET)
+    assert result.frame["jain_slowdown"].isna().tolist() == [False, True]
+
+
+@pytest.mark.long
+def test_replay_shows_the_wait_of_a_job_that_never_started():
+    cluster, jobs = bad.one_wide_job()
+    result = k8slab.replay(jobs, cluster, ["easy", bad.STARVING], until="1h", **QUIET)
+    assert result.frame[["wait_max", "unstarted_wait_max"]].to_numpy().tolist() == [[670, 0], [0, 3590]]
+    assert result.table()["longest wait of jobs never started (s)"].tolist() == ["0", "3,590"]
+
+
+def test_load_without_requests_is_named_beside_the_overload():
+    def run(cpu, seed):
+        web = Deployment("web", {"cpu": cpu, "memory": "1Gi"}, replicas=4, load=Load(cpu=8))
+        api = Deployment("api", {"cpu": 1}, replicas=4, load=Load(cpu=2))
+        return k8slab.Simulation(nodes(), [web, api], start_ready=True, seed=seed).run("1m")
+
+    result = k8slab.sweep(run, {"cpu": [1, 0]}, 1, **QUIET)
+    assert result.frame[["overload_percent", "unrequested_load_percent"]].to_numpy().tolist() == [[40, 0], [0, 80]]
+    assert "cpu=0 requests no CPU for a further 80 % of the load" in result.text
