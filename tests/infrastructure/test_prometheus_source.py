@@ -4,6 +4,7 @@ import json
 import socket
 import threading
 from contextlib import contextmanager
+from copy import copy
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
@@ -71,7 +72,7 @@ def test_gateway_errors_are_retried():
         assert PrometheusSource(url).query_range("up", 0, 0).tolist() == [1]
 
 
-@pytest.mark.parametrize(("options", "seconds"), [({}, 125), ({"timeout_s": 5}, 5), ({"query_timeout_s": 30}, 30)])
+@pytest.mark.parametrize(("options", "seconds"), [({}, 125), ({"timeout_s": 30}, 30), ({"query_timeout_s": 30}, 30)])
 def test_query_has_over_two_minutes_by_default(options, seconds):
     assert PrometheusSource("http://localhost", **options)._query_timeout_s == seconds
 
@@ -156,3 +157,19 @@ def test_invalid_range_is_rejected_before_any_request(times, message):
     with answering() as (url, requests), pytest.raises(InputError, match=message):
         PrometheusSource(url).query_range("up", *times)
     assert requests == []
+
+
+def test_query_that_timed_out_is_not_repeated():
+    failures = [(503, json.dumps({"errorType": kind, "error": kind})) for kind in ("unavailable", "timeout")]
+    with answering(*failures) as (url, requests), pytest.raises(StoreUnavailable, match=r"timeout\. Query a shorter"):
+        PrometheusSource(url).query_range("up", 0, 0)
+    assert len(requests) == 2
+
+
+@pytest.mark.parametrize("secret", [{"_authorization": "Bearer a"}, {"_headers": {"Authorization": "Bearer a"}}])
+def test_source_with_the_attributes_of_an_earlier_pickle_can_query(secret):
+    with answering(matrix([0, "1"])) as (url, authorizations):
+        earlier = object.__new__(PrometheusSource)
+        vars(earlier).update(secret, url=url, _timeout_s=30.0, _opener=vars(PrometheusSource(url))["_opener"])
+        assert copy(earlier).query_range("up", 0, 0).tolist() == [1]  # `copy` restores the state as pickle does.
+    assert authorizations == ["Bearer a"]

@@ -61,15 +61,15 @@ class PrometheusSource:
         A bearer token.
     ca_file : str or Path, optional
         The certificates to trust for HTTPS. The default is those of the system.
-    timeout_s : float, default 30.0
-        The longest pause before a retry, in seconds. HTTP 429, 502, 503 and 504 are retried three times. Any other
-        value than 30 is also the default of `query_timeout_s`.
+    timeout_s : float, optional
+        The longest pause before a retry, in seconds; by default 30. HTTP 429, 502, 503 and 504 are retried three times,
+        unless the server reports that the query has timed out.
     headers : mapping, optional
         Further HTTP headers, such as ``{"X-Scope-OrgID": "shop"}`` for a tenant of Mimir. Neither these nor the
         credentials follow a redirect.
     query_timeout_s : float, optional
-        How long to wait for the server to connect or to send data, in seconds. The default is 125, because Prometheus
-        and Thanos allow a query two minutes.
+        How long to wait for the server to connect or to send data, in seconds. The default is `timeout_s` if you pass
+        it, and otherwise 125, because Prometheus and Thanos allow a query two minutes.
 
     Attributes
     ----------
@@ -93,18 +93,18 @@ class PrometheusSource:
         *,
         token: str | None = None,
         ca_file: str | os.PathLike[str] | None = None,
-        timeout_s: float = _TIMEOUT_S,
+        timeout_s: float | None = None,
         headers: Mapping[str, str] | None = None,
         query_timeout_s: float | None = None,
     ) -> None:
-        check_positive(timeout_s, "timeout_s")
+        self._timeout_s = _TIMEOUT_S if timeout_s is None else timeout_s
+        check_positive(self._timeout_s, "timeout_s")
         if query_timeout_s is None:
-            query_timeout_s = _QUERY_TIMEOUT_S if timeout_s == _TIMEOUT_S else timeout_s
+            query_timeout_s = _QUERY_TIMEOUT_S if timeout_s is None else timeout_s
         check_positive(query_timeout_s, "query_timeout_s")
         parts = _split_url(url)
         self.url = _without_secrets(parts)
         self._headers = _headers(headers or {}, _authorization(parts, token))
-        self._timeout_s = timeout_s
         self._query_timeout_s = query_timeout_s
         # A proxy cannot reach this machine's loopback interface.
         proxies = urllib.request.ProxyHandler({} if is_loopback(parts.hostname or "") else None)
@@ -113,6 +113,12 @@ class PrometheusSource:
         except OSError as error:
             raise InputError(f"ca_file: cannot read certificates from {ca_file}: {error.strerror}") from None
         self._opener = urllib.request.build_opener(proxies, urllib.request.HTTPSHandler(context=context))
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        # Releases up to 0.6.0 had one timeout, and those up to 0.5.0 had no header but the authorization.
+        self._query_timeout_s = state["_timeout_s"]
+        self._headers = _headers({}, state.get("_authorization", ""))
+        vars(self).update(state)
 
     def __repr__(self) -> str:
         return f"PrometheusSource({self.url!r})"
@@ -250,12 +256,9 @@ class PrometheusSource:
             request.add_unredirected_header(name, value)
         redirect = ""
         try:
-            with self._open(request) as response:
+            with self._open(request, query) as response:
                 redirect = _describe_redirect(request, response.url)
                 return parse(response.read())
-        except urllib.error.HTTPError as error:
-            with error:
-                raise self._explain(error, query, _describe_redirect(request, error.url)) from None
         except (OSError, HTTPException) as error:
             cause = getattr(error, "reason", error)
             problem = f"{cause}. Check the URL"
@@ -263,28 +266,33 @@ class PrometheusSource:
                 remedy = "Check the URL, or raise query_timeout_s (--query-timeout)"
                 problem = f"no answer within {self._query_timeout_s:g} s. {remedy}"
             raise StoreUnavailable(f"cannot reach Prometheus at {self.url}: {problem}.") from None
+        except InputError:
+            raise
         except (ValueError, RecursionError):
             remedy = redirect or "Check that it is the URL of Prometheus."
             raise InputError(f"{self.url} did not answer with JSON. {remedy}") from None
 
-    def _open(self, request: urllib.request.Request) -> Any:
+    def _open(self, request: urllib.request.Request, query: str) -> Any:
         """Send a request, and repeat it while the server is overloaded."""
         clock = WallClock()
-        for pause_s in _PAUSES_S:
+        pauses_s = list(_PAUSES_S)
+        while True:
             try:
                 return self._opener.open(request, timeout=self._query_timeout_s)
             except urllib.error.HTTPError as error:
-                if error.code not in _RETRIED:
-                    raise
-                error.close()
+                kind, text = _read_error(error)
+                if kind == "timeout":
+                    text += ". Query a shorter range or fewer series"
+                if error.code not in _RETRIED or kind == "timeout" or not pauses_s:
+                    raise self._explain(error, text, query, _describe_redirect(request, error.url)) from None
+                pause_s = pauses_s.pop(0)
                 asked = error.headers.get("Retry-After", "")
                 wait_s = min(int(asked) if asked.isdecimal() else pause_s, self._timeout_s)
                 clock.sleep_until(clock.now() + duration_ns(wait_s))
-        return self._opener.open(request, timeout=self._query_timeout_s)
 
-    def _explain(self, error: urllib.error.HTTPError, query: str, redirect: str) -> Exception:
+    def _explain(self, error: urllib.error.HTTPError, text: str, query: str, redirect: str) -> Exception:
         credentials = [value for name, value in self._headers.items() if name.lower() == "authorization"]
-        reason = _reason(error, credentials)
+        reason = _reason(text, credentials)
         status = f"HTTP {error.code}: {reason}" if reason else f"HTTP {error.code}"
         if error.code in (401, 403):
             remedy = "Check the password or the token." if credentials else "No password or token was given."
@@ -297,12 +305,18 @@ class PrometheusSource:
         return StoreUnavailable(f"{self.url} failed with {status}")
 
 
-def _reason(error: urllib.error.HTTPError, credentials: Sequence[str]) -> str:
-    """Return the reason in a server's JSON or plain text as one line, without credentials. HTML gives ""."""
+def _read_error(error: urllib.error.HTTPError) -> tuple[str, str]:
+    """Return the `errorType` and the message in a server's JSON, or else "" and its text. Close the response."""
     text = ""
-    with suppress(OSError, HTTPException, ValueError, KeyError, TypeError, RecursionError):
+    with error, suppress(OSError, HTTPException, ValueError, AttributeError, RecursionError):
         text = error.read(_MAX_ERROR_BYTES).decode(errors="replace").strip()
-        text = str(json.loads(text)["error"])
+        body = json.loads(text)
+        return str(body.get("errorType", "")), str(body.get("error", text))
+    return "", text
+
+
+def _reason(text: str, credentials: Sequence[str]) -> str:
+    """Return a server's message as one line, without credentials. HTML gives ""."""
     for value in credentials:
         text = text.replace(value.strip().rpartition(" ")[2], "***")
     printable = "".join(letter if letter.isprintable() else " " for letter in text)
