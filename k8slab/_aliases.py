@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from functools import wraps
+from functools import cached_property, wraps
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from k8slab._results import DropsCachedValues
@@ -18,6 +18,16 @@ if TYPE_CHECKING:
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
+if TYPE_CHECKING:
+    added_property = property
+else:
+
+    class added_property(cached_property):
+        """A property that gives way to an attribute of its name, which an older subclass may set. It caches nothing."""
+
+        def __get__(self, instance: object, owner: type | None = None) -> Any:
+            return self if instance is None else self.func(instance)
+
 
 class alias_of:
     """A class member that forwards to the attribute or method `released`."""
@@ -25,11 +35,21 @@ class alias_of:
     def __init__(self, released: str) -> None:
         self.released = released
 
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
     def __get__(self, instance: object, owner: type) -> Any:
-        return getattr(owner, self.released, self) if instance is None else getattr(instance, self.released)
+        if instance is None:
+            return getattr(owner, self.released, self)
+        own = getattr(instance, "__dict__", {})
+        return own[self._name] if self._name in own else getattr(instance, self.released)
 
     def __set__(self, instance: object, value: Any) -> None:
-        setattr(instance, self.released, value)
+        target = getattr(type(instance), self.released, None)
+        if isinstance(target, property) and target.fset is None:
+            vars(instance)[self._name] = value  # A subclass that is older than the alias uses the name for itself.
+        else:
+            setattr(instance, self.released, value)
 
 
 class FrameResult(DropsCachedValues):

@@ -12,7 +12,7 @@ from contextlib import contextmanager, nullcontext
 from types import EllipsisType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, cast, overload
 
-from k8slab._aliases import alias_of
+from k8slab._aliases import added_property, alias_of
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.raft.consensus_manager import SNAPSHOT_EVERY
 from k8slab.application.runtime.ledger import lock_of
@@ -999,19 +999,20 @@ class KubernetesOrchestrator:
         with self._reading():
             return state_placement(current_state(self._services))
 
-    @property
+    @added_property
     def frames(self) -> OrchestratorFrames:
         """The frames `pods`, `nodes`, `scaling`, `healing`, `roles`, `replicas`, `utilization` and `loads`."""
         from k8slab.coordination.views import OrchestratorFrames
 
         return OrchestratorFrames(self._coordinator)
 
-    @property
+    @added_property
     def plot(self) -> OrchestratorPlots:
         """The plotting method `timeline`, which shows replicas, utilization, failed nodes and the leader over time."""
         from k8slab.analysis.orchestrator_plot import OrchestratorPlots
+        from k8slab.coordination.views import OrchestratorFrames
 
-        return OrchestratorPlots(self.frames)
+        return OrchestratorPlots(OrchestratorFrames(self._coordinator))
 
     def set_observer(self, observer: OrchestratorObserver | None) -> None:
         """Report scheduling, scaling and healing to an observer. `PrometheusExporter` calls this.

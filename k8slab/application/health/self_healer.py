@@ -10,7 +10,7 @@ from typing import Final
 
 import numpy as np
 
-from k8slab._aliases import alias_of, keyword_alias
+from k8slab._aliases import added_property, alias_of, keyword_alias
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.disruption.draining import NodeDrainer
 from k8slab.application.disruption.evictor import GRACE_NS
@@ -305,7 +305,7 @@ class SelfHealer:
             last = list(self._events)[-limit:] if limit > 0 else []
             return [replace(event, metadata=dict(event.metadata)) for event in last]
 
-    @property
+    @added_property
     def events(self) -> deque[SelfHealingEvent]:
         """The retained events themselves, oldest first, for durable storage. Do not modify them."""
         return self._events

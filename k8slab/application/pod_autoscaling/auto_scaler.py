@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab._aliases import keyword_alias
+from k8slab._aliases import added_property, keyword_alias
 from k8slab.application.runtime.ledger import Ledger, update
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
@@ -102,7 +102,7 @@ class AutoScaler:
         intents.register("configure_autoscaling", self.configure_autoscaling)
         keep_in_snapshots(intents, parts.threshold_autoscalers(self))
 
-    @property
+    @added_property
     def configs(self) -> Collection[AutoScalingConfig]:
         """The current configurations."""
         return self._configs.values()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from copy import deepcopy
 from typing import Any, Final, TypeVar
 
-from k8slab._aliases import alias_of
+from k8slab._aliases import added_property, alias_of
 from k8slab.application.raft.entries import from_stored, to_stored
 from k8slab.application.raft.group_commit import GroupCommit, Proposal
 from k8slab.application.raft.snapshots import Snapshotter
@@ -260,7 +260,7 @@ class ConsensusManager:
         with self._lock:
             return _ROLES[self._raft.role], self._raft.term
 
-    @property
+    @added_property
     def log_indices(self) -> dict[str, int]:
         """The indices of the "last", "committed" and "applied" entries of the log."""
         with self._lock:
