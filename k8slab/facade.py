@@ -324,7 +324,7 @@ class KubernetesOrchestrator:
         with self._coordinator.reading():
             return self.nodes.get_node(node_id)
 
-    def add_node(self, node: Node | Source, *, heartbeats: bool = True) -> Outcome:
+    def add_node(self, node: Node | Source, *, heartbeats: bool | None = None) -> Outcome:
         """Add a node, or update the capacity, labels and taints of the node with the same ID.
 
         An existing node keeps its pods, its state, and the taints that controllers have set.
@@ -333,9 +333,10 @@ class KubernetesOrchestrator:
         ----------
         node : Node, path or mapping
             The node, or the manifest of one Node. Only a manifest can have GPUs and other `resources`.
-        heartbeats : bool, default True
+        heartbeats : bool, optional
             Whether the node sends heartbeats automatically, like the default nodes, also after a restart. Otherwise,
-            report its heartbeats to `health`.
+            report its heartbeats to `health`. By default, a node keeps its earlier choice, or else gets True. Your own
+            node repository stores the choice in the label ``k8slab.io/heartbeats``.
 
         Returns
         -------
@@ -353,6 +354,8 @@ class KubernetesOrchestrator:
 
             node, other_resources = manifests.read(self._services, node).only_node()
         with self._coordinator.changing():
+            if heartbeats is None and not self._services.added_nodes.has_source(node.node_id):
+                heartbeats = True
             return self._services.add_node(node, other_resources, heartbeats)
 
     def remove_node(self, node_id: str) -> None:
@@ -379,7 +382,8 @@ class KubernetesOrchestrator:
         """Start scaling a deployment with the threshold rule, which reads requests in percent of limits.
 
         If `config` names a Deployment, the rule sets its replicas within the bounds, unless `autoscale` has given it an
-        autoscaler. Otherwise, the rule copies and deletes bare pods, and the bounds only limit its steps.
+        autoscaler. It leaves out missing limits, and replaces the Deployment's earlier rule with a warning. Without
+        such a Deployment, the rule copies and deletes bare pods, and the bounds only limit its steps.
 
         Parameters
         ----------
@@ -389,11 +393,22 @@ class KubernetesOrchestrator:
         Raises
         ------
         InputError
-            If `min_replicas` is above `max_replicas`.
+            If a value is not a number, a Deployment's bound is not whole, or `min_replicas` is above `max_replicas`.
         """
         with self._coordinator.acting():
-            self._services.replicated("configure_autoscaling", self.autoscaler.configure_autoscaling)(config)
+            self.autoscaler.configure_autoscaling(config)
             self._services.warn_of_unused_rules(config.deployment_name)
+
+    def remove_autoscaling(self, config_id: str) -> None:
+        """Remove a rule of `configure_autoscaling`, and keep the current replicas.
+
+        Parameters
+        ----------
+        config_id : str
+            The ID of the rule. An unknown ID raises UnknownName.
+        """
+        with self._coordinator.acting():
+            self.autoscaler.remove_autoscaling(config_id)
 
     def check_autoscaling(self) -> None:
         """Apply the threshold rule once to each configured deployment, then place pending pods."""
@@ -783,6 +798,8 @@ class KubernetesOrchestrator:
         if admitted is None or admitted.admission is None:
             raise InputError("no quotas: this orchestrator was created without namespaces")
         with self._reading():
+            if not self._coordinator.tracks_quotas():
+                admitted.admission.adopt()
             return admitted.admission.quotas(namespace)
 
     def report_ill(self, pod_id: str) -> None:

@@ -8,12 +8,15 @@ import numpy as np
 
 from k8slab.application.pod_autoscaling.live import AutoscalerSettings, LoadSteps
 from k8slab.coordination.requirements import warn_of_ignored
+from k8slab.domain.notices import warn_of_input
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
 
 # A daily load gets a new value every 15 s, which is the default period of the autoscalers.
 _STEPS_PER_PERIOD: Final = 5760
+# A daily load may differ on some days of the week.
+_PERIODS_CHECKED: Final = 7
 
 
 def stored_autoscaler(name: Any, given: Any) -> tuple[str, HorizontalPodAutoscaler | AutoscalerSettings | None]:
@@ -51,7 +54,11 @@ def stored_load(name: str, given: Any, start_ns: int) -> LoadSteps:
     period_ns = 0
     if isinstance(load, Load):
         period_ns = duration_ns(load.period)
-        times_ns = np.linspace(0, period_ns, _STEPS_PER_PERIOD if load.varies else 1, endpoint=False, dtype=np.int64)
+        is_constant = type(load) is Load and not load.varies  # The `at` of a subclass can be any function.
+        times_ns = np.linspace(0, period_ns, 1 if is_constant else _STEPS_PER_PERIOD, endpoint=False, dtype=np.int64)
+        later_periods = (load.at(times_ns + number * period_ns) for number in range(1, _PERIODS_CHECKED))
+        if not np.allclose(list(later_periods), load.at(times_ns), atol=1):
+            warn_of_input(f"The orchestrator repeats the first period of the load of {name!r}. Pass a longer period.")
     else:
         times_ns = load.times_ns
     return LoadSteps(start_ns, tuple(times_ns.tolist()), tuple(load.at(times_ns).tolist()), period_ns)

@@ -63,6 +63,10 @@ class Coordinator:
         """Return the context of a control step."""
         return self.acting()
 
+    def tracks_quotas(self) -> bool:
+        """Return whether this process has charged the quotas for every change of the pods."""
+        return True
+
     def heal(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
         """Start the health controllers of Kubernetes."""
         self.services.enable_healing(detector, probes, move_after)

@@ -14,11 +14,11 @@ from k8slab.application.storage.deployments import Deployments, autoscalers
 from k8slab.application.storage.healing import StoredHealing
 from k8slab.application.storage.values import Marker
 from k8slab.coordination.base import Coordinator
-from k8slab.coordination.nodes import add_initial_nodes
+from k8slab.coordination.nodes import take_over_nodes
 from k8slab.coordination.services import Services
 from k8slab.domain.health.detectors import FailureDetector
 from k8slab.domain.health.probe_times import Probes
-from k8slab.domain.object_store import StoreError, VersionConflict
+from k8slab.domain.object_store import NewerSchema, StoreError, VersionConflict
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.ports.storage import RESOURCE_KIND, ClusterCachePort, ElectionPort, StoredPartPort
 from k8slab.domain.raft.errors import NotLeader
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from k8slab.coordination.build import Options
 
 _LOG: Final = logging.getLogger("k8slab")
-_ADDED, _REMOVED, _UPDATED = (EVENT_TYPES.index(name) for name in ("POD_ADDED", "POD_REMOVED", "POD_UPDATED"))
+_ADDED, _REMOVED = (EVENT_TYPES.index(name) for name in ("POD_ADDED", "POD_REMOVED"))
 _NOT_LEADING: Final = -1
 
 
@@ -53,7 +53,7 @@ class DurableCoordinator(Coordinator):
         self.parts: list[StoredPartPort] = [
             Deployments(self._live.workloads),
             *autoscalers(self._live),
-            services.added_nodes,
+            *services.added_nodes.parts,
             parts.Part(RESOURCE_KIND, Marker, lambda: self._resources, self._restore_resources),
             parts.threshold_autoscalers(services.autoscaler),
             *services.healer.draining.stored_parts(),
@@ -80,15 +80,28 @@ class DurableCoordinator(Coordinator):
     @contextmanager
     def acting(self) -> Iterator[None]:
         term = self._cache.leader_term()
-        if term != self._term:
+        try:
+            if term != self._term:
+                with self._cache.write_lock:
+                    self._begin_term()
+                self._term = term
             with self._cache.write_lock:
-                self._begin_term()
-            self._term = term
-        with self._cache.write_lock:
-            if self._undone:
-                self._undone = False
-                self._resume(new_term=False)
+                if self._undone:
+                    self._undone = False
+                    self._resume()
+                yield
+        except StoreError as error:
+            self._undone = True
+            if isinstance(error, NewerSchema):
+                self.loop.request_stop()
+                self.services.consensus.stop()  # Its lease would keep the upgraded processes from leading.
+            raise
+
+    @contextmanager
+    def _controlling(self) -> Iterator[None]:
+        with self.acting():
             yield
+        self.services.reports.confirm()
 
     def optimistic_lock(self) -> AbstractContextManager[Any] | None:
         is_ready = self._cache.leader_term() == self._term and not self._undone
@@ -113,7 +126,7 @@ class DurableCoordinator(Coordinator):
         self.services.compact_if_due()
         failure: Exception | None = None
         try:
-            with self.acting():
+            with self._controlling():
                 try:
                     self.services.control.step()
                 except Exception as error:
@@ -127,6 +140,8 @@ class DurableCoordinator(Coordinator):
     def run_due(self) -> float | None:
         try:
             wait_s = super().run_due()
+        except NewerSchema:
+            raise
         except VersionConflict:
             return None  # A writer without a lease came first. The next step starts from its changes.
         except StoreError as error:
@@ -153,25 +168,22 @@ class DurableCoordinator(Coordinator):
         self._live.replace_budgets([*self._live.budgets.budgets, *self._configured_budgets])
         self._healing.rebuild()
         self._live.end_revived_pods()
-        self._resume(new_term=True)
+        self._resume()
 
-    def _resume(self, *, new_term: bool) -> None:
+    def _resume(self) -> None:
         """Continue from the stored cluster, after a start, an election or a failed transaction."""
-        if not self._state.node_alive.any():
-            add_initial_nodes(self.services)
-        elif new_term:
-            self.services.monitor.restart_timeouts()
+        take_over_nodes(self.services)
         if self.services.custom is not None:
             self.services.custom.take_over()
 
     def _on_loaded(self, since: int, undone: bool) -> None:
         record = self._state.record(since)
-        added, removed, updated = (record.pod[record.event_type == event] for event in (_ADDED, _REMOVED, _UPDATED))
+        added, removed = (record.pod[record.event_type == event] for event in (_ADDED, _REMOVED))
         if undone:
             self._live.workloads.track_all()
         elif len(added) or len(removed):
             self._live.workloads.track(added, removed)
-        self._live.reloaded(added, updated, undone)
+        self._live.reloaded(added, record.pod[record.pod >= 0], undone)
         if undone:
             self._healing.rebuild()
             self._undone = True

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from k8slab.coordination.base import Coordinator
-from k8slab.coordination.nodes import add_initial_nodes, start_heartbeats
+from k8slab.coordination.nodes import start_heartbeats, take_over_nodes
 from k8slab.coordination.services import Services
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
@@ -25,11 +25,15 @@ class LocalCoordinator(Coordinator):
         node_repo = nodes if nodes is not None else InMemoryNodeRepository(state)
         # A subclass may have changed what a read returns, or what a write does.
         built_in = type(pod_repo) is InMemoryPodRepository and type(node_repo) is InMemoryNodeRepository
-        services = Services(options, pod_repo, node_repo, options.single_member(), built_in=built_in)
+        services = Services(
+            options, pod_repo, node_repo, options.single_member(), built_in=built_in, has_users_nodes=nodes is not None
+        )
         super().__init__(services)
         services.state_is_private = pods is None and nodes is None
-        add_initial_nodes(services)
+        take_over_nodes(services)
         if options.cluster is not None:
-            # Users' repositories do not store which nodes send heartbeats automatically.
+            # Users' repositories store the source of heartbeats only for the nodes of `add_node`.
             start_heartbeats(services, options.cluster.names, options.cluster.states.tolist())
+        if nodes is not None:
+            services.added_nodes.read_labels()
         services.consensus.start_consensus_protocol()

@@ -187,7 +187,7 @@ def _apply_all(services: Services, manifests: Manifests) -> dict[str, Outcome]:
     for spec, replicas in manifests.deployments:
         live.check_apply(spec, replicas)
     return {
-        **{f"Node/{node.node_id}": services.add_node(node, others, True) for node, others in manifests.nodes},
+        **{f"Node/{node.node_id}": services.add_node(node, others, None) for node, others in manifests.nodes},
         **{f"Deployment/{spec.name}": live.apply(spec, replicas) for spec, replicas in manifests.deployments},
         **{f"PodDisruptionBudget/{budget.name}": live.apply_budget(budget) for budget in manifests.budgets},
     }

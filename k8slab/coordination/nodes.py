@@ -1,4 +1,4 @@
-"""The nodes and pods with which an orchestrator starts: the default nodes, or those of a `Cluster`."""
+"""The nodes and pods with which an orchestrator starts: the stored ones, the default nodes, or those of a `Cluster`."""
 
 from __future__ import annotations
 
@@ -98,10 +98,11 @@ def start_heartbeats(services: Services, node_ids: Iterable[str], states: Iterab
     services.added_nodes.start_heartbeats(healthy)
 
 
-def add_initial_nodes(services: Services) -> None:
-    """Add node-1 to node-3 to a store without nodes, or the given cluster to one without nodes and pods."""
+def take_over_nodes(services: Services) -> None:
+    """Listen to the stored nodes again. Without any, add node-1 to node-3, or the given cluster if no pod exists."""
     columns = services.columns
     if services.nodes.list_nodes() if columns is None else columns.state.node_alive.any():
+        services.resume_listening()
         return
     if services.start is not None:
         if not (services.pods.list_pods() if columns is None else columns.state.pod_alive.any()):

@@ -12,7 +12,7 @@ from k8slab.application.raft.consensus_manager import ELECTION_TICKS, ConsensusM
 from k8slab.application.storage.deployments import Deployments, autoscalers
 from k8slab.application.storage.healing import StoredHealing
 from k8slab.coordination.base import Coordinator
-from k8slab.coordination.nodes import add_initial_nodes, fill
+from k8slab.coordination.nodes import fill, take_over_nodes
 from k8slab.coordination.services import Services
 from k8slab.domain.health.detectors import FailureDetector
 from k8slab.domain.health.probe_times import Probes
@@ -48,6 +48,8 @@ class ReplicatedCoordinator(Coordinator):
     """The leader commits each change as a command, and all members apply it."""
 
     has_peers = True
+    # The role and term in which this member last took over.
+    _led_as: object = None
 
     def __init__(self, options: Options, peers: Sequence[str], network: NetworkPort | None) -> None:
         if network is None:
@@ -72,7 +74,7 @@ class ReplicatedCoordinator(Coordinator):
         services = Services(options, pods, nodes, self._raft, commands)
         super().__init__(services)
         *scaling, histories = autoscalers(services.live)
-        keep_in_snapshots(commands, Deployments(services.live.workloads), *scaling, services.added_nodes)
+        keep_in_snapshots(commands, Deployments(services.live.workloads), *scaling, *services.added_nodes.parts)
         self._leader_parts = [LeaderPart(histories, commands)]
         self._healing = StoredHealing(state, services.live, services.replace_healing)
         self._healing.join(commands)
@@ -81,6 +83,7 @@ class ReplicatedCoordinator(Coordinator):
         commands.register("heal_as_kubernetes", self._apply_healing)
         commands.register("cluster.fill", partial(fill, services))
         commands.register("nodes.add", services.added_nodes.add)
+        commands.register("nodes.apply", services.added_nodes.add)  # 0.7.0 would misread its `heartbeats=None`.
         commands.register("nodes.remove", services.remove_node)
         commands.has_remote_peers = bool(getattr(network, "delivers_in_background", False))
         # Without threads, delivery is synchronous, so waiting for a missing reply cannot help.
@@ -102,6 +105,7 @@ class ReplicatedCoordinator(Coordinator):
         with self.commands.deciding():
             yield
             self._publish()
+            self.services.reports.confirm()
 
     def _publish(self) -> None:
         for part in self._leader_parts:
@@ -115,6 +119,9 @@ class ReplicatedCoordinator(Coordinator):
 
     def unconfirmed(self) -> AbstractContextManager[None]:
         return self.commands.unconfirmed()
+
+    def tracks_quotas(self) -> bool:
+        return self._led_as == self._raft.standing
 
     def heal(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
         self.commands.decide("heal_as_kubernetes", detector, probes, move_after)
@@ -154,14 +161,13 @@ class ReplicatedCoordinator(Coordinator):
         for part in self._leader_parts:
             part.revert()
         failed = [node for node in services.nodes.list_nodes() if node.state is NodeState.NOT_READY]
-        add_initial_nodes(services)
+        take_over_nodes(services)
         services.live.take_over()
+        self._led_as = self._raft.standing
         services.live.end_revived_pods()
         if services.custom is not None:
             services.custom.take_over()
         services.autoscaler.hold()
-        if services.heartbeats is not None:
-            services.heartbeats.reset()
         for node in failed:
             # The previous leader may have detected the failure without evacuating the node.
             self.commands.decide("healer.node_failed", node)

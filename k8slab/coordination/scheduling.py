@@ -43,6 +43,9 @@ def schedule_pod(coordinator: Coordinator, pod: Pod) -> bool:
 def _schedule_pod(services: Services, pod: Pod, lock: AbstractContextManager[Any]) -> bool:
     with unchanged_on_error(pod), lock:
         services.compact_if_due()
+        draining = services.healer.draining
+        if draining is not None and draining.is_terminating(pod.pod_id):
+            draining.run_once(services.event_clock.now())  # A new run must not inherit the termination of the last one.
         if services.admitted_pods is None:
             return services.scheduler.schedule_pod(pod)
         defaulted = services.admitted_pods.admit(pod)

@@ -12,11 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
-from k8slab.application.health.monitor import HealthMonitor
+from k8slab.application.health.monitor import HEARTBEAT_TIMEOUT_NS, HealthMonitor
+from k8slab.application.health.retained_reports import RetainedReports
 from k8slab.application.health.self_healer import SelfHealer
 from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
 from k8slab.application.raft.consensus_manager import ConsensusManager
@@ -25,6 +27,7 @@ from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.application.runtime.ledger import lock_of, state_of
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
 from k8slab.coordination.nodes import OWN_NODES, checked_start
+from k8slab.domain.arrays import Ints
 from k8slab.domain.devices import MILLI_PER_GPU, MILLI_PER_UNIT
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import ConsensusRole, Node
@@ -60,6 +63,8 @@ if TYPE_CHECKING:
     from k8slab.infrastructure.reported_heartbeats import ReportedHeartbeats
 
 T = TypeVar("T")
+# By health source. If members share one, the next leader needs the reports that the last one has taken from it.
+_UNCOMMITTED_FAILURES: Final[WeakKeyDictionary[object, dict[str, object]]] = WeakKeyDictionary()
 
 
 class Services:
@@ -67,6 +72,7 @@ class Services:
 
     intents  : the channel for replicated commands, or None without Raft peers
     built_in : whether the repositories are k8slab's own, so that the services may read their state instead
+    has_users_nodes : whether the caller passed the node repository, so that nothing else outlives this process
     """
 
     def __init__(
@@ -78,11 +84,13 @@ class Services:
         intents: IntentPort | None = None,
         *,
         built_in: bool = True,
+        has_users_nodes: bool = False,
     ) -> None:
         self.options = options
         self.nodes = nodes
         self.consensus = consensus
         self._intents = intents
+        self._has_users_nodes = has_users_nodes
         clock = options.clock
         rules = _namespace_rules(options)
         self.admitted_pods = _with_admission(pods, clock) if rules else None
@@ -90,36 +98,39 @@ class Services:
         always_leads = intents is None and isinstance(consensus, ConsensusManager)
         default_health = ReportedHealth(OWN_NODES, None if always_leads else clock)
         self.health = options.health if options.health is not None else default_health
-        self.scheduler = PodScheduler(self.pods, nodes, policy=options.policy)
-        _compile_plugins(self.scheduler.policy, options.schema)
-        # With peers, the time comes from the replicated commands, so that all members record the same times.
-        self.event_clock: TimePort = clock if intents is None else intents
-        self.autoscaler = AutoScaler(self.pods, nodes, clock=self.event_clock)
-        self.healer = SelfHealer(self.pods, nodes, clock=self.event_clock, budgets=options.budgets)
-        self.monitor = HealthMonitor(
-            self.pods,
-            nodes,
-            health=self.health,
-            clock=clock,
-            on_pod_failure=self.replicated("healer.pod_failed", self.healer.heal_failed_pod),
-            on_node_failure=self.replicated("healer.node_failed", self.healer._evacuate),
-        )
+        may_be_shared = not always_leads and type(self.health) is ReportedHealth
+        failures = _UNCOMMITTED_FAILURES.setdefault(self.health, {}) if may_be_shared else {}
+        self.reports = RetainedReports(self.health, self.pods, HEARTBEAT_TIMEOUT_NS, failures)
         shared = state_of(nodes)
         # None unless the pod and node repositories share one state.
         self.state = shared if shared is not None and shared is state_of(self.pods) else None
-        draining = self.healer.draining
-        self.rows = ControllerRows(ClusterState(), lambda event: None) if draining is None else draining.rows
-        # Joining a Raft cluster replaces the method, so the lookup must be late.
-        rows = self.rows
-        self.autoscaler._store_row = lambda table, **columns: rows.store(table, **columns)
         self.columns: ColumnReads | None = None
         if built_in and self.state is not None and isinstance(pods, InMemoryPodRepository):
             self.columns = ColumnReads(pods._window, intents)
-        self.scheduler._columns = self.autoscaler._columns = self.healer._columns = self.columns
         # A user's health source gets lists of entities, which it may keep or modify.
         self._health_columns = self.columns if type(self.health) in (ReportedHealth, FaultModel) else None
-        self.monitor._columns = self._health_columns
-        self.monitor._labels_failures = True
+        self.scheduler = PodScheduler(self.pods, nodes, policy=options.policy, columns=self.columns)
+        _compile_plugins(self.scheduler.policy, options.schema)
+        # With peers, the time comes from the replicated commands, so that all members record the same times.
+        self.event_clock: TimePort = clock if intents is None else intents
+        self.healer = SelfHealer(
+            self.pods, nodes, clock=self.event_clock, budgets=options.budgets, columns=self.columns
+        )
+        draining = self.healer.draining
+        self.rows = ControllerRows(ClusterState(), lambda event: None) if draining is None else draining.rows
+        self.autoscaler = AutoScaler(
+            self.pods, nodes, clock=self.event_clock, columns=self.columns, rows=self.rows, live=lambda: self._live
+        )
+        self.monitor = HealthMonitor(
+            self.pods,
+            nodes,
+            health=self.reports,
+            clock=clock,
+            on_pod_failure=self.healer.heal_failed_pod,
+            on_node_failure=self.replicated("healer.node_failed", self.healer._evacuate),
+            columns=self._health_columns,
+            labels_failures=True,
+        )
         self.control = ControlLoop(
             self.monitor,
             self.autoscaler,
@@ -129,7 +140,7 @@ class Services:
             interval_s=options.interval_s,
             lock=self.state.lock if self.state is not None else None,
         )
-        self.metrics = ReportedMetrics(self.state, clock) if self.state is not None else None
+        self.metrics = ReportedMetrics(self.state, clock, self._load_shares) if self.state is not None else None
         # These are created on demand, by `enable_healing`, `custom_controllers` and `live`.
         self.heartbeats: ReportedHeartbeats | None = None
         self.custom: LiveControllers | None = None
@@ -139,6 +150,7 @@ class Services:
         self.compactor: Compactor | None = None
         if self.healer.draining is not None:
             self.control.add(self.healer.draining.evictor)
+            self.control.add(self.healer.draining)
         if isinstance(self.state, ClusterState) and self.healer.draining is not None:
             self.compactor = Compactor(self.state, intents)
             self.compactor.register(self.healer.draining)
@@ -194,28 +206,37 @@ class Services:
             )
         from k8slab.application.runtime.live_cluster import LiveCluster
 
-        live = LiveCluster(self.state, self.metrics, self.control, self.event_clock, draining, self._intents)
+        live = LiveCluster(
+            self.state,
+            self.metrics,
+            self.control,
+            self.event_clock,
+            draining,
+            lambda: self.autoscaler.configs,
+            self._intents,
+        )
         if self.compactor is not None:
             self.compactor.register(live)
-        self.autoscaler._live = live
-        self.metrics._load_shares = live.loads.shares
         return live
+
+    def _load_shares(self, pod_rows: Ints, now_ns: int) -> Ints:
+        return self.live.loads.shares(pod_rows, now_ns)
 
     @cached_property
     def added_nodes(self) -> AddedNodes:
         """The service behind `add_node`, which is created on first use."""
         from k8slab.coordination.added_nodes import AddedNodes
 
-        return AddedNodes(self.nodes, self.health, self.event_clock)
+        return AddedNodes(self.nodes, self.health, self.event_clock, uses_labels=self._has_users_nodes)
 
-    def add_node(self, node: Node, others: Mapping[str, int], heartbeats: bool) -> Outcome:
+    def add_node(self, node: Node, others: Mapping[str, int], heartbeats: bool | None) -> Outcome:
         """Add or update a node, on all members. `others` has its allocatable resources other than CPU and memory."""
-        return self.replicated("nodes.add", self.added_nodes.add)(node, others, heartbeats)
+        return self.replicated("nodes.apply", self.added_nodes.add)(node, others, heartbeats)
 
     def remove_node(self, node_id: str) -> None:
         """Remove a node. With peers, this is a command."""
         self.live.remove_node(node_id)
-        self.added_nodes.set_heartbeats(node_id, automatic=False)
+        self.added_nodes.set_heartbeats(node_id, automatic=None)
 
     def warn_of_unused_rules(self, name: str) -> None:
         """Warn if an autoscaler names this Deployment, but cannot scale it."""
@@ -250,13 +271,13 @@ class Services:
 
         live = self.live
         assert self.state is not None, "controllers without a state"
-        heartbeats = ReportedHeartbeats(self.state, self.nodes, self.health, detector, self.event_clock.now())
+        heartbeats = ReportedHeartbeats(self.state, self.nodes, self.reports, detector, self.event_clock.now())
         if self._health_columns is not None:
             heartbeats.list_nodes = self._health_columns.nodes
         period_ns = round(self.options.interval_s * SECOND_NS)
         live.enable_health_controllers(
             self.pods,
-            self.health,
+            self.reports,
             heartbeats,
             type(detector).__name__,
             probes,
@@ -265,6 +286,16 @@ class Services:
             self._health_columns,
         )
         self.heartbeats = heartbeats
+
+    def resume_listening(self) -> None:
+        """Give each node a full timeout, and repeat the reports whose effects were not committed.
+
+        Every coordinator calls this after a time in which it could not listen: a start, an election or a failed commit.
+        """
+        self.reports.repeats_failures = True
+        self.monitor.restart_timeouts()
+        if self.heartbeats is not None:
+            self.heartbeats.reset()
 
     def hand_over_failures(self) -> None:
         """Let new health controllers continue with the nodes that the basic checks have found dead."""
@@ -280,9 +311,13 @@ class Services:
 
     def uncordon(self, node_id: str) -> None:
         """Undo a node's cordon. A failed node opens at once if its heartbeats have returned since the last check."""
-        self.live.uncordon(node_id)
+        if self.state is None:
+            self.added_nodes.uncordon(node_id)
+        else:
+            self.live.uncordon(node_id)
+        has_basic_checks = self.state is None or self.live.health is None
         node = self.nodes.get_node(node_id)
-        if self.live.health is None and node is not None and RETURNS_AS in node.labels:
+        if has_basic_checks and node is not None and RETURNS_AS in node.labels:
             self.monitor.check_node_health()
 
     def replace_healing(self, healing: HealingArguments | None) -> None:

@@ -29,6 +29,10 @@ class VersionExpired(StoreError):
     """The store cannot report the changes since the given version. List the objects again."""
 
 
+class NewerSchema(StoreError):
+    """A later release has upgraded the database, so this one must not write to it."""
+
+
 class AccessDenied(StoreError):
     """The store rejected the credentials, or they do not permit the request."""
 

@@ -5,13 +5,15 @@ Its value is the state to which the node returns. Every node repository stores l
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NodeColumns
-from k8slab.domain.models import NodeState
+from k8slab.domain.models import Node, NodeState
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.state_codes import CORDONED
 
@@ -40,3 +42,14 @@ def set_returns_as(state: ClusterStatePort, row: int, value: NodeState | None) -
     if returns_as(state, row) is not value:
         labels = {key: text for key, text in state.node_labels(row).items() if key != RETURNS_AS}
         state.update_node(row, labels=labels if value is None else {**labels, RETURNS_AS: value.value})
+
+
+def keep_failure_label(node: Node, earlier: Mapping[str, str]) -> Node:
+    """Return a closed node with the label that it had among its `earlier` labels, if a caller has replaced them.
+
+    Removing that label alone is deliberate: the node is then an ordinary cordoned node.
+    """
+    if RETURNS_AS not in earlier or RETURNS_AS in node.labels or node.state is NodeState.READY:
+        return node
+    labels = {**node.labels, RETURNS_AS: earlier[RETURNS_AS]}
+    return node if labels == earlier else replace(node, labels=labels)

@@ -47,6 +47,7 @@ from k8slab.domain.models import NODE_STATES, POD_PHASES, Node, Pod, PodPhase, u
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.silent_nodes import keep_failure_label, returns_as
 from k8slab.domain.taints import taint_text, toleration_text
 from k8slab.infrastructure.field_columns import FieldColumns
 from k8slab.state import ClusterState
@@ -301,6 +302,13 @@ class EntityView:
         """Return whether the node's pods or usage differ from what this view returned for it."""
         return vars(node).get(_READ_MARKER) != (id(self._records), *_usage_of(node))
 
+    def with_failure_label(self, node: Node) -> Node:
+        """Return a node that is about to be saved, with the label that marks the stored node as failed."""
+        with self.state.lock:
+            row = self.state.node_row(node.node_id)
+            has_failed = row >= 0 and returns_as(self.state, row) is not None
+            return keep_failure_label(node, self.state.node_labels(row)) if has_failed else node
+
     def save_node(self, node: Node, with_usage: bool) -> None:
         """Add or update a node. The only pods that move are those saved on it while it was unknown.
 
@@ -440,7 +448,7 @@ class EntityView:
 
 
 def _pod_of_columns(columns: PodColumns, index: int, created_at: datetime) -> Pod:
-    """Build a Pod for a row that was added directly to the state, with defaults for the other fields."""
+    """Build a Pod for a row that was added directly to the state, with defaults. A missing limit is 0."""
     name = columns.names[index]
     cpu = milli_to_cores(int(columns.requests[index, columns.schema.index(CPU)]))
     memory = bytes_to_mib(int(columns.requests[index, columns.schema.index(MEMORY)]))
@@ -455,8 +463,8 @@ def _pod_of_columns(columns: PodColumns, index: int, created_at: datetime) -> Po
         container_image=spec.images[-1] if spec.images else "",
         cpu_request=cpu,
         memory_request=memory,
-        cpu_limit=milli_to_cores(limits[CPU]) if CPU in limits else cpu,
-        memory_limit=bytes_to_mib(limits[MEMORY]) if MEMORY in limits else memory,
+        cpu_limit=milli_to_cores(limits.get(CPU, 0)),
+        memory_limit=bytes_to_mib(limits.get(MEMORY, 0)),
         created_at=created_at,
     )
 

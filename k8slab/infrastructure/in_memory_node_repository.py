@@ -42,7 +42,7 @@ class InMemoryNodeRepository:
         InputError
             If an amount is not a number.
         """
-        self._window.save_node(node, self._window.usage_changed(node))
+        self._window.save_node(self._window.with_failure_label(node), self._window.usage_changed(node))
 
     def get_node(self, node_id: str) -> Node | None:
         """Look up a node.

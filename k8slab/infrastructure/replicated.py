@@ -130,7 +130,7 @@ class ReplicatedNodes(InMemoryNodeRepository):
 
     def save_node(self, node: Node) -> None:
         """Save the node on all members."""
-        self._intents.decide("save_node", node, self._window.usage_changed(node))
+        self._intents.decide("save_node", self._window.with_failure_label(node), self._window.usage_changed(node))
 
     def update_node_resources(self, node_id: str, cpu_used: float, memory_used: float) -> None:
         """Set only the usage, on all members."""

@@ -33,13 +33,16 @@ class ReportedMetrics:
         The state that contains the pods.
     clock : TimePort
         The time source for report timestamps.
+    load_shares : callable, optional
+        Takes pod rows and the time. Returns the mCPU that replace each pod's reported usage, or -1.
     """
 
     window_ns = 15 * SECOND_NS
-    # The orchestrator sets this to `SharedLoads.shares`.
-    _load_shares: Callable[[Ints, int], Ints] | None = None
 
-    def __init__(self, state: StateReadPort, clock: TimePort) -> None:
+    def __init__(
+        self, state: StateReadPort, clock: TimePort, load_shares: Callable[[Ints, int], Ints] | None = None
+    ) -> None:
+        self._load_shares = load_shares
         self._state = state
         self._clock = clock
         self._lock = threading.Lock()

@@ -41,8 +41,8 @@ def run_scenario(trio):
     return acknowledged
 
 
-def check_members(trio, acknowledged):
-    trio.run(10)
+def check_members(trio, acknowledged, wait_s=10):
+    trio.run(wait_s)
     leader = trio.leader()
     pods, nodes = entities(leader)
     names = [one.pod_id for one in pods]
@@ -89,7 +89,7 @@ def check_leader_killed_at(point):
     victim = trio.leader().consensus.member_id
     trio.network.victim, trio.network.left = victim, point
     acknowledged = run_scenario(trio)
-    check_members(trio, acknowledged)
+    check_members(trio, acknowledged, wait_s=30)  # The new leader gives node-2 a full timeout.
     assert victim not in trio.members, "the leader was not killed"
     # The member restarts from its store and catches up.
     trio.network.victim = ""
@@ -117,7 +117,7 @@ def test_message_loss_loses_and_duplicates_no_pod(seed):
     trio = Trio(LocalNetwork(loss=0.15, seed=seed))
     acknowledged = run_scenario(trio)
     trio.network._loss = 0.0
-    check_members(trio, acknowledged)
+    check_members(trio, acknowledged, wait_s=45)  # Each failed commit has restarted the timeout of node-2.
 
 
 def test_partitioned_leader_commits_nothing_and_catches_up():

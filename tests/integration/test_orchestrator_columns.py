@@ -82,6 +82,8 @@ def observations(service, seed, rounds):
         service.clock.advance(rng.choice([5, 12.0000004]))
         service.step()
         nodes = [replace(node, pods=sorted(node.pods)) for node in service.nodes.list_nodes()]
+        for node in nodes:
+            node.labels.pop("k8slab.io/heartbeats", None)  # Only a user's repository needs this label.
         seen.append((results, service.get_cluster_stats(), service.pods.list_pods(), nodes))
     return seen, service.get_healing_events(1000)
 

@@ -3,25 +3,22 @@
 import pandas as pd
 import pytest
 
-from k8slab import AutoScalingConfig, Cluster, NodeState, Workload
+from k8slab import AutoScalingConfig, Cluster, KubernetesOrchestrator, NodeState, Workload
 from k8slab.domain.raft import Envelope, Message
 from k8slab.domain.raft.errors import ForeignMessage, IncompatibleLog, NotLeader
 from k8slab.errors import InputError, InputWarning
-from k8slab.infrastructure import FaultModel, ReportedHealth, SqlStorage, VirtualClock
+from k8slab.infrastructure import FaultModel, ReportedHealth, VirtualClock
 from k8slab.simulation import DisruptionBudget, HorizontalAutoscaler, Load, ThresholdAutoscaler
-from tests.support.orchestrator.clusters import InMemory, OnRaft, OnSql, deployment, node
+from tests.support.orchestrator.clusters import MODES, InMemory, OnRaft, deployment, node, opened
 from tests.support.orchestrator.orchestrators import Trio, pod
 
 GPU = "nvidia.com/gpu"
 
 
-@pytest.fixture(params=["memory", *(pytest.param(mode, marks=pytest.mark.long) for mode in ("sql", "raft"))])
+@pytest.fixture(params=MODES)
 def lab(request, tmp_path):
-    if request.param == "sql":
-        with SqlStorage(f"sqlite:///{tmp_path}/lab.db") as storage:
-            yield OnSql(storage, resources=[GPU])
-    else:
-        yield (InMemory if request.param == "memory" else OnRaft)(resources=[GPU])
+    with opened(request.param, tmp_path, resources=[GPU]) as cluster:
+        yield cluster
 
 
 def replicas(lab):
@@ -34,7 +31,7 @@ def state(lab, name="node-1"):
 
 def test_added_replicas_belong_to_the_deployment(lab):
     lab.leader.add_node(node("gpus", {GPU: 8}))
-    lab.leader.apply([deployment("web", limits={GPU: 1}), deployment("web-db")])
+    lab.leader.apply([deployment("web", limits={GPU: 1, "cpu": "250m"}), deployment("web-db")])
     lab.leader.schedule_pod(pod("web-old"))
     for name in ("web", "web-d"):
         lab.leader.configure_autoscaling(AutoScalingConfig(name, name, "default", 2, 3, scale_up_cooldown=5))
@@ -50,6 +47,14 @@ def test_added_replicas_belong_to_the_deployment(lab):
     lab.leader.delete("web")
     lab.run(35)
     assert replicas(lab) == {"web-db": 1, "bare": 1}
+
+
+def test_default_node_without_automatic_heartbeats_fails_after_a_restart(lab):
+    lab.leader.remove_node("node-1")
+    lab.leader.add_node(node("node-1"), heartbeats=False)
+    lab.fail_over()
+    lab.run(40)
+    assert state(lab) is NodeState.CORDONED
 
 
 def test_manifest_may_have_zero_replicas_but_no_fewer():
@@ -98,6 +103,30 @@ def test_load_repeats_and_ends_with_its_deployment():
     service.run(25)
     service.delete("web")
     assert service.frames.loads["cpu_milli"].tolist() == [3000, 2000, 1000, 2000, 3000, 2000, 0]
+
+
+def test_subclass_of_load_is_sampled():
+    class Ramp(Load):
+        def at(self, at_ns):
+            return 1000 + at_ns // 10**10 * 1000
+
+    service = InMemory().leader
+    service.deploy("web", pod("web"))
+    with pytest.warns(InputWarning, match="repeats the first period"):
+        service.set_load("web", Ramp(1, period=30))
+    service.run(35)
+    assert service.frames.loads["cpu_milli"].tolist() == [1000, 2000, 3000, 1000]
+
+
+def test_subclass_may_assign_every_name_but_that_of_the_first_property():
+    class Recorder(KubernetesOrchestrator):
+        pass
+
+    for name in {name for name in dir(Recorder) if not name.startswith("_")} - {"leads"}:
+        service = Recorder(clock=VirtualClock())
+        setattr(service, name, ["own"])
+        assert getattr(service, name) == ["own"]
+        assert "3 nodes" in repr(service)
 
 
 def test_settings_that_cannot_apply_are_reported():
@@ -210,8 +239,8 @@ def test_commands_of_earlier_logs_keep_their_effect_and_revived_pods_end():
     lab.run(5)
     lab.leader.evict("web-0")
     lab.leader._coordinator.commands.decide("evacuate_node", lab.leader.get_node_status("node-1"))
+    assert lab.leader.get_pod_status("web-0").phase.name == "PENDING"
     lab.run(35)
-    assert replicas(lab) == {"web": 4}
     lab.fail_over()
     lab.run(5)
     assert (replicas(lab), state(lab)) == ({"web": 3}, NodeState.CORDONED)

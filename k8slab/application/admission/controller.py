@@ -41,6 +41,7 @@ from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort, IntentPort
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.state_codes import FAILED, SUCCEEDED
 from k8slab.errors import UnknownName
 
 Limits = tuple[tuple[str, int], ...]
@@ -92,6 +93,7 @@ class AdmissionController:
     released         : called when quota has been freed
     limits_of        : existing pod row -> its limits; by default they are read from the pod's spec
     grace_ns         : termination grace period of the pods that have none of their own
+    restarts_failed  : whether failed pods run again, and so stay charged
 
     Limits are (resource, amount) pairs, as in `PodSpec`. A pod is modeled as one container with the requests of its
     row, where 0 means unspecified. Admission precedes creation, so a rejected pod never exists.
@@ -100,6 +102,7 @@ class AdmissionController:
     name = "admission"
     # After pods finish, and before pods arrive or workloads create them.
     rank: int = Rank.PODS + 5
+    _restarts_failed = False
 
     def __init__(
         self,
@@ -110,7 +113,10 @@ class AdmissionController:
         released: Callable[[], None] | None = None,
         limits_of: Callable[[int], Limits] | None = None,
         grace_ns: int = GRACE_NS,
+        *,
+        restarts_failed: bool = False,
     ) -> None:
+        self._restarts_failed = restarts_failed
         self._state = state
         self._sink = sink
         # By row, the pods that `screen` has rejected because a quota had no room.
@@ -145,9 +151,12 @@ class AdmissionController:
     # -- Admission requests ------------------------------------------------------------
 
     def check_create(
-        self, namespace: str, request: Ints, priority: int, count: int, limits: Limits = ()
+        self, namespace: str, request: Ints, priority: int, count: int, limits: Limits = (), rerun_row: int = -1
     ) -> AdmissionResult:
-        """Check how many of `count` identical pods are admitted. Call `charge_pods` right after creating them."""
+        """Check how many of `count` identical pods are admitted. Call `charge_pods` right after creating them.
+
+        rerun_row : a finished pod that the new pod replaces
+        """
         if namespace not in self._rules:
             return AdmissionResult(count, request)
         self._catch_up()
@@ -155,6 +164,9 @@ class AdmissionController:
         if violation:
             return AdmissionResult(0, request, violation)
         quotas = self._quotas[namespace]
+        if rerun_row in self._charged and self._charged[rerun_row][0] == namespace:
+            _, old = self._charged[rerun_row]
+            quotas = tuple(with_pods(quota, [PodCharge(old, pod_usage(old, NEVER), -1)]) for quota in quotas)
         for number in range(count):
             result = admit(AdmissionRequest("Create", pod), quotas, ())
             if not result.admitted:
@@ -173,7 +185,7 @@ class AdmissionController:
         Limit ranges apply only to new pods. Quotas are checked against the increase.
         """
         self._catch_up()
-        if pod_row >= 0 and self._state.pod_phase[pod_row] in _ENDED:
+        if pod_row >= 0 and self._has_ended(self._state.pod_phase[pod_row]):
             return AdmissionResult(1, request)  # finished pods are not charged
         charge = self._charged.get(pod_row)
         # A pod that is not charged to this namespace counts as a new pod.
@@ -230,7 +242,7 @@ class AdmissionController:
                 continue
             limits = self._limits_of(new[0]) if has_own_limits else (pods.specs[first] or PLAIN).limits
             pod, _ = self._pod(namespace, pods.requests[first], int(pods.priority[first]), limits)
-            if phases[first] in _ENDED:
+            if self._has_ended(phases[first]):
                 for row in new:
                     self._hold(row, namespace, replace(pod, phase=_ENDED[phases[first]]))
             else:
@@ -245,21 +257,28 @@ class AdmissionController:
 
     def recharge_pod(self, pod_row: int) -> None:
         """Replace a pod's charge after an admitted update."""
+        self._catch_up()
         charge = self._charged.pop(pod_row, None)
         rows = np.array([pod_row], dtype=np.int64)
         if charge is None:
             self.charge_pods(rows)
             return
         namespace, old_pod = charge
+        before = self._quotas[namespace]
         self._charge(namespace, old_pod, release=True)
         pods = self._state.pod_columns(rows)
         limits = self._limits_of(pod_row)
-        # A pod that has moved to another namespace is charged there as a new pod.
-        if pods.namespaces[0] != namespace:
+        # A pod that has moved to another namespace, or that had finished, is charged as a new pod.
+        if pods.namespaces[0] != namespace or old_pod.phase:
             self._terminating.pop(pod_row, None)
             self.charge_pods(rows)
-            return
-        self._hold(pod_row, namespace, self._resized(old_pod, pods.requests[0], int(pods.priority[0]), limits))
+        else:
+            self._hold(pod_row, namespace, self._resized(old_pod, pods.requests[0], int(pods.priority[0]), limits))
+        for old, new in zip(before, self._quotas[namespace], strict=True):
+            self._quota_freed |= any(new.used[name] < amount for name, amount in old.used.items())
+
+    def _has_ended(self, phase: int) -> bool:
+        return phase == SUCCEEDED or (phase == FAILED and not self._restarts_failed)
 
     def adopt(self) -> None:
         """Recompute all charges from the existing pods, at startup or when taking over from another member."""
@@ -378,6 +397,11 @@ class AdmissionController:
             self._terminating.pop(row, None)
             if change.value:
                 self._begin_termination(row, change.time_ns)
+            elif row in self._charged:
+                # The pod runs again, so it counts in full even if `_release_expired` has released it.
+                namespace, pod = self._charged[row]
+                self._charge(namespace, pod, release=True)
+                self._hold(row, namespace, replace(pod, deleted_ns=None))
 
     def _begin_termination(self, row: int, at_ns: int) -> None:
         if row in self._charged:

@@ -13,6 +13,7 @@ from k8slab.domain.entity_columns import check_pod, request_of, spec_of
 from k8slab.domain.models import Pod, PodPhase
 from k8slab.domain.ports import ClockPort, ClusterStatePort, PodRepositoryPort
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import AdmissionRefused
 from k8slab.units import bytes_to_mib, milli_to_cores
 
@@ -23,9 +24,9 @@ class AdmittingPodRepository:
     pods  : the wrapped repository, which stores pods in `state`
     clock : timestamps rejection events
 
-    Admission runs when a pod is first saved, and when its requests, limits, priority or namespace change. If a quota
-    or limit range rejects the pod, `save_pod` raises AdmissionRefused and stores nothing. Limit range defaults replace
-    requests of 0.
+    Admission runs when a pod is first saved, when it runs again after it has succeeded, and when its requests, limits,
+    priority or namespace change. If a quota or limit range rejects the pod, `save_pod` raises AdmissionRefused and
+    stores nothing. Limit range defaults replace requests of 0.
     """
 
     def __init__(self, pods: PodRepositoryPort, state: ClusterStatePort, clock: ClockPort) -> None:
@@ -53,7 +54,11 @@ class AdmittingPodRepository:
         """Return a pod's request for all resources, int64[R], with defaults. Raises AdmissionRefused."""
         assert self.admission is not None
         row = self.state.pod_row(pod.pod_id)
-        result = self.admission.check_update(row, pod.namespace, request, pod.priority, spec_of(pod).limits)
+        limits = self._limits(row, pod)
+        if self._is_rerun(row, pod.phase):
+            result = self.admission.check_create(pod.namespace, request, pod.priority, 1, limits, rerun_row=row)
+        else:
+            result = self.admission.check_update(row, pod.namespace, request, pod.priority, limits)
         if not result.admitted:
             message = f"pod {pod.pod_id!r} was rejected by namespace {pod.namespace!r}: {result.message}"
             self.admission.emit_rejection(result.message, self._clock.now(), subject=pod.pod_id)
@@ -90,11 +95,20 @@ class AdmittingPodRepository:
 
     def update_pod_phase(self, pod_id: str, phase: PodPhase) -> None:
         """Set only the pod's phase. Does nothing if the pod does not exist."""
-        self._pods.update_pod_phase(pod_id, phase)
+        with self.write_lock:
+            if self._is_rerun(self.state.pod_row(pod_id), phase) and (pod := self.get_pod(pod_id)) is not None:
+                self.save_pod(replace(pod, phase=phase))
+            else:
+                self._pods.update_pod_phase(pod_id, phase)
+
+    def _is_rerun(self, row: int, phase: PodPhase) -> bool:
+        return row >= 0 and self.state.pod_phase[row] == SUCCEEDED and phase is not PodPhase.SUCCEEDED
 
     def _is_unchanged(self, row: int, pod: Pod, request: Ints) -> bool:
         """Return whether the pod exists and no field relevant to admission has changed."""
-        if row < 0 or (self.state.pod_request[row] != request).any() or self.limits_of(row) != spec_of(pod).limits:
+        if row < 0 or self._is_rerun(row, pod.phase):
+            return False
+        if (self.state.pod_request[row] != request).any() or self.limits_of(row) != self._limits(row, pod):
             return False
         columns = self.state.pod_columns(np.array([row], dtype=np.int64))
         return (columns.namespaces[0] or "", int(columns.priority[0])) == (pod.namespace, pod.priority)
@@ -102,7 +116,17 @@ class AdmittingPodRepository:
     def limits_of(self, row: int) -> Limits:
         """Return the resource limits of an existing pod."""
         pod = self._pods.get_pod(self.state.pod_name(row))
-        return () if pod is None else spec_of(pod).limits
+        return () if pod is None else self._limits(row, pod)
+
+    def _limits(self, row: int, pod: Pod) -> Limits:
+        """Return a pod's limits. For a limit of 0, use that of its template, or the request of a bare pod."""
+        limits = spec_of(pod).limits
+        if all(amount for _, amount in limits):
+            return limits
+        defaults = request_of(pod)
+        if row >= 0 and self.state.pod_owner[row] >= 0:
+            defaults = dict(self.state.pod_columns(np.array([row], dtype=np.int64)).spec(0).limits)
+        return tuple((name, amount or defaults[name]) for name, amount in limits if amount or name in defaults)
 
     def _vector(self, pod: Pod) -> Ints:
         request, row = self.state.schema.vector(request_of(pod)), self.state.pod_row(pod.pod_id)

@@ -9,6 +9,7 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import GRACE_NS, Evictor
+from k8slab.application.runtime.calendar import Rank
 from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.domain.models import SelfHealingEvent
 from k8slab.domain.ports import ClusterStatePort, IntentPort
@@ -22,8 +23,15 @@ from k8slab.errors import UnknownName
 class NodeDrainer:
     """Drains nodes through the eviction API. The caller advances the drains by calling `proceed`.
 
+    As a controller, it completes the terminations that have ended early. The evictor leaves that to a command of its
+    own, because the evictor's commands in stored Raft logs must keep their effect.
+
     record : called with each healing event
     """
+
+    name = "early-terminations"
+    # Before the evictor can reach an outdated deadline.
+    rank: int = Rank.HEALING - 1
 
     def __init__(
         self,
@@ -34,6 +42,7 @@ class NodeDrainer:
         grace_ns: int = GRACE_NS,
     ) -> None:
         self._state = state
+        self._seen_version = -1
         self.rows = ControllerRows(state, record)
         self.budgets = DisruptionBudgets(state, budgets)
         self.evictor = Evictor(state, self.rows, budgets=self.budgets, grace_ns=grace_ns)
@@ -45,6 +54,7 @@ class NodeDrainer:
         for method in ("evict", "run_once"):
             setattr(self.evictor, method, partial(self._as_command, getattr(self.evictor, method)))
         replicate(self.evictor, "evictor", intents, *Evictor.EVENT_TYPES)
+        replicate(self, "drainer", intents, "complete_terminations")
         keep_in_snapshots(intents, *self.stored_parts())
         intents.keep("UnreachableNodes", self.evictor.unreachable, self.evictor.restore_unreachable)
 
@@ -73,9 +83,35 @@ class NodeDrainer:
     def proceed(self, now_ns: int) -> None:
         """Retry the rejected evictions that are due, and finish pods whose grace period has ended."""
         with self._state.lock:
+            self.run_once(now_ns)
             at_ns = self.evictor.next_ns(now_ns)
             if at_ns is not None and at_ns <= now_ns:
                 self.evictor.run_once(now_ns)
+
+    def next_ns(self, now_ns: int) -> int | None:
+        return None if self._state.version == self._seen_version else now_ns
+
+    def run_once(self, now_ns: int) -> None:
+        if self._exited_rows() or self._current_deadlines() != self.evictor.deadlines():
+            self.complete_terminations()
+        self._seen_version = self._state.version
+
+    def complete_terminations(self) -> None:
+        """End the terminations of pods that have left their nodes, and drop the deadlines of ended terminations."""
+        for row in self._exited_rows():
+            if self._state.pod_owner[row] >= 0:
+                self._state.remove_pods(row)
+            else:
+                self._state.set_leaving(row, 0)
+        self.evictor.restore_deadlines(self._current_deadlines())
+
+    def _exited_rows(self) -> list[int]:
+        rows = np.flatnonzero(is_terminating(self._state) & self._state.pod_alive)
+        return list(rows[self._state.pod_node[rows] < 0].tolist())
+
+    def _current_deadlines(self) -> dict[int, list[int]]:
+        is_current = is_terminating(self._state) & self._state.pod_alive
+        return {row: times[-1:] for row, times in self.evictor.deadlines().items() if is_current[row]}
 
     def in_progress(self, node_id: str) -> bool:
         """Return whether the node's drain is still in progress."""

@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.health.lazy_pods import LazyPods
+from k8slab.application.health.retained_reports import RetainedReports
 from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.application.runtime.ledger import lock_of, state_of
 from k8slab.domain.entity_columns import taints_of
@@ -17,7 +18,8 @@ from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns, to_ns
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase
 from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.ports.column_reads import ColumnReadsPort
-from k8slab.domain.silent_nodes import RETURNS_AS, is_silent
+from k8slab.domain.resources import PODS
+from k8slab.domain.silent_nodes import RETURNS_AS, is_silent, keep_failure_label
 from k8slab.domain.state_codes import CORDONED, FAILED, READY, RUNNING
 
 HEARTBEAT_TIMEOUT_NS: Final = 30 * SECOND_NS
@@ -56,12 +58,11 @@ class HealthMonitor:
         Source of the current time. Defaults to the system clock.
     detector : FailureDetector, optional
         Decides from a node's heartbeat times when it has failed. Defaults to a fixed timeout of 30 s.
+    columns : ColumnReadsPort, optional
+        Faster reads of the built-in repositories, which an orchestrator passes. They need the default detector.
+    labels_failures : bool, default False
+        Whether cordoned nodes can fail too, and failed nodes get a label with which they reopen, as in an orchestrator.
     """
-
-    # The orchestrator sets this for its built-in repositories and health sources, with the default detector.
-    _columns: ColumnReadsPort | None = None
-    # The orchestrator sets this, so that cordoned nodes can fail too, and failed nodes reopen; see `silent_nodes`.
-    _labels_failures = False
 
     def __init__(
         self,
@@ -73,9 +74,16 @@ class HealthMonitor:
         health: HealthSourcePort | None = None,
         clock: TimePort | None = None,
         detector: FailureDetector | None = None,
+        columns: ColumnReadsPort | None = None,
+        labels_failures: bool = False,
     ) -> None:
         self._pods = pod_repo
         self._nodes = node_repo
+        self._columns = columns
+        self._labels_failures = labels_failures
+        # Whether the last check of the nodes raised an error, and the labels of the nodes that it left as failed.
+        self._was_interrupted = False
+        self._failed_labels: dict[str, dict[str, str]] = {}
         self._lock = lock_of(node_repo)
         self._on_pod_failure = on_pod_failure
         self._on_node_failure = on_node_failure
@@ -123,6 +131,9 @@ class HealthMonitor:
         """Give every node a full timeout from now, because nothing listened for heartbeats before."""
         now = np.array([self._clock.now()], dtype=np.int64)
         self._earliest_deadline_ns = int(self._detector.deadlines(now)[-1])
+        self._failed_labels = {}
+        if isinstance(self._health, RetainedReports):
+            self._health.repeats_heartbeats = True
 
     def start_monitoring(self) -> None:
         """Run `check` every 10 s in a daemon thread.
@@ -184,25 +195,36 @@ class HealthMonitor:
 
     def _mark_unresponsive(self) -> list[Node]:
         with self._lock:
+            if self._was_interrupted:
+                self.restart_timeouts()
+            self._was_interrupted = True
             now = self._clock.now()
-            if self._columns is not None:
-                return self._mark_on_columns(self._columns, now)
-            nodes = self._nodes.list_nodes()
-            alive = set(self._health.heard_from(nodes, now))
-            unresponsive = []
-            for node in nodes:
-                if node.node_id in alive:
-                    node.last_heartbeat = from_ns(now)
-                    self._nodes.save_node(node)
-                self._record_heartbeat(node)
-                if self._update_state(node, node.node_id in alive or now <= self._deadline(node), now):
-                    unresponsive.append(node)
-            known = {node.node_id for node in nodes}
-            self._arrivals = {node_id: at for node_id, at in self._arrivals.items() if node_id in known}
-            return unresponsive
+            failed = self._mark_on_entities(now) if self._columns is None else self._mark_on_columns(self._columns, now)
+            self._was_interrupted = False
+            return failed
+
+    def _mark_on_entities(self, now_ns: int) -> list[Node]:
+        nodes = self._nodes.list_nodes()
+        alive = set(self._health.heard_from(nodes, now_ns))
+        unresponsive = []
+        for listed in nodes:
+            node = keep_failure_label(listed, self._failed_labels.get(listed.node_id, {}))
+            if node.node_id in alive:
+                node.last_heartbeat = from_ns(now_ns)
+            if node.node_id in alive or node is not listed:
+                self._nodes.save_node(node)
+            self._record_heartbeat(node)
+            if self._update_state(node, node.node_id in alive or now_ns <= self._deadline(node), now_ns):
+                unresponsive.append(node)
+            self._failed_labels.pop(node.node_id, None)
+            if RETURNS_AS in node.labels:
+                self._failed_labels[node.node_id] = dict(node.labels)
+        known = {node.node_id for node in nodes}
+        self._arrivals = {node_id: at for node_id, at in self._arrivals.items() if node_id in known}
+        return unresponsive
 
     def _mark_on_columns(self, columns: ColumnReadsPort, now_ns: int) -> list[Node]:
-        """Do the work of `_mark_unresponsive`, and build only the nodes that have failed or returned."""
+        """Do the work of `_mark_on_entities`, and build only the nodes that have failed or returned."""
         nodes = columns.nodes()
         alive = set(self._health.heard_from(nodes, now_ns))
         is_heard = np.fromiter(map(alive.__contains__, columns.node_ids()), np.bool_, len(nodes))
@@ -211,9 +233,8 @@ class HealthMonitor:
         is_alive = now_ns <= columns.heartbeats_ns() + HEARTBEAT_TIMEOUT_NS
         states = columns.state.node_state[rows]
         has_label = is_silent(columns.state.node_columns())[rows]
-        may_change = np.where(
-            has_label, is_alive | (states != CORDONED), ~is_alive & np.isin(states, (READY, CORDONED))
-        )
+        is_evacuated = (states == CORDONED) & (columns.state.requested[columns.state.schema.index(PODS), rows] == 0)
+        may_change = np.where(has_label, is_alive | ~is_evacuated, ~is_alive & np.isin(states, (READY, CORDONED)))
         unresponsive = []
         for index in np.flatnonzero(may_change).tolist():
             node = nodes[index]
@@ -227,7 +248,7 @@ class HealthMonitor:
         if is_alive and has_label:
             self._reopen(node)
         if has_label:
-            can_fail = node.state is not NodeState.CORDONED  # The healer sets that state when it evacuates the node.
+            can_fail = node.state is not NodeState.CORDONED or bool(node.pods)  # The healer has yet to evacuate it.
         else:
             can_fail = node.state is NodeState.READY or (self._labels_failures and node.state is NodeState.CORDONED)
         if is_alive or not can_fail or now_ns <= self._earliest_deadline_ns:

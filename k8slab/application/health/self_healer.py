@@ -48,6 +48,8 @@ class SelfHealer:
         Disruption budgets that drains respect.
     grace_ns : int, default 30 s
         Termination grace period of drained pods, in nanoseconds.
+    columns : ColumnReadsPort, optional
+        Faster reads of the built-in repositories, which an orchestrator passes.
 
     Attributes
     ----------
@@ -56,8 +58,6 @@ class SelfHealer:
     """
 
     observer: OrchestratorObserver | None = None
-    # The orchestrator sets this for its built-in repositories.
-    _columns: ColumnReadsPort | None = None
     is_draining = alias_of("drain_lasts")
 
     def __init__(
@@ -68,8 +68,11 @@ class SelfHealer:
         clock: TimePort | None = None,
         budgets: Iterable[Budget] = (),
         grace_ns: int = GRACE_NS,
+        columns: ColumnReadsPort | None = None,
     ) -> None:
         self._ledger = Ledger(pod_repo, node_repo)
+        self._columns = columns
+        self._intents: IntentPort | None = None
         self._clock = clock if clock is not None else UtcTime()
         state = state_of(node_repo)
         self.draining: NodeDrainer | None = None
@@ -87,7 +90,9 @@ class SelfHealer:
         commands : IntentPort
             The replicated command log.
         """
-        intents.register("healer.pod_failed", self.heal_failed_pod)
+        self._intents = intents
+        intents.register("healer.evacuate", self._cordon_and_evacuate)
+        intents.register("healer.pod_failed", self._heal)
         intents.register("healer.node_failed", self._evacuate)
         # The commands of log formats 1 to 4 must keep their effect, because later entries build on it.
         intents.register("heal_failed_pod", partial(self._heal, ends_terminating=False))
@@ -119,7 +124,12 @@ class SelfHealer:
         pod : Pod
             The failed pod. Updated in place.
         """
-        self._heal(pod)
+        if self._intents is None:
+            self._heal(pod)
+            return
+        with self._ledger.lock:
+            self._intents.decide("healer.pod_failed", replace(pod))
+            update(pod, self._ledger.pods.get_pod(pod.pod_id) or pod)
 
     def _heal(self, pod: Pod, *, ends_terminating: bool = True) -> None:
         with self._ledger.lock:
@@ -149,6 +159,12 @@ class SelfHealer:
         node : Node
             The node to evacuate. Updated in place.
         """
+        if self._intents is None:
+            self._cordon_and_evacuate(node)
+        else:
+            update(node, self._intents.decide("healer.evacuate", replace(node)))
+
+    def _cordon_and_evacuate(self, node: Node) -> Node:
         with self._ledger.lock:
             before = (self._ledger.nodes.get_node(node.node_id) or node).state
             self._evacuate(node)
@@ -157,6 +173,7 @@ class SelfHealer:
                     node.state = before
                 node.labels = {**node.labels, RETURNS_AS: NodeState.CORDONED.value}
                 self._ledger.nodes.save_node(replace(node))
+            return node
 
     def _evacuate(self, node: Node, *, ends_terminating: bool = True) -> None:
         """Close and empty a node. If it has missed heartbeats, the monitor reopens it when they return."""

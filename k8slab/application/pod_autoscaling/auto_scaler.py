@@ -5,32 +5,42 @@ The rule is in domain/pod_autoscaling/threshold.py.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 from itertools import count
 from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab._aliases import added_property, keyword_alias
+from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.application.runtime.ledger import Ledger, update
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
+from k8slab.domain.notices import warn_of_input
 from k8slab.domain.pod_autoscaling.threshold import (
+    CHANGES,
     Reading,
-    bounded,
+    as_bound,
+    desired_replicas,
+    last_step_ns,
     next_to_remove,
     replicas_of,
     scaling_row,
+    threshold_step,
     utilization_percent,
 )
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.ports.column_reads import ColumnReadsPort
 from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.replicas import keep_in_snapshots
+from k8slab.domain.replicas import keep_in_snapshots, replicate
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.state_codes import RUNNING
-from k8slab.errors import AdmissionRefused, InputError
+from k8slab.errors import AdmissionRefused, InputError, UnknownName
+from k8slab.limits import REPLICAS
+from k8slab.validation import check_integer, is_number
 
 if TYPE_CHECKING:
     from k8slab.application.runtime.live_cluster import LiveCluster
@@ -52,20 +62,37 @@ class AutoScaler:
         The nodes that the pods run on.
     clock : TimePort, optional
         The time source for cooldowns. The default is the system time.
+    columns : ColumnReadsPort, optional
+        Faster reads of the built-in repositories, which an orchestrator passes.
+    rows : ControllerRows, optional
+        An orchestrator's tables, which receive each step.
+    live : callable, optional
+        Returns the controllers of an orchestrator's Deployments, or None while it has none.
     """
 
     observer: OrchestratorObserver | None = None
-    # The orchestrator sets these: the columns of its built-in repositories, its Deployments, and a receiver of rows.
-    _live: LiveCluster | None = None
-    _columns: ColumnReadsPort | None = None
-    _store_row: Callable[..., object] | None = None
 
     def __init__(
-        self, pod_repo: PodRepositoryPort, node_repo: NodeRepositoryPort, *, clock: TimePort | None = None
+        self,
+        pod_repo: PodRepositoryPort,
+        node_repo: NodeRepositoryPort,
+        *,
+        clock: TimePort | None = None,
+        columns: ColumnReadsPort | None = None,
+        rows: ControllerRows | None = None,
+        live: Callable[[], LiveCluster | None] | None = None,
     ) -> None:
+        self._columns = columns
+        self._rows = rows
+        self._find_live = live
+        self._intents: IntentPort | None = None
         self._ledger = Ledger(pod_repo, node_repo)
         self._clock = clock if clock is not None else UtcTime()
         self._configs: dict[str, AutoScalingConfig] = {}
+
+    @property
+    def _live(self) -> LiveCluster | None:
+        return None if self._find_live is None else self._find_live()
 
     def configure_autoscaling(self, config: AutoScalingConfig) -> None:
         """Start autoscaling a deployment.
@@ -78,15 +105,54 @@ class AutoScaler:
         Raises
         ------
         InputError
-            If `min_replicas` is above `max_replicas`.
+            If a value is not a number, or if `min_replicas` is above `max_replicas`.
         """
+        where = f"autoscaling {config.config_id!r}"
+        for field in fields(config):
+            if field.type in ("int", "float") and not is_number(value := getattr(config, field.name)):
+                raise InputError(f"{where}: {field.name}={value!r}; expected a number")
+        config.min_replicas, config.max_replicas = as_bound(config.min_replicas), as_bound(config.max_replicas)
+        with self._ledger.lock:
+            if self._live is not None and self._owner(config) is not None:
+                REPLICAS.check(check_integer(config.min_replicas, f"{where}: min_replicas"), where)
+                if config.max_replicas != math.inf:
+                    check_integer(config.max_replicas, f"{where}: max_replicas", 0)
+                last_ns = self._live.threshold_steps.last_ns(config.deployment_name)
+                if config.last_scale_time is None and last_ns is not None:
+                    config.last_scale_time = from_ns(last_ns)
+            if self._intents is None:
+                self._store_config(config)
+            else:
+                self._intents.decide("configure_autoscaling", config)
+            self._remove_replaced(newest=[config])
+
+    def _store_config(self, config: AutoScalingConfig) -> None:
         if config.min_replicas > config.max_replicas:
             raise InputError(
                 f"autoscaling {config.config_id!r}: min_replicas={config.min_replicas} is above "
                 f"max_replicas={config.max_replicas}"
             )
+        self._configs[config.config_id] = config
+
+    def remove_autoscaling(self, config_id: str) -> None:
+        """Remove a configuration. Its pods stay.
+
+        Parameters
+        ----------
+        config_id : str
+            The ID of the configuration. An unknown ID raises UnknownName.
+        """
         with self._ledger.lock:
-            self._configs[config.config_id] = config
+            if self._configs.pop(config_id, None) is None:
+                raise UnknownName("AutoScalingConfig", config_id, self._configs)
+
+    def _remove_replaced(self, newest: Iterable[AutoScalingConfig] = ()) -> None:
+        """Keep only the last rule of each Deployment, because two would undo each other's steps."""
+        last = {self._owner(config): config.config_id for config in [*self._configs.values(), *newest]}
+        for old, config in list(self._configs.items()):
+            if (owner := self._owner(config)) is not None and (new := last[owner]) != old:
+                self.remove_autoscaling(old)
+                warn_of_input(f"AutoScalingConfig {new!r} replaces {old!r} for Deployment {config.deployment_name!r}.")
 
     @keyword_alias("commands", "intents")
     def join(self, intents: IntentPort) -> None:
@@ -99,7 +165,9 @@ class AutoScaler:
         """
         from k8slab.application.storage import parts
 
-        intents.register("configure_autoscaling", self.configure_autoscaling)
+        self._intents = intents
+        intents.register("configure_autoscaling", self._store_config)
+        replicate(self, "autoscaler", intents, "remove_autoscaling")
         keep_in_snapshots(intents, parts.threshold_autoscalers(self))
 
     @added_property
@@ -130,15 +198,17 @@ class AutoScaler:
     def check_autoscaling(self) -> None:
         """Apply the threshold rule to each deployment, scaling it by one pod, or into its bounds."""
         with self._ledger.lock:
+            self._remove_replaced()  # Rules can be older than their Deployment.
             for config in list(self._configs.values()):
                 owner = self._owner(config)
                 if owner is not None and self._live is not None and self._live.is_autoscaled(config.deployment_name):
                     continue  # Two autoscalers would undo each other's steps.
                 before = self._read(config)
-                if owner is not None and bounded(config, before.replicas) != before.replicas:
-                    self._set_replicas(config, owner, before, bounded(config, before.replicas))
+                times_ns = last_step_ns(config), self._clock.now()
+                if owner is None:
+                    self.scale_deployment(config, threshold_step(config, before, *times_ns))
                 else:
-                    self.scale_deployment(config, before.direction(config, self._clock.now()))
+                    self._set_replicas(config, owner, before, desired_replicas(config, before, *times_ns))
 
     def scale_deployment(self, config: AutoScalingConfig, direction: ScalingDirection) -> None:
         """Scale a deployment by one pod and restart both of its cooldowns.
@@ -156,7 +226,7 @@ class AutoScaler:
             return
         with self._ledger.lock:
             before = self._read(config)
-            desired = before.replicas + (1 if direction is ScalingDirection.UP else -1)
+            desired = before.replicas + CHANGES[direction]
             if (owner := self._owner(config)) is not None:
                 self._set_replicas(config, owner, before, desired)
                 return
@@ -182,7 +252,7 @@ class AutoScaler:
 
     def _set_replicas(self, config: AutoScalingConfig, owner: int, before: Reading, desired: int) -> None:
         assert self._live is not None
-        if desired >= 0:
+        if desired >= 0 and desired != before.replicas:
             self._live.workloads.scale(owner, desired)
             self._record(config, before, desired)
             self._live.workloads.run_once(self._clock.now())  # The caller expects the pod, as for bare pods.
@@ -191,25 +261,37 @@ class AutoScaler:
         if self.observer is not None:
             self.observer.scaled("threshold", desired - before.replicas)
         config.last_scale_time = from_ns(self._clock.now())
-        if self._store_row is not None:
-            self._store_row("scaling", time_ns=self._clock.now(), **scaling_row(config, before, desired))
+        row = {"time_ns": self._clock.now(), **scaling_row(config, before, desired)}
+        if self._live is not None and self._owner(config) is not None:
+            self._live.threshold_steps.record(row)
+        elif self._rows is not None:
+            self._rows.store("scaling", **row)
 
     def _read(self, config: AutoScalingConfig) -> Reading:
         if self._live is not None and (owner := self._owner(config)) is not None:
-            state = self._live.workloads.state
-            rows = np.flatnonzero(state.pod_alive & (state.pod_owner == owner) & ~is_terminating(state))
-            replicas = self._live.workloads.replicas(owner)
-            if self._columns is None:
-                pods = (self._ledger.pods.get_pod(state.pod_name(row)) for row in rows.tolist())
-                return Reading.of([pod for pod in pods if pod is not None])._replace(replicas=replicas)
-        elif self._columns is None:
+            return self._read_deployment(self._live, owner)
+        if self._columns is None:
             return Reading.of(self._replicas(config))
-        else:
-            rows = self._columns.replica_rows(config.namespace, config.deployment_name)
-            replicas = len(rows)
+        rows = self._columns.replica_rows(config.namespace, config.deployment_name)
         requests, limits = self._columns.pod_amounts(rows[self._columns.state.pod_phase[rows] == RUNNING])
-        cpu, memory = map(utilization_percent, requests.T.tolist(), limits.T.tolist())
-        return Reading(replicas, cpu, memory)
+        return Reading(len(rows), *map(utilization_percent, requests.T.tolist(), limits.T.tolist()))
+
+    def _read_deployment(self, live: LiveCluster, owner: int) -> Reading:
+        """Measure each resource over the running pods that have a limit for it."""
+        state = live.workloads.state
+        rows = np.flatnonzero(state.pod_alive & (state.pod_owner == owner) & ~is_terminating(state))
+        rows = rows[state.pod_phase[rows] == RUNNING]
+        if self._columns is None:
+            pods = filter(None, (self._ledger.pods.get_pod(state.pod_name(row)) for row in rows.tolist()))
+            amounts = [(pod.cpu_request, pod.memory_request, pod.cpu_limit, pod.memory_limit) for pod in pods]
+            requests, limits = np.hsplit(np.reshape(amounts, (-1, 4)), 2)
+        else:
+            requests, limits = self._columns.pod_amounts(rows)
+        # Releases up to 0.7.0 stored a pod's request in place of a limit that its template lacks.
+        declared = dict(live.workloads.spec(owner).spec.limits)
+        has_limit = (limits > 0) & ((limits != requests) | [CPU in declared, MEMORY in declared])
+        percents = map(utilization_percent, (requests * has_limit).T.tolist(), (limits * has_limit).T.tolist())
+        return Reading(live.workloads.replicas(owner), *percents)
 
     def _replicas(self, config: AutoScalingConfig) -> list[Pod]:
         """Return the bare pods that a configuration matches."""

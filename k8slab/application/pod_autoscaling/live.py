@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import math
 from bisect import bisect_right
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,10 +12,10 @@ import numpy as np
 from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdScaler
 from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.domain.arrays import Ints
+from k8slab.domain.instants import from_ns
 from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler, HpaConfig
-from k8slab.domain.pod_autoscaling.threshold import Reading, bounded, scaling_row
-from k8slab.domain.ports import ClusterStatePort, MetricsPort, ScalePort
+from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.ports.state import is_serving
 
 
@@ -31,37 +30,65 @@ class AutoscalerSettings:
     threshold: AutoScalingConfig | None = None
 
 
-class LiveThresholdScaler(ThresholdScaler):
-    """The threshold rule for one Deployment, which callers and earlier processes may have scaled too."""
+@dataclass(frozen=True)
+class ThresholdStep:
+    """When a threshold rule last scaled a Deployment."""
 
-    def __init__(
-        self,
-        state: ClusterStatePort,
-        scale: ScalePort,
-        metrics: MetricsPort,
-        rows: ControllerRows,
-        config: AutoScalingConfig,
-        **options: Any,
-    ) -> None:
-        super().__init__(state, scale, metrics, self, [config], **options)
+    at_ns: int
+
+
+class ThresholdSteps:
+    """The last step of any threshold rule for each Deployment, which starts its cooldowns. It is a `StoredPartPort`.
+
+    rules : returns the rules of `configure_autoscaling` for a Deployment. Their `last_scale_time` follows its steps
+    """
+
+    kind = "ThresholdStep"
+    value_type = ThresholdStep
+
+    def __init__(self, rows: ControllerRows, rules: Callable[[str], list[AutoScalingConfig]]) -> None:
         self._rows = rows
+        self._rules = rules
+        self._steps: Mapping[str, ThresholdStep] = {}
 
-    def run_once(self, now_ns: int) -> None:
-        (config,), (owner,) = self.configs, self._owners
-        replicas = self._scale.replicas(owner)
-        if (desired := bounded(config, replicas)) != replicas:
-            self._scale.scale(owner, desired)
-            self.emit("scaling", time_ns=now_ns, **scaling_row(config, Reading(replicas, math.nan, math.nan), desired))
-        # The rows are stored and replicated, so the cooldowns continue after a restart.
-        steps = (row for row in reversed(self._rows.table("scaling")) if row["workload"] == config.deployment_name)
-        self._last_ns[0] = next((row["time_ns"] for row in steps), self._last_ns[0])
-        super().run_once(now_ns)
+    def export(self) -> Mapping[str, ThresholdStep]:
+        return self._steps
+
+    def restore(self, values: Mapping[str, ThresholdStep]) -> None:
+        self._steps = values
+
+    def last_ns(self, name: str) -> int | None:
+        """Return the time of a Deployment's last step, or None."""
+        return self._steps[name].at_ns if name in self._steps else None
 
     def emit(self, table: str, **columns: Any) -> None:
-        """Store a scaling step, and report it as a step of the threshold rule."""
+        """Report a step to the observer, and record it."""
         if self._rows.observer is not None:
             self._rows.observer.scaled("threshold", columns["desired"] - columns["replicas"])
-        self._rows.store(table, **columns)
+        self.record(columns)
+
+    def record(self, row: Mapping[str, Any]) -> None:
+        """Store a row of the table "scaling", and start the cooldowns of its Deployment."""
+        self._rows.store("scaling", **row)
+        self._steps = {**self._steps, row["workload"]: ThresholdStep(row["time_ns"])}
+        for rule in self._rules(row["workload"]):
+            rule.last_scale_time = from_ns(row["time_ns"])
+
+    def forget(self, name: str) -> None:
+        """End the cooldowns under the name of a Deployment that is new, or is being deleted."""
+        self._steps = {key: step for key, step in self._steps.items() if key != name}
+        for rule in self._rules(name):
+            rule.last_scale_time = None
+
+
+class LiveThresholdScaler(ThresholdScaler):
+    """A `ThresholdScaler` whose sink is a `ThresholdSteps`, so that its cooldowns continue after a restart."""
+
+    _sink: ThresholdSteps
+
+    def run_once(self, now_ns: int) -> None:
+        self._last_ns = [self._sink.last_ns(config.deployment_name) for config in self.configs]
+        super().run_once(now_ns)
 
 
 @dataclass(frozen=True)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final
 
 import numpy as np
@@ -14,9 +14,9 @@ from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import AutoScalingConfig, ScalingDirection
+from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
-from k8slab.domain.pod_autoscaling.threshold import threshold_step
+from k8slab.domain.pod_autoscaling.threshold import Reading, desired_replicas, proposed_change, scaling_row
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort, ScalePort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
@@ -31,6 +31,7 @@ class ThresholdSync:
 
     spec, ready : int64[H]    desired and ready replicas
     cpu, memory : float64[H]  utilization in percent, NaN if unknown
+    changes     : int64[2, H] the change of the replicas that CPU and memory each propose
     """
 
     time_ns: int
@@ -38,10 +39,11 @@ class ThresholdSync:
     ready: Ints
     cpu: npt.NDArray[np.float64]
     memory: npt.NDArray[np.float64]
+    changes: Ints
 
 
 class ThresholdScaler:
-    """Scales by one replica at a time, based on the running pods' usage relative to their requests.
+    """Applies the threshold rule to the running pods' usage relative to their requests.
 
     The `deployment_name` of each config names a workload in `scale`. Its `last_scale_time` is not modified.
 
@@ -90,40 +92,23 @@ class ThresholdScaler:
         self._ticks.take(now_ns)
         spec = np.array([self._scale.replicas(owner) for owner in self._owners], dtype=np.int64)
         ready, utilization = self._utilization(now_ns)
+        changes = proposed_change(utilization, self._targets)
         if self._on_sync is not None:
-            self._on_sync(ThresholdSync(now_ns, spec, ready, utilization[0], utilization[1]))
-        # Evaluate the rule only where it might scale. All comparisons with NaN are false.
-        is_low = np.fmax(*(utilization - self._targets / 2)) < 0  # fmax leaves out a resource without a request
-        may_scale = (utilization > self._targets).any(axis=0) | is_low
-        for h in np.flatnonzero(may_scale).tolist():
-            self._step(h, float(utilization[0, h]), float(utilization[1, h]), int(spec[h]), now_ns)
+            self._on_sync(ThresholdSync(now_ns, spec, ready, utilization[0], utilization[1], changes))
+        # Evaluate the rule only where it might scale.
+        change = changes.max(axis=0, where=~np.isnan(utilization), initial=-1)
+        lowest, highest = self._bounds
+        for h in np.flatnonzero(np.clip(spec + change, lowest, highest) != spec).tolist():
+            before = Reading(int(spec[h]), *utilization[:, h].tolist())
+            desired = desired_replicas(self.configs[h], before, self._last_ns[h], now_ns)
+            if desired != before.replicas:
+                self._scale.scale(self._owners[h], desired)
+                self._last_ns[h] = now_ns
+                self._sink.emit("scaling", time_ns=now_ns, **scaling_row(self.configs[h], before, desired))
 
-    def _step(self, h: int, cpu: float, memory: float, replicas: int, now_ns: int) -> None:
-        config = self.configs[h]
-        # Only a resource without a request is NaN here. As 0, it neither adds nor keeps a replica.
-        known_cpu, known_memory = (0.0 if math.isnan(percent) else percent for percent in (cpu, memory))
-        direction = threshold_step(config, known_cpu, known_memory, replicas, self._last_ns[h], now_ns)
-        if direction is ScalingDirection.NONE:
-            return
-        desired = replicas + (1 if direction is ScalingDirection.UP else -1)
-        self._scale.scale(self._owners[h], desired)
-        self._last_ns[h] = now_ns
-        is_cpu_high = cpu > config.target_cpu_utilization
-        by_memory = math.isnan(cpu) or (not is_cpu_high and memory > config.target_memory_utilization)
-        self._sink.emit(
-            "scaling",
-            time_ns=now_ns,
-            autoscaler=config.config_id,
-            workload=config.deployment_name,
-            replicas=replicas,
-            desired=desired,
-            proposed=desired,
-            metric=MEMORY if by_memory else CPU,
-            utilization_percent=memory if by_memory else cpu,
-            able="SucceededRescale",
-            active="ValidMetricFound",
-            limited="DesiredWithinRange",
-        )
+    @cached_property
+    def _bounds(self) -> Ints:
+        return np.array([(config.min_replicas, config.max_replicas) for config in self.configs]).T
 
     def _utilization(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.float64]]:
         """Return the ready pods, int64[H], and running pods' CPU and memory utilization in percent, float64[2, H]."""

@@ -23,7 +23,13 @@ from k8slab.application.pod_autoscaling.horizontal_scaler import (
     HpaHistory,
     ScaledWorkload,
 )
-from k8slab.application.pod_autoscaling.live import AutoscalerSettings, LiveThresholdScaler, LoadSteps, SharedLoads
+from k8slab.application.pod_autoscaling.live import (
+    AutoscalerSettings,
+    LiveThresholdScaler,
+    LoadSteps,
+    SharedLoads,
+    ThresholdSteps,
+)
 from k8slab.application.raft.replicated_workloads import ReplicatedWorkloads
 from k8slab.application.runtime.control_loop import ControlLoop
 from k8slab.application.scheduling.live_preemption import LivePreemption
@@ -34,7 +40,7 @@ from k8slab.application.workloads.spec import Strategy, WorkloadSpec
 from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import request_of, spec_of, tolerations_of
 from k8slab.domain.health.probe_times import Probes
-from k8slab.domain.models import Pod
+from k8slab.domain.models import AutoScalingConfig, Pod
 from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.domain.ports import (
@@ -67,6 +73,7 @@ class LiveCluster:
     """Adds controllers to a control loop when they are first needed.
 
     draining : the evictor, disruption budgets and event sink. Drains started through it belong to this cluster too
+    rules    : returns the rules of `configure_autoscaling`
     intents  : the channel for replicated commands, or None without Raft peers
 
     Every operation takes the state's lock. See KubernetesOrchestrator for what each one does. With peers, controller
@@ -81,6 +88,7 @@ class LiveCluster:
         control: ControlLoop,
         clock: TimePort,
         draining: NodeDrainer,
+        rules: Callable[[], Iterable[AutoScalingConfig]],
         intents: IntentPort | None = None,
     ) -> None:
         self._state = state
@@ -106,10 +114,13 @@ class LiveCluster:
         self._autoscalers: dict[str, Autoscaler] = {}
         self._scalers: dict[str, HorizontalScaler] = {}
         self.loads = SharedLoads(state, self.workloads)
+        self._rules = rules
+        self.threshold_steps = ThresholdSteps(self.rows, self.rules_of)
         self._intents = intents
         if intents is not None:
             # From now on, calls of these methods go through the Raft log, so that every member applies them.
             replicate(self, "live", intents, "autoscale", "protect", "delete", "set_budget", "set_load")
+            replicate(self.threshold_steps, "threshold", intents, "record")
         control.add(self.workloads)
 
     def enable_default_spread(self) -> None:
@@ -146,6 +157,7 @@ class LiveCluster:
                 workloads.retry_rejected,
                 limits_of,
                 self.evictor.grace_ns,
+                restarts_failed=True,
             )
             admission.adopt()
             if self._intents is not None:
@@ -197,6 +209,7 @@ class LiveCluster:
             if self.workloads.find(name) is not None:
                 raise InputError(f"two workloads are named {name!r}; expected unique names. Use apply() to update one")
             self.workloads.add(replace(self.deployment_spec(name, template), replicas=replicas))
+            self.threshold_steps.forget(name)
 
     def check_apply(self, spec: WorkloadSpec, replicas: int | None) -> None:
         """Raise InputError if `apply` would."""
@@ -213,6 +226,7 @@ class LiveCluster:
             owner = self.workloads.find(spec.name)
             if owner is None:
                 workloads.add(replace(spec, replicas=1 if replicas is None else int(replicas)))
+                self.threshold_steps.forget(spec.name)
                 return "created"
             count = workloads.replicas(owner) if replicas is None else int(replicas)
             if count == workloads.replicas(owner) and workloads.has_template(owner, spec):
@@ -247,6 +261,7 @@ class LiveCluster:
             owner = self._deployment(name)
             self.autoscale(name, None)
             self.set_load(name, None)
+            self.threshold_steps.forget(name)
             self.replace_budgets(budget for budget in self.budgets.budgets if budget.workload != name)
             self.workloads.delete(owner, self._clock.now())
 
@@ -273,15 +288,19 @@ class LiveCluster:
             if hpa is None:
                 return
             settings = hpa if isinstance(hpa, AutoscalerSettings) else AutoscalerSettings(name, SYNC_PERIOD_NS, hpa)
-            ports = self._state, self.workloads, self._metrics, self.rows
+            ports = self._state, self.workloads, self._metrics
             timing: dict[str, Any] = {"period_ns": settings.period_ns, "start_ns": self._clock.now()}
             if settings.threshold is not None:
-                self._control.add(LiveThresholdScaler(*ports, settings.threshold, name=_SCALER + name, **timing))
+                self._control.add(
+                    LiveThresholdScaler(
+                        *ports, self.threshold_steps, [settings.threshold], name=_SCALER + name, **timing
+                    )
+                )
             elif settings.hpa is not None:
                 targets = [ScaledWorkload(settings.name, name, settings.hpa)]
                 # With few pods, the scalar engine is fast enough and needs no compilation.
                 self._scalers[name] = HorizontalScaler(
-                    *ports, targets, config=settings.flags, compiled=False, name=_SCALER + name, **timing
+                    *ports, self.rows, targets, config=settings.flags, compiled=False, name=_SCALER + name, **timing
                 )
                 self._control.add(self._scalers[name])
             self._autoscalers[name] = hpa
@@ -290,6 +309,11 @@ class LiveCluster:
         self._scalers.pop(name, None)
         if self._autoscalers.pop(name, None) is not None:
             self._control.remove(_SCALER + name)
+
+    def rules_of(self, name: str) -> list[AutoScalingConfig]:
+        """Return the rules of `configure_autoscaling` that name an existing Deployment, oldest first."""
+        namespace = self.workloads.spec(self._deployment(name)).namespace
+        return [rule for rule in self._rules() if (rule.deployment_name, rule.namespace) == (name, namespace)]
 
     def is_autoscaled(self, name: str) -> bool:
         """Return whether `autoscale` has given a Deployment an autoscaler."""
@@ -341,7 +365,7 @@ class LiveCluster:
             self._admission.adopt()
         elif self._admission is not None:
             self._admission.charge_pods(added)
-            for row in updated.tolist():
+            for row in np.setdiff1d(updated[self._state.pod_alive[updated]], added).tolist():
                 self._admission.recharge_pod(row)
         if self._preemption is not None:
             self._preemption.take_over()

@@ -67,6 +67,8 @@ class PodScheduler:
     numpy_decisions : int, default 4096
         The number of initial decisions that use NumPy. Later ones use a compiled scan if the policy supports it. If
         that is not cached yet, a thread compiles it while NumPy goes on. With 0, the first decision waits for it.
+    columns : ColumnReadsPort, optional
+        Faster reads of the built-in repositories, which an orchestrator passes.
 
     Attributes
     ----------
@@ -78,8 +80,6 @@ class PodScheduler:
     """
 
     observer: OrchestratorObserver | None = None
-    # The orchestrator sets this for its built-in repositories.
-    _columns: ColumnReadsPort | None = None
     _least_used: LeastUsedScan | None = None
 
     def __init__(
@@ -90,8 +90,10 @@ class PodScheduler:
         policy: PolicyLike = LEAST_USED,
         seed: int = 0,
         numpy_decisions: int = NUMPY_DECISIONS,
+        columns: ColumnReadsPort | None = None,
     ) -> None:
         self._ledger = Ledger(pod_repo, node_repo)
+        self._columns = columns
         self._policy = as_policy(policy)
         # The cluster state behind the repository, or None if it has none.
         self._state = state_of(node_repo)

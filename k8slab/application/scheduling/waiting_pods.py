@@ -14,6 +14,7 @@ from k8slab.domain.models import Pod, PodPhase
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.domain.ports.extended_state import journal_of
 from k8slab.policies import Policy, plugins
+from k8slab.policies.node_plugins.inputs import TIME, reads_lifetimes
 from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.snapshot import filter_classes
 
@@ -25,8 +26,8 @@ _BOUND: Final = EVENT_TYPES.index("BOUND")
 class WaitingPods:
     """Decides which pending pods are worth an attempt.
 
-    A per-node filter reads only the cluster, so any change of the cluster may help. Other custom filters can read
-    anything, such as a clock, so their pods are always tried.
+    If a per-node filter reads only the cluster, any change of the cluster may help. If it reads the clock, its pods are
+    always tried. So are those of other custom filters, which can read anything.
 
     failed : the IDs of the pods that need no attempt. The scheduler adds to it
     """
@@ -50,7 +51,7 @@ class WaitingPods:
             return
         state = self._state
         seen = self._entities() if state is None else (journal_of(state), state.objects)
-        if seen != self._seen or not all(isinstance(item, NodeFilter) for item in self._custom):
+        if seen != self._seen or any(map(_may_read_clock, self._custom)):
             self.failed.clear()
         self._seen = seen
         if state is not None:
@@ -79,3 +80,7 @@ class WaitingPods:
         rows = np.array([state.pod_row(pod.pod_id) for pod in pods])
         # A nominated pod may use the room that is reserved for it.
         return list(np.where(state.pod_nominated[rows] >= 0, -1 - rows, filter_classes(state.pod_columns(rows))))
+
+
+def _may_read_clock(custom: object) -> bool:
+    return not isinstance(custom, NodeFilter) or TIME in custom.source.node.names or reads_lifetimes(custom.source)

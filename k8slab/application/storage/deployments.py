@@ -16,6 +16,7 @@ from k8slab.application.workloads.restorable import DeploymentTable, RestorableW
 from k8slab.application.workloads.rollouts import Rollout
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.domain.entity_columns import extended_amounts, tracked_vector
+from k8slab.domain.notices import warn_of_input
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.ports.storage import StoredPartPort
@@ -23,13 +24,26 @@ from k8slab.domain.resources import ResourceSchema
 
 
 def autoscalers(live: LiveCluster) -> list[StoredPartPort]:
-    """Return the parts for the autoscalers, the loads, and last the histories of the HPAs, by Deployment."""
+    """Return the parts for the autoscalers, loads and cooldowns, and last the histories of the HPAs, by Deployment."""
     kinds = {"HorizontalPodAutoscaler": HorizontalPodAutoscaler, "AutoscalerSettings": AutoscalerSettings}
     settings = [
         Part(name, kind, partial(live.autoscalers, kind), partial(live.restore_autoscalers, kind))
         for name, kind in kinds.items()
     ]
-    return [*settings, live.loads, Part("HpaHistory", HpaHistory, live.hpa_histories, live.restore_hpa_histories)]
+    owned = [_without_orphans(live, part) for part in (*settings, live.loads, live.threshold_steps)]
+    return [*owned, Part("HpaHistory", HpaHistory, live.hpa_histories, live.restore_hpa_histories)]
+
+
+def _without_orphans(live: LiveCluster, part: StoredPartPort) -> Part:
+    """Return a part that skips objects without a Deployment, which the `delete` of an earlier release leaves."""
+
+    def restore(values: Mapping[str, Any]) -> None:
+        owned = {name: value for name, value in values.items() if live.workloads.find(name) is not None}
+        part.restore(owned)
+        for name in sorted(values.keys() - owned.keys()):
+            warn_of_input(f"Skipped the stored {part.kind} of {name!r}, because that Deployment does not exist.")
+
+    return Part(part.kind, part.value_type, part.export, restore)
 
 
 class Deployments:

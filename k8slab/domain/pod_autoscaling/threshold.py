@@ -1,14 +1,17 @@
-"""The threshold rule: add or remove one replica based on average utilization. Pure functions."""
+"""The threshold rule: add or remove one replica based on average utilization, within bounds. Pure functions."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from k8slab.domain.instants import SECOND_NS, to_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.validation import is_number
+
+CHANGES: Final = {ScalingDirection.UP: 1, ScalingDirection.DOWN: -1, ScalingDirection.NONE: 0}
 
 
 class Reading(NamedTuple):
@@ -26,10 +29,10 @@ class Reading(NamedTuple):
         memory = utilization_percent([pod.memory_request for pod in running], [pod.memory_limit for pod in running])
         return cls(len(replicas), cpu, memory)
 
-    def direction(self, config: AutoScalingConfig, now_ns: int) -> ScalingDirection:
-        """Apply the rule of `threshold_direction`."""
-        last_ns = None if config.last_scale_time is None else to_ns(config.last_scale_time)
-        return threshold_step(config, self.cpu, self.memory, self.replicas, last_ns, now_ns)
+
+def last_step_ns(config: AutoScalingConfig) -> int | None:
+    """Return the start of a rule's cooldowns, or None."""
+    return None if config.last_scale_time is None else to_ns(config.last_scale_time)
 
 
 def replicas_of(config: AutoScalingConfig, pods: Iterable[Pod]) -> list[Pod]:
@@ -64,12 +67,28 @@ def threshold_direction(config: AutoScalingConfig, replicas: Sequence[Pod], now_
     max_replicas. The direction's cooldown must have passed since the last step in either direction. There is no step if
     no pod is running.
     """
-    return Reading.of(replicas).direction(config, now_ns)
+    return threshold_step(config, Reading.of(replicas), last_step_ns(config), now_ns)
 
 
-def threshold_step(
-    config: AutoScalingConfig, cpu: float, memory: float, replicas: int, last_ns: int | None, now_ns: int
-) -> ScalingDirection:
+def proposed_change(percent: Any, target: Any) -> Any:
+    """Return 1 for a utilization above its target, -1 below half of it, and else 0. Takes numbers or arrays."""
+    return 1 * (percent > target) - 1 * (percent < target / 2)
+
+
+def desired_replicas(config: AutoScalingConfig, reading: Reading, last_ns: int | None, now_ns: int) -> int:
+    """Return the replicas of a Deployment: the nearest bound at once, or else the result of `threshold_step`.
+
+    Unlike for bare pods, a resource whose utilization is unknown is left out.
+    """
+    replicas, cpu, memory = reading
+    nearest = bounded(config, replicas)
+    if nearest != replicas or (math.isnan(cpu) and math.isnan(memory)):
+        return nearest
+    known = Reading(replicas, *(0.0 if math.isnan(percent) else percent for percent in (cpu, memory)))
+    return bounded(config, replicas + CHANGES[threshold_step(config, known, last_ns, now_ns)])
+
+
+def threshold_step(config: AutoScalingConfig, reading: Reading, last_ns: int | None, now_ns: int) -> ScalingDirection:
     """Apply the threshold rule to utilizations in percent (NaN if unknown).
 
     `last_ns` is the time of the last scaling step, or None if there has been none.
@@ -78,10 +97,14 @@ def threshold_step(
     def cooldown_passed(cooldown_s: float) -> bool:
         return last_ns is None or now_ns - last_ns >= cooldown_s * SECOND_NS
 
-    if cpu > config.target_cpu_utilization or memory > config.target_memory_utilization:
+    replicas, cpu, memory = reading
+    change = max(
+        proposed_change(cpu, config.target_cpu_utilization), proposed_change(memory, config.target_memory_utilization)
+    )
+    if change > 0:
         allowed = replicas < config.max_replicas and cooldown_passed(config.scale_up_cooldown)
         return ScalingDirection.UP if allowed else ScalingDirection.NONE
-    if cpu < config.target_cpu_utilization / 2 and memory < config.target_memory_utilization / 2:
+    if change < 0:
         allowed = replicas > config.min_replicas and cooldown_passed(config.scale_down_cooldown)
         return ScalingDirection.DOWN if allowed else ScalingDirection.NONE
     return ScalingDirection.NONE
@@ -98,14 +121,21 @@ def next_to_remove(replicas: Sequence[Pod]) -> Pod | None:
     return replicas[max(ranked)[2]] if ranked else None
 
 
+def as_bound(value: Any) -> Any:
+    """Return a whole number of any type as an int, such as 3.0 from JSON or pandas, and anything else as it is."""
+    return int(value) if is_number(value) and float(value).is_integer() else value
+
+
 def bounded(config: AutoScalingConfig, replicas: int) -> int:
     """Return the nearest replica count within the bounds."""
-    return min(max(replicas, config.min_replicas), config.max_replicas)
+    return math.floor(min(math.ceil(max(replicas, config.min_replicas)), config.max_replicas))
 
 
 def scaling_row(config: AutoScalingConfig, before: Reading, desired: int) -> dict[str, Any]:
-    """Return a scaling step with the columns and values that a simulation's `ThresholdScaler` gives it."""
-    by_memory = not before.cpu > config.target_cpu_utilization and before.memory > config.target_memory_utilization
+    """Return a step as a row of the table "scaling", without its time."""
+    is_cpu_high = before.cpu > config.target_cpu_utilization
+    has_only_memory = math.isnan(before.cpu) and not math.isnan(before.memory)
+    by_memory = has_only_memory or (not is_cpu_high and before.memory > config.target_memory_utilization)
     limited = "DesiredWithinRange"
     if desired == bounded(config, before.replicas):
         limited = "TooFewReplicas" if desired > before.replicas else "TooManyReplicas"

@@ -47,7 +47,7 @@ STORED_TYPES: Final = {
     "application.disruption.evictor": "Cordon",
     "application.health.node_lifecycle": "LifecycleMemory",
     "application.pod_autoscaling.horizontal_scaler": "HpaHistory",
-    "application.pod_autoscaling.live": "AutoscalerSettings LoadSteps",
+    "application.pod_autoscaling.live": "AutoscalerSettings LoadSteps ThresholdStep",
     "application.storage.values": "AdmittedEvictions Deployment Drain FailingProbes Healing KubeletReadiness "
     "Marker NodeTransition RestartBackoff RolloutProgress TableRow Template Termination",
     "application.workloads.rollouts": "Rollout",

@@ -229,6 +229,10 @@ class SqlCache:
             deleted = dict.fromkeys(sorted(self._versions[kind].keys() - values.keys()))
             writes += self._writes(kind, deleted | saved)
         if writes:
+            # Delete the objects that a part skipped at loading, so that they never apply to a new owner of their name.
+            for kind, kept in self._stored.items():
+                if len(kept) < len(self._versions[kind]) and kind not in parts:
+                    writes += self._writes(kind, dict.fromkeys(sorted(self._versions[kind].keys() - kept.keys())))
             self._write(writes)
         self._stored.update(parts)
         self._entities.mark_clean()

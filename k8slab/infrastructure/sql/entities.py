@@ -257,7 +257,10 @@ class StoredEntities(EntityView):
             self._unstrand(row)
             self._bodies[row] = body
             self._records.invalidate_pod(row)
-            self._update_pod(row, _entity(name, body), {CPU: stored.cpu_milli, MEMORY: stored.memory_bytes})
+            old, new = self._records.pods.get(row), _entity(name, body)
+            self._update_pod(row, new, {CPU: stored.cpu_milli, MEMORY: stored.memory_bytes})
+            if old is not None and (old.cpu_limit, old.memory_limit) != (new.cpu_limit, new.memory_limit):
+                self.state.update_pod(row, priority=new.priority)  # Limits have no column, but quotas need the event.
         return row
 
     def _add_pods(self, names: Sequence[str], pods: Sequence[PodSummary]) -> Ints:

@@ -31,7 +31,7 @@ from k8slab.domain.object_store import (
 )
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError
-from k8slab.infrastructure.sql.schema import CLUSTER, OBJECTS
+from k8slab.infrastructure.sql.schema import CLUSTER, HAS_CURRENT_FORMAT, OBJECTS, stored_format
 from k8slab.infrastructure.sql.session import Session
 
 # The rows of deleted objects are kept for at least this many revisions. A reader that is further behind lists again.
@@ -56,7 +56,7 @@ KIND, NAMESPACE, NAME, VERSION, CREATED, BODY = range(6)
 _COLUMNS: Final = ("kind", "namespace", "name", "version", "body")
 _PARAMETERS: Final = tuple(f"new_{name}" for name in _COLUMNS)
 _HEAD: Final = sa.select(CLUSTER.c.revision, CLUSTER.c.pruned, CLUSTER.c.term)
-_LOCKED_HEAD: Final = _HEAD.with_for_update()
+_LOCKED_HEAD: Final = _HEAD.add_columns(HAS_CURRENT_FORMAT).with_for_update()
 _ALL: Final = sa.select(OBJECTS)
 _SINCE: Final = _ALL.where(OBJECTS.c.version > sa.bindparam("since"))
 _OF_KIND: Final = _SINCE.where(OBJECTS.c.kind == sa.bindparam("kind"))
@@ -67,7 +67,9 @@ _BY_NAME: Final = _ALL.where(
 )
 _ADVANCE: Final = (
     sa.update(CLUSTER)
-    .where(CLUSTER.c.revision == sa.bindparam("seen"), CLUSTER.c.term <= sa.bindparam("highest_term"))
+    .where(
+        CLUSTER.c.revision == sa.bindparam("seen"), CLUSTER.c.term <= sa.bindparam("highest_term"), HAS_CURRENT_FORMAT
+    )
     .values(revision=sa.bindparam("last"))
 )
 _FENCE: Final = sa.update(CLUSTER).where(CLUSTER.c.term < sa.bindparam("new")).values(term=sa.bindparam("new"))
@@ -173,7 +175,10 @@ class SqlObjectStore:
 
         def begin() -> Head:
             self._session.begin()
-            return Head(*self._session.execute(_LOCKED_HEAD)[0])
+            *head, has_current_format = self._session.execute(_LOCKED_HEAD)[0]
+            if not has_current_format:
+                stored_format(self._session)  # raises before the objects of a later release are loaded
+            return Head(*head)
 
         with self._mutex:
             return self._session.repeatable(begin)
@@ -248,6 +253,7 @@ class SqlObjectStore:
         return True
 
     def _rejection(self, seen: Head) -> Exception:
+        stored_format(self._session)  # raises if a later release has upgraded the database
         term = self.head().term
         if term > seen.term:
             return NotLeader(f"{self.url} rejected a write of term {seen.term}: it has a leader of term {term}")

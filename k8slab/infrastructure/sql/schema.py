@@ -8,7 +8,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from k8slab.domain.object_store import StoreError
+from k8slab.domain.object_store import NewerSchema
 from k8slab.infrastructure.sql.session import Session
 
 # The latest revision in migrations/versions. With this constant, opening a current database does not import Alembic.
@@ -41,25 +41,27 @@ OBJECTS: Final = sa.Table(
     sa.Index("k8slab_objects_by_version", "version"),
 )
 _STORED_FORMAT: Final = sa.select(sa.column("version_num", sa.Text)).select_from(sa.table(VERSION_TABLE))
+HAS_CURRENT_FORMAT: Final = _STORED_FORMAT.scalar_subquery() == sa.literal_column(f"'{FORMAT}'")
 
 
 def upgrade(session: Session) -> None:
-    """Create or upgrade the tables in one transaction. Raises StoreError if a later release wrote them."""
-    if _stored_format(session) == FORMAT:
+    """Create or upgrade the tables in one transaction. Raises NewerSchema if a later release wrote them."""
+    if stored_format(session) == FORMAT:
         return
     with session.transaction():
         if session.is_postgresql:
             session.execute(sa.select(sa.func.pg_advisory_xact_lock(_UPGRADE_LOCK_KEY)))
-        if _stored_format(session) != FORMAT:  # another process may have been faster
+        if stored_format(session) != FORMAT:  # another process may have been faster
             session.call(_run_migrations)
 
 
-def _stored_format(session: Session) -> int:
+def stored_format(session: Session) -> int:
+    """Return the format of the tables, or 0 if there are none. Raises NewerSchema."""
     if not session.call(lambda connection: sa.inspect(connection).has_table(VERSION_TABLE)):
         return 0
     found = ", ".join(revision for (revision,) in session.execute(_STORED_FORMAT)) or "0"
     if not found.isdecimal() or int(found) > FORMAT:
-        raise StoreError(
+        raise NewerSchema(
             f"{session.url}: the database has schema version {found}, which is newer than version {FORMAT} of this "
             "k8slab. Upgrade k8slab, or use another database"
         )

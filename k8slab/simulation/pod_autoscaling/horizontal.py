@@ -21,6 +21,7 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
     Tolerance,
     with_defaults,
 )
+from k8slab.domain.pod_autoscaling.threshold import as_bound
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
@@ -457,7 +458,8 @@ class ThresholdAutoscaler:
     """The threshold rule of the orchestration API, a baseline that is not an HPA.
 
     It adds one replica if either utilization is above its target, and removes one if both are below half of their
-    targets. A resource that the pods do not request is left out. Durations are strings such as "60s", or seconds.
+    targets. A resource that the pods do not request is left out. Replicas outside the bounds move to the nearest
+    bound at once. Durations are strings such as "60s", or seconds.
 
     Parameters
     ----------
@@ -500,6 +502,8 @@ class ThresholdAutoscaler:
         check_target_name(self)
         _set(self, "name", self.name or self.deployment)
         check_field_types(self, f"{self}")
+        for key in ("min_replicas", "max_replicas"):
+            _set(self, key, as_bound(getattr(self, key)))
         _check_replica_bounds(self)
         with _error_context(self):
             for key in ("scale_up_cooldown", "scale_down_cooldown"):

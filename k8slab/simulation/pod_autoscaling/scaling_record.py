@@ -72,8 +72,7 @@ class ScalingRecord:
         if sync.time_ns >= self._next_ns:
             # Each autoscaler has two metrics, so the values alternate between CPU and memory.
             observed = np.stack([sync.cpu, sync.memory], axis=1).ravel()
-            targets = np.array([metric.target for metric in self._flat])
-            proposals = sync.spec.repeat(2) + (observed > targets) - (observed < targets / 2)
+            proposals = (sync.spec + sync.changes).T.ravel()
             proposals[np.isnan(observed)] = -1
             self._add(
                 sync.time_ns, sync.spec, desired=sync.spec, ready=sync.ready, values=observed, proposals=proposals

@@ -12,6 +12,7 @@ from dataclasses import fields
 import numpy as np
 import pytest
 
+from k8slab import AutoScalingConfig
 from k8slab.application.storage.values import RolloutProgress
 from k8slab.application.workloads.rollouts import Rollout
 from k8slab.domain.raft.errors import IncompatibleLog
@@ -21,7 +22,7 @@ from k8slab.infrastructure.raft.sqlite_log_store import FORMAT_VERSION
 from k8slab.infrastructure.sql import documents
 from k8slab.state import ClusterState
 from tests.support.orchestrator.durable import Lab, calls
-from tests.support.orchestrator.orchestrators import Trio, plain, replicated_state
+from tests.support.orchestrator.orchestrators import Trio, plain, pod, replicated_state
 from tests.support.paths import ROOT
 from tests.support.raft.raft_logs import cause_failures, compact_and_take_snapshots, start_rollouts, trio_in
 
@@ -41,6 +42,9 @@ def busy(tmp_path_factory):
         cause_failures(trio)
         leader = trio.leader()
         start_rollouts(leader, "api")
+        leader.add_node(leader.get_node_status("node-3"), heartbeats=False)
+        leader.deploy("idle", pod("idle"))
+        leader.configure_autoscaling(AutoScalingConfig("idle", "idle", "default", 0, 0))
         leader.uncordon("node-1")
         leader.scale("web", 12)
         trio.run(0.5)

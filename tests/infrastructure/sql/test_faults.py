@@ -12,10 +12,11 @@ from contextlib import closing
 
 import pytest
 
-from k8slab import KubernetesOrchestrator
+from k8slab import KubernetesOrchestrator, Node, NodeState
 from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
-from k8slab.errors import InputError
-from k8slab.infrastructure import SqlStorage
+from k8slab.errors import InputError, InputWarning
+from k8slab.infrastructure import SqlStorage, VirtualClock
+from k8slab.simulation import HorizontalAutoscaler
 from tests.support.orchestrator.durable import Lab, pod, process_command, view
 from tests.support.paths import ROOT
 from tests.support.servers.databases import PASSWORD
@@ -68,6 +69,37 @@ def test_newer_schema_is_rejected(sqlite_url):
     execute(sqlite_url, "UPDATE k8slab_alembic_version SET version_num = '99'")
     with pytest.raises(StoreError, match=r"schema version 99, which is newer than version \d .* Upgrade k8slab"):
         SqlStorage(sqlite_url)
+
+
+@pytest.mark.parametrize("reads", [0, 20])  # After many reads, a placement is written without a lock.
+def test_running_process_does_not_write_to_a_newer_schema(url, request, reads):
+    upgrade = "UPDATE k8slab_alembic_version SET version_num = '99'"
+    with SqlStorage(url) as storage, Lab().open(storage) as service:
+        assert not any(service.get_pod_status("new") for _ in range(reads))
+        if url.startswith("sqlite"):
+            execute(url, upgrade)
+        else:
+            request.getfixturevalue("postgres").execute(upgrade, url)
+        for write in (lambda: service.schedule_pod(pod("new")), service.step, lambda: storage.pods.save_pod(pod("p"))):
+            with pytest.raises(StoreError, match="schema version 99, which is newer"):
+                write()
+        assert storage.pods.list_pods() == []
+
+
+def test_autoscaler_and_load_without_a_deployment_are_skipped_and_then_deleted(sqlite_url):
+    lab = Lab()
+    with SqlStorage(sqlite_url) as storage:
+        with lab.open(storage) as service:
+            service.deploy("web", pod("web"))
+            service.autoscale(HorizontalAutoscaler("web", 4, 8))
+            service.set_load("web", 1)
+        execute(sqlite_url, "UPDATE k8slab_objects SET name = 'api' WHERE kind IN ('AutoscalerSettings', 'Load')")
+        with pytest.warns(InputWarning, match="of 'api', because") as caught, lab.open(storage) as service:
+            service.deploy("api", pod("api"))
+        assert len(caught) == 2
+        with lab.open(storage) as service:
+            lab.run(service, 20)
+            assert service.rollout_status("api").ready == 1
 
 
 def test_read_only_file_serves_reads_and_rejects_writes(sqlite_url, tmp_path):
@@ -154,6 +186,35 @@ class TestPostgresql:
         SqlStorage(postgres_url).close()
         with SqlStorage(read_only) as storage, pytest.raises(AccessDenied, match="the database is read-only"):
             KubernetesOrchestrator(storage=storage)
+
+    @pytest.mark.parametrize("as_kubernetes", [False, True])
+    def test_nodes_outlast_a_database_that_is_read_only(self, postgres, postgres_url, as_kubernetes):
+        def set_read_only(value):
+            writable = f"{postgres_url}%20-cdefault_transaction_read_only%3Doff"
+            postgres.execute(f"ALTER ROLE lab SET default_transaction_read_only = {value}", writable)
+            others = "FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
+            postgres.execute(f"SELECT pg_terminate_backend(pid, 10000) {others}")
+
+        with KubernetesOrchestrator(storage=SqlStorage(postgres_url), clock=VirtualClock()) as service:
+            service.add_node(Node("worker", "worker", NodeState.READY, 64, 64000, 64, 64000), heartbeats=False)
+            service.schedule_pod(pod("db", 32))
+            if as_kubernetes:
+                service.heal_as_kubernetes()
+            service.run(10)
+            set_read_only("on")
+            try:
+                service.health.report_failure("db")
+                for _ in range(24):
+                    service.clock.advance(5)
+                    with pytest.raises(AccessDenied, match="read-only"):
+                        service.step()
+            finally:
+                set_read_only("off")
+            service.run(30)
+            assert service.get_node_status("worker").state is NodeState.READY
+            assert (service.get_pod_status("db").node_id, service.get_pod_status("db").restart_count) == ("worker", 1)
+            service.run(30)
+            assert service.get_node_status("worker").state is not NodeState.READY
 
     def test_orchestrator_continues_after_a_database_crash(self, postgres, postgres_url):
         lab = Lab()

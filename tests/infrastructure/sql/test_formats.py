@@ -17,7 +17,7 @@ from alembic.config import Config
 from alembic.migration import MigrationContext
 from alembic.script import ScriptDirectory
 
-from k8slab import AutoScalingConfig, NodeState, PodPhase
+from k8slab import AutoScalingConfig, NodeState, PodPhase, ScalingDirection
 from k8slab.infrastructure import SqlStorage
 from k8slab.infrastructure.sql import schema
 from k8slab.simulation import HorizontalAutoscaler, ThresholdAutoscaler
@@ -26,6 +26,8 @@ from tests.support.orchestrator.durable import PROBES, Lab, pod
 from tests.support.paths import ROOT
 
 FORMATS = ROOT / "tests/infrastructure/sql/formats"
+# Release 0.8.0 added kinds of objects to format 4, which 0.7.0 skips.
+FILES = sorted([*((number, f"format-{number}") for number in range(1, schema.FORMAT + 1)), (4, "format-4-0.8.0")])
 RECORDED_UNTIL_S = 90
 GPU = "nvidia.com/gpu"
 
@@ -62,6 +64,9 @@ def record(file):
         orchestrator.autoscale(HorizontalAutoscaler("train", 1, 1))
         orchestrator.autoscale(ThresholdAutoscaler("api", 2, 3))
         orchestrator.set_load("api", 10)
+        orchestrator.add_node(node("own") | {"spec": {"unschedulable": True}}, heartbeats=False)
+        orchestrator.deploy("idle", pod("idle"))
+        orchestrator.autoscaler.scale_deployment(AutoScalingConfig("idle", "idle", "default"), ScalingDirection.DOWN)
 
 
 def rows_of(file, table):
@@ -88,9 +93,9 @@ def install(file, url):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", range(1, schema.FORMAT + 1))
-def test_released_format_opens_and_continues(url, number):
-    install(FORMATS / f"format-{number}.db", url)
+@pytest.mark.parametrize(("number", "stem"), FILES)
+def test_released_format_opens_and_continues(url, number, stem):
+    install(FORMATS / f"{stem}.db", url)
     lab = Lab()
     lab.clock.advance(RECORDED_UNTIL_S)
     lab.health.silence("node-3")
@@ -117,7 +122,7 @@ def test_released_format_opens_and_continues(url, number):
 
 
 def test_latest_file_has_every_kind_of_object(sqlite_url):
-    kinds = {row["kind"] for row in rows_of(FORMATS / f"format-{schema.FORMAT}.db", "k8slab_objects") if row["body"]}
+    kinds = {row["kind"] for row in rows_of(FORMATS / f"{FILES[-1][1]}.db", "k8slab_objects") if row["body"]}
     with SqlStorage(sqlite_url) as storage:
         parts = Lab().open(storage)._coordinator.parts
     assert {part.kind for part in parts if not part.kind.startswith("TableRow/")} - kinds == set()

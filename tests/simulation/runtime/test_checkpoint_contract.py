@@ -156,7 +156,7 @@ SIMULATIONS = [health, listed_faults, memory_limits, pod_autoscalers, cluster_au
 NEVER_RECORDED = {
     # The port, and controllers that run only in an orchestrator.
     *("ControllerPort", "LiveNodeProvider", "PeriodicController", "PodFailurePoller", "QueuedScheduler"),
-    *("LiveThresholdScaler", "RestorableWorkloads", "_IsolatedController"),
+    *("LiveThresholdScaler", "NodeDrainer", "RestorableWorkloads", "_IsolatedController"),
     # The runs of `ClusterWhatIf`, which alone takes checkpoints, have none of these features.
     *("CommitDelayedController", "ControllerRunner", "Dependencies", "KueueController", "PriceUpdates"),
     *("GroupReplacements", "SpotInterrupter"),

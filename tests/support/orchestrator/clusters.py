@@ -1,9 +1,15 @@
 """One interface to a cluster in memory, on a database and on Raft, and manifests to apply to it."""
 
+from contextlib import contextmanager
+
+import pytest
+
 from k8slab import KubernetesOrchestrator
-from k8slab.infrastructure import LocalNetwork, VirtualClock
+from k8slab.infrastructure import LocalNetwork, SqlStorage, VirtualClock
 from k8slab.infrastructure.raft import codec
 from tests.support.orchestrator.orchestrators import Trio
+
+MODES = ["memory", *(pytest.param(mode, marks=pytest.mark.long) for mode in ("sql", "raft"))]
 
 
 class InMemory:
@@ -54,6 +60,16 @@ class OnRaft:
             self.trio.kill(name)
             self.trio.start(name)
         next(member for name, member in self.trio.members.items() if name != leader).consensus.conduct_election()
+
+
+@contextmanager
+def opened(mode, folder, **options):
+    """Yield a cluster in one of the `MODES`."""
+    if mode == "sql":
+        with SqlStorage(f"sqlite:///{folder}/lab.db") as storage:
+            yield OnSql(storage, **options)
+    else:
+        yield (InMemory if mode == "memory" else OnRaft)(**options)
 
 
 def deployment(name, cpu="250m", limits=None, pod=None, **spec):
