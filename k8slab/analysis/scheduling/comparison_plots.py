@@ -11,6 +11,7 @@ from matplotlib.axes import Axes
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.scheduling.metric_text import number
+from k8slab.analysis.trials.question import question_of
 from k8slab.domain.directions import LOWER, direction_of
 from k8slab.errors import InputError, UnknownName
 
@@ -176,7 +177,8 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
         If the metric is unknown.
     """
     summary, metric = _summary_and_metric(comparison, metric)
-    lower = direction_of(metric, "compare") == LOWER
+    stated = None if isinstance(comparison, pd.DataFrame) else question_of(comparison).better.get(metric)
+    lower = (stated or direction_of(metric, "compare")) == LOWER
     rows = summary[summary["metric"] == metric].sort_values("mean", ascending=lower, kind="stable")
     y = np.arange(len(rows))
     ax = style.new_axes(ax, 7.2, 1.5 + 0.36 * len(rows))
@@ -204,7 +206,8 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
     ax.margins(x=0.06)
     seeds = int(rows["seeds"].max())
     method = f"Mean of {seeds} seeds with 95 % confidence interval" if seeds > 1 else "One seed"
-    note = f"{method}; {_better(metric)} is better." if _better(metric) else f"{method}."
+    better = stated or _better(metric)
+    note = f"{method}; {better} is better." if better else f"{method}."
     title = f"Policies by {metric_name(metric, unit=False)}"
     style.finish(ax, title, style.sentence(metric_name(metric)), "", note=note, grid="x")
     style.names_on_y(ax)

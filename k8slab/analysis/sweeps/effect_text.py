@@ -13,7 +13,7 @@ from k8slab.analysis.outcomes import leads_with_tradeoff, shortened
 from k8slab.analysis.sweeps.labels import describe_combination, label_text
 from k8slab.analysis.trials.contrast import contrast_of
 from k8slab.analysis.trials.effects import Certainty, Effect, chance_sentence, subject_of
-from k8slab.analysis.trials.focused import verdicts_sentence
+from k8slab.analysis.trials.focused import baseline_sentences
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 from k8slab.units import joined
 
@@ -104,23 +104,24 @@ def _on_other_metrics(
 def _other_values(sweep: Sweep, metric: str, quoted: Sequence[str]) -> str:
     """Compare the values that the effect of the first parameter leaves out with the baseline, within conditions."""
     contrast = contrast_of(sweep, metric)
-    if set(quoted).isdisjoint(contrast.names):
+    is_settled = contrast.baseline in quoted and not sweep.trials.differs(metric, contrast.baselines)
+    if is_settled or set(quoted).isdisjoint(contrast.names):
         return ""
     groups = contrast.groups()
     if contrast.baseline in quoted:
         groups = [group for group in groups if contrast.names[group[0]] not in quoted]
         if not any(contrast.is_distinguishable(variant) for group in groups for variant in group):
             return ""
-    return verdicts_sentence(contrast, groups, f" in {contrast.heading}")
+    return baseline_sentences(contrast, groups)
 
 
 def _unconfirmed(sweep: Sweep, metric: str, parameter: str) -> str:
     """Give the significant differences from the first value of a parameter that has no detected effect."""
     contrast = contrast_of(sweep, metric, {parameter: sweep.grid[parameter][0]})
-    if not any(map(contrast.is_distinguishable, contrast.others)):
+    if not sweep.trials.differs(metric, contrast.baselines):
         return ""
-    verdicts = verdicts_sentence(contrast, contrast.groups(), f" in {contrast.heading}")
-    return f"{verdicts} The test of the whole grid does not confirm this."
+    verdicts = baseline_sentences(contrast, contrast.groups())
+    return f"{verdicts} The test of the whole grid does not confirm an effect of {parameter}."
 
 
 def _clause(effect: ParameterEffect, subject: str, certainty: Certainty) -> str:

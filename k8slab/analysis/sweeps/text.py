@@ -16,7 +16,7 @@ from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, grid_answer
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.contrast import contrast_of
 from k8slab.analysis.trials.effects import NO_CLEAR_EFFECT, are_doubtful, chance_sentence, ranges_sentence, subject_of
-from k8slab.analysis.trials.focused import focused_answer, verdicts_sentence
+from k8slab.analysis.trials.focused import baseline_sentences, focused_answer
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 from k8slab.units import counted, joined
@@ -75,7 +75,7 @@ def _against_baseline(sweep: Sweep, metric: str) -> str:
     if means.nunique() < 2 or 0 not in means.index or 0 in (means.idxmin(), means.idxmax()):
         return ""
     contrast = contrast_of(sweep, metric)
-    return verdicts_sentence(contrast, contrast.groups(), f" in {contrast.heading}")
+    return baseline_sentences(contrast, contrast.groups())
 
 
 def _violations(sweep: Sweep) -> str:

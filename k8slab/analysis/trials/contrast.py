@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Container, Sequence
 from dataclasses import astuple
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
@@ -17,6 +18,7 @@ from k8slab.domain.directions import as_cost
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
+    from k8slab.experiments.statistics import Difference
     from k8slab.experiments.trials import Trials
 
 NOT_RANKED: Final = "not ranked"
@@ -49,7 +51,6 @@ class Contrast:
 
     direction : as from `direction_of`
     others    : the variants that are no baseline
-    gaps      : by variant, the `mean`, `low` and `high` of its difference; NaN without a pair of runs
     """
 
     def __init__(self, pairing: Pairing, metric: str, heading: str, direction: str | None) -> None:
@@ -59,16 +60,27 @@ class Contrast:
         self.direction = direction
         self.baseline = self.names[self.baselines[0]]
         self.others = [variant for variant, baseline in enumerate(self.baselines) if variant != baseline]
-        self.tests = {variant: test for variant, (test, _) in self.trials.tests(metric, self.baselines).items()}
-        rows = [astuple(test.interval) for test in self.tests.values()]
-        gaps = pd.DataFrame(rows, index=list(self.tests), columns=["mean", "low", "high"], dtype=float)
-        self.gaps = gaps.reindex(range(len(self.names)))
         self._intervals = self.trials.intervals(metric)
         self._means = self.trials.lower_limits(metric).to_numpy()
         self._is_limit = self.trials.omissions(metric).bounded
         self._is_excluded = excluded(self.trials)
         self._mean_format = NumberFormat(self._intervals)
-        self._gap_format = NumberFormat(self.gaps, least=self._mean_format.decimals)
+
+    @cached_property
+    def tests(self) -> dict[int, Difference]:
+        """The test of each variant that shares a seed with its baseline."""
+        return {variant: test for variant, (test, _) in self.trials.tests(self.metric, self.baselines).items()}
+
+    @cached_property
+    def gaps(self) -> pd.DataFrame:
+        """By variant, the `mean`, `low` and `high` of its difference; NaN without a test."""
+        rows = [astuple(test.interval) for test in self.tests.values()]
+        gaps = pd.DataFrame(rows, index=list(self.tests), columns=["mean", "low", "high"], dtype=float)
+        return gaps.reindex(range(len(self.names)))
+
+    @cached_property
+    def _gap_format(self) -> NumberFormat:
+        return NumberFormat(self.gaps, least=self._mean_format.decimals)
 
     def describe(self, variant: int) -> str:
         """Return the name of a variant, with its condition."""
@@ -82,7 +94,9 @@ class Contrast:
         by_name: dict[str, list[int]] = {}
         for variant in self.others:
             by_name.setdefault(self.names[variant], []).append(variant)
-        costs = as_cost(self._means, self.direction) if self.direction else -self.gaps["mean"].abs().to_numpy()
+        costs = (
+            as_cost(self._means, self.direction) if self.direction else -abs(self._means - self._means[self.baselines])
+        )
         is_unranked = ~self.trials.omissions(self.metric).ranked | np.isnan(costs)
         return sorted(
             by_name.values(),

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.dropped_work import dropped_work_text, impossible_text
+from k8slab.analysis.dropped_work import dropped_work_text, favored, impossible_text, losses
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import paragraph
 from k8slab.analysis.trials.contrast import Contrast, contrast_of
@@ -27,9 +29,9 @@ _PHRASES: Final = {
 }
 
 
-def asked_contrasts(result: TrialResult) -> list[Contrast]:
-    """Return the contrast of each stated metric, or else of the metric that the result leads with."""
-    return [contrast_of(result, metric) for metric in question_of(result).metrics] or [contrast_of(result)]
+def asked_contrasts(result: TrialResult, default: str | None = None) -> list[Contrast]:
+    """Return the contrast of each stated metric, or else of `default` or the metric that the result leads with."""
+    return [contrast_of(result, metric) for metric in question_of(result).metrics or [default]]
 
 
 def focused_answer(result: TrialResult) -> str:
@@ -47,20 +49,21 @@ def focused_answer(result: TrialResult) -> str:
     best, *rest = main.groups()
     metrics = [contrast.metric for contrast in contrasts]
     sentences = []
-    favored: list[int] = []
+    mentioned: list[int] = []
     for contrast in contrasts:
         first, *further = _quoted(contrast, best)
         subject = f"{opening if contrast is main else 'The'} {subject_of(result, contrast.metric)}"
         sentences.append(_pair_sentence(contrast, first, subject))
         sentences += [f"At {main.conditions[one]}, it is {_gap(contrast, one)}." for one in further]
         if len(best) > _MAX_NAMED:
-            sentences.append(verdicts_sentence(contrast, [best]))
-        named = [first, *further]
+            sentences.append(_verdicts(contrast, [best]))
+        winners = [side for one in (first, *further) for side in contrast.favored(one)]
+        winners += _winners_with_losses(contrast, [best])
         if contrast is main:
-            sentences.append(verdicts_sentence(main, rest))
-            named += [one for group in rest for one in _quoted(main, group) if len(rest) <= _MAX_NAMED]
-        winners = [side for one in named for side in contrast.favored(one) if side not in favored]
-        favored += winners
+            sentences.append(_verdicts(main, rest))
+            winners += _winners_with_losses(main, rest)
+        winners = [one for one in winners if one not in mentioned]
+        mentioned += winners
         sentences.append(dropped_work_text(trials, winners, main.baselines, main.describe, metrics))
         sentences += omission_sentences(contrast.trials, contrast.metric, main.describe)
     if rest and not main.direction:
@@ -89,13 +92,37 @@ def _gap(contrast: Contrast, variant: int, label: str = "") -> str:
     """Give a difference and its verdict, and whether that is better."""
     verdict = contrast.verdict(variant)
     text = f"{contrast.difference(variant, label)}: {_PHRASES.get(verdict, verdict)}"
-    favored = contrast.favored(variant)
-    if contrast.is_distinguishable(variant) and len(favored) == 1:
-        text += ", which is better" if variant in favored else ", which is worse"
+    sides = contrast.favored(variant)
+    if contrast.is_distinguishable(variant) and len(sides) == 1:
+        text += ", which is better" if variant in sides else ", which is worse"
+    test = contrast.tests.get(variant)
+    if test and verdict == "not distinguishable" and not test.interval.holds(0) and not math.isnan(test.p_value):
+        text += f" (corrected p = {test.p_value:.2g})"  # The interval alone would suggest a difference.
     return text
 
 
-def verdicts_sentence(contrast: Contrast, groups: Sequence[list[int]], scope: str = "") -> str:
+def baseline_sentences(contrast: Contrast, groups: Sequence[list[int]]) -> str:
+    """Give the verdicts of some `Contrast.groups` in a default answer, and what those that win gave up."""
+    covered = favored(contrast.trials, [contrast.metric])  # The answer itself says what these gave up.
+    winners = [one for one in _winners_with_losses(contrast, groups) if one not in covered]
+    dropped = dropped_work_text(contrast.trials, winners, contrast.baselines, contrast.describe)
+    return paragraph(_verdicts(contrast, groups, f" in {contrast.heading}"), dropped)
+
+
+def _winners_with_losses(contrast: Contrast, groups: Sequence[list[int]]) -> list[int]:
+    """Return each variant that `_verdicts` names, in the first condition in which it leads and gave up work."""
+    if len(groups) > _MAX_NAMED:
+        return []
+    winners: list[int] = []
+    for group in groups:
+        leading = (one for one in group if one in contrast.favored(one))
+        winners += islice(
+            (one for one in leading if losses(contrast.trials, one, contrast.baselines, [contrast.metric])), 1
+        )
+    return winners
+
+
+def _verdicts(contrast: Contrast, groups: Sequence[list[int]], scope: str = "") -> str:
     """Say how these `Contrast.groups` compare with the baseline, which `scope` follows; empty if there are none."""
 
     def counts(variants: Sequence[int], noun: str) -> str:
@@ -129,8 +156,10 @@ def focused_table(result: TrialResult, metrics: Sequence[str]) -> TextTable:
 
 def pairing_note(contrast: Contrast) -> str:
     """Say how to read a table of differences."""
+    if not contrast.others:
+        return ""
     scope = " in the same condition" if any(contrast.conditions) else ""
     return (
         f"A difference is the row minus {contrast.baseline}{scope}, paired by seed. Parentheses give 95 % confidence "
-        "intervals. Verdicts have Holm's correction within each metric."
+        "intervals. Verdicts have Holm's correction within each metric; the intervals do not."
     )

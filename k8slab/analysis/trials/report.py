@@ -33,11 +33,12 @@ def page(
     sections: list[Section],
     notices: Sequence[object] = (),
     answer: str = "",
+    metric: str | None = None,
 ) -> str:
-    """Return a self-contained HTML report. `lead` is the figure that answers its question."""
+    """Return a self-contained HTML report. `lead` is the figure that answers its question, about `metric`."""
     manifest = result.manifest()
     answer = answer or result.answer()
-    lead, first, further = question_sections(result, lead)
+    lead, first, further = question_sections(result, lead, metric)
     return template("sections.html").render(
         kind=manifest["kind"],
         title=title,
@@ -52,12 +53,14 @@ def page(
     )
 
 
-def question_sections(result: TrialResult, lead: Figure | None) -> tuple[Figure | None, list[Section], list[Section]]:
+def question_sections(
+    result: TrialResult, lead: Figure | None, metric: str | None = None
+) -> tuple[Figure | None, list[Section], list[Section]]:
     """Return a report's first figure, and the sections to put before and after its own first section.
 
     With a question, the paired differences take the place of `lead`, which is the report's own first figure.
     """
-    contrasts = asked_contrasts(result) if result.trials.metrics else []
+    contrasts = asked_contrasts(result, metric) if result.trials.metrics else []
     if not contrasts or not contrasts[0].others:
         return lead, [], []
     figures = [_differences_figure(result, contrast) for contrast in contrasts]

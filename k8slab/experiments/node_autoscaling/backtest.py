@@ -432,7 +432,8 @@ class Backtest(TrialResult):
         means = self.trials.ranked_means([x, y]).dropna()
         for metric in means:
             is_users = metric in self._custom_units and not is_reported(metric)
-            means[metric] = as_cost(means[metric].to_numpy(), LOWER if is_users else direction_of(metric))
+            direction = question_of(self).better.get(metric, LOWER if is_users else direction_of(metric))
+            means[metric] = as_cost(means[metric].to_numpy(), direction)
         points = {str(name): (float(row[x]), float(row[y])) for name, row in means.iterrows()}
         # A point is dominated by another point that is at least as good in both metrics.
         return [
