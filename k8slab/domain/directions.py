@@ -49,6 +49,7 @@ DIRECTIONS: Final = {
             "quota_wait_mean", "node_wait_mean", "jobs_without_quota", "kueue_preemptions", "energy", "carbon",
             "traffic_between_*", "traffic_cost", "commit_latency_*", "leader_losses", "leaderless", "violations",
             "without_leader_max_ms", "write_latency_median_ms", "leaders_elected", "messages", "pods_evicted",
+            "misrouted_traffic_percent",
         ), LOWER),
         "*elasticity_jitter": ZERO,
     },

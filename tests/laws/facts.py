@@ -15,7 +15,7 @@ from tests.support.simulation import feature_pairs
 AMOUNTS = {"cpu": "cpu_milli", "memory": "memory_bytes", "gpu": "gpu_milli"}
 FRAMES_WITH_TIMES = (
     "pods", "pod_intervals", "nodes", "healing", "health", "faults", "right_sizing", "availability", "scaling",
-    "node_intervals",
+    "node_intervals", "leaderless",
 )  # fmt: skip
 
 
@@ -31,7 +31,7 @@ class Timed:
         self.stays = self.frames.pod_intervals.join(self.pods.drop(columns=["pod", "node"]), on="pod_row")
         self.amounts = {resource: column for resource, column in AMOUNTS.items() if column in self.pods}
         times = [[0, self.end], [row["time"] for row in study.get("spot_prices", ())]]
-        for name in FRAMES_WITH_TIMES:
+        for name in set(FRAMES_WITH_TIMES) & set(self.frames):
             for column, values in self.frames[name].items():
                 if re.fullmatch("(time|start|end|ended|arrived|added|removed|launched)_n?s", column):
                     times.append(values.to_numpy(float) / (1e9 if column.endswith("_ns") else 1))
@@ -103,6 +103,26 @@ class Timed:
     def down(self):
         faults = self.frames.faults[self.frames.faults.detail == "down"]
         return self.by_node(self.during(faults.start_ns / 1e9, faults.end_ns / 1e9), faults.node) > 0
+
+    @cached_property
+    def leaderless(self):
+        """[K]: the store has no leader."""
+        if not self.simulation.store:
+            return np.zeros(len(self.at), bool)
+        return self.during(self.frames.leaderless.start_ns / 1e9, self.frames.leaderless.end_ns / 1e9).any(axis=0)
+
+    @cached_property
+    def abandoned(self):
+        """[S, K]: the pod of a workload was evicted, and since then its node was lost or its replacement was bound."""
+        stays, faults = self.stays, self.frames.faults.query("detail in ['down', 'partition']")
+        lost = self.by_node(self.during(faults.start_ns / 1e9, faults.end_ns / 1e9), faults.node) > 0
+        evicted_s = stays.pod.map(self.actions("evict", "preempt").groupby("pod").time_ns.min()).astype(float) / 1e9
+        is_evicted = (evicted_s.to_numpy()[:, None] <= self.at) & stays.workload.notna().to_numpy()[:, None]
+        is_over = lost[self.host]
+        for row in np.flatnonzero(is_evicted.any(axis=1) & stays.job.notna()):
+            later = (stays.job == stays.job.iloc[row]) & (stays.arrived_s >= evicted_s.iloc[row])
+            is_over[row] |= self.at >= stays.start_s[later & (stays.pod_row > stays.pod_row.iloc[row])].min()
+        return np.logical_or.accumulate(is_evicted & is_over, axis=1)
 
     @cached_property
     def usable(self):

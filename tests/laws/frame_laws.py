@@ -50,7 +50,8 @@ def availability(x):
     for part in services(x.study):
         name = part["name"]
         ready, serving, desired = x.replicas(name, "ready"), x.replicas(name, "serving"), x.desired(part)
-        yield "ready <= bound", exceeds(ready, x.active[x.of(name)].sum(axis=0))
+        yield "ready <= bound", exceeds(ready * ~x.leaderless, x.active[x.of(name)].sum(axis=0))
+        yield "no endpoint changes without a leader", differ(np.diff(ready)[x.leaderless[1:]], 0)
         yield (
             "serving <= ready and up",
             exceeds(serving, np.minimum(ready, (x.active & ~x.down[x.host])[x.of(name)].sum(axis=0))),
@@ -65,6 +66,10 @@ def availability(x):
         for row, inside in zip(lost.itertuples(), x.during(lost.start_s, lost.recovered_s), strict=True):
             yield "min_ready of a recovery", exceeds(serving[inside].min(initial=row.min_ready), row.min_ready)
         is_lost = (serving < ready) & (serving < desired)
+        if set(x.study.get("health", {}).get("probes", {}).get(name, ())) == {"liveness"}:
+            # Such a pod is ready while it starts, which is no failure.
+            bound_s = x.stays.start_s[x.of(name)]
+            is_lost &= ~x.during(bound_s, bound_s + part.get("startup", 0)).any(axis=0)
         yield (
             "a loss has a recovery",
             differ(x.width[is_lost & ~x.during(lost.start_s, lost.recovered_s).any(axis=0)].sum(), 0),
@@ -115,8 +120,7 @@ def jobs(x):
     own = np.array([names == name.removeprefix("default/") for name in jobs.job], bool).reshape(len(jobs), len(names))
     yield "a pod has one job", exceeds(own.sum(axis=0), 1)
     yield "a replica is no job", rows(x.stays, own.any(axis=0) & x.of("default/web"))
-    # A replaced pod can stay on a dead node after the end of its job.
-    sizes = (own.astype(float) @ x.active) * x.during(jobs.submit_s, jobs.end_s)
+    sizes = (own.astype(float) @ (x.active & ~x.abandoned)) * x.during(jobs.submit_s, jobs.end_s)
     held = (sizes > 0) @ x.width
     yield "life = wait + held", differ(jobs.total_wait_s + held, jobs.end_s.fillna(x.end) - jobs.submit_s)
     yield (
@@ -127,8 +131,6 @@ def jobs(x):
     elastic = [row.get("gang", row["pod"]) for row in x.study.get("pods", ()) if "max_pods" in row]
     is_rigid = ~jobs.job.isin(elastic)
     done_alone = done[is_rigid]
-    if x.simulation.checkpoints:  # The new pod of a Job continues from the checkpoint of the old one.
-        done_alone = done_alone[~done_alone.job.isin(x.pods.pod[x.pods.workload.notna()])]
     yield (
         "jct covers its parts",
         rows(
@@ -161,19 +163,22 @@ def jobs(x):
         "lost cores",
         exceeds((jobs.lost_work_s * jobs.cpu_milli / 1000)[jobs.pods == 1], jobs.lost_cpu_s[jobs.pods == 1]),
     )
+    # A Job repeats the work of a pod that succeeds after its eviction.
+    is_repeated = x.stays.workload.notna() & x.stays.pod.isin(x.actions("evict", "preempt").pod)
+    succeeded = ((x.stays.ended_by == "succeeded") & ~is_repeated).to_numpy(int)
+    holds_node = (x.stays.ended_by == "running").to_numpy(bool) & ~x.abandoned[:, -1]
     yield (
         "completed",
         rows(
             jobs,
-            (jobs.status == "completed")
-            != (own @ (x.stays.ended_by == "succeeded").to_numpy(int) >= jobs.pods.where(is_rigid, 1)),
+            (jobs.status == "completed") != (own @ succeeded >= jobs.pods.where(is_rigid, 1)),
         ),
     )
     yield (
         "running",
         rows(
             jobs,
-            (jobs.status == "running") != (jobs.end_s.isna() & (own @ (x.stays.ended_by == "running").to_numpy(bool))),
+            (jobs.status == "running") != (jobs.end_s.isna() & (own @ holds_node)),
         ),
     )
     yield "preemptions", rows(jobs, (jobs.preemptions == 0) & (own @ (x.stays.ended_by == "preempted").to_numpy(bool)))

@@ -141,7 +141,6 @@ def of_kueue(x):
 def of_store(x):
     commits, gaps = x.frames.commits, x.frames.leaderless
     return {
-        **statistics("commit_latency", (commits.committed_ns - commits.asked_ns) / 1e6),
         "commits": len(commits),
         "leader_losses": len(gaps),
         "leaderless": (gaps.end_ns - gaps.start_ns).sum() / 1e9,

@@ -63,7 +63,8 @@ def stepped(x):
         yield "view of pods", differ([seen[name] for name in x.nodes.index], held[:, now])
         for part in services(x.study):
             status = run.view.workload(part["name"])
-            yield "view of ready replicas", differ(status.ready, x.replicas(part["name"], "ready")[now])
+            if not x.leaderless[now]:  # The frame has the endpoints, which then lag behind the pods.
+                yield "view of ready replicas", differ(status.ready, x.replicas(part["name"], "ready")[now])
             yield "view of desired replicas", differ(status.replicas, x.desired(part)[now])
     yield "equals whole", runs_differ((run.fork() if rng.chance(0.3) else run).finish(), x.run)
 
@@ -114,6 +115,13 @@ def inert(x):
                         "max_replicas": count,
                     },
                 )
+    can_fail_probes = of_kind(study, "pod-hang") or any("startup" in update for update in study.get("update", ()))
+    if services(study) and not can_fail_probes and not {"health", "store"} & set(study):
+        # A startup probe with this period passes exactly when a pod without probes becomes ready.
+        probes = {"startup": {"period_seconds": 1, "failure_threshold": 100}, "liveness": {}}
+        readiness = {"readiness": {"period_seconds": 1}}
+        for name, own in ("liveness probe", probes), ("readiness probe", readiness):
+            variants[name] = study | {"health": {"probes": {part["name"]: own for part in services(study)}}}, {}
     name = min(variants, key=lambda name: Choices(f"{name} {study['seed']}").random())  # The choice survives shrinking.
     changed, settings = variants[name]
     yield (

@@ -5,7 +5,7 @@ import re
 import numpy as np
 import pandas as pd
 
-from tests.laws.building import of_kind, services
+from tests.laws.building import has_partition, of_kind, services
 from tests.laws.evidence import EPS, differ, exceeds, fails, rows
 from tests.laws.facts import Combined, Described
 from tests.laws.registry import law
@@ -84,7 +84,8 @@ def controllers(x):
         worked = pd.Series((x.active & ~x.down[x.host]) @ x.width)[own & (stays.outcome == "succeeded")]
         yield "work is done", exceeds(row["duration_s"], worked.groupby(stays.pod).sum().to_numpy())
         # A pod can succeed while its peer is on a partitioned node. That peer then starts again alone.
-        is_late = stays.start_s >= stays.end_s[own & (stays.ended_by == "succeeded")].min()
+        first_success_s = stays.end_s[own & (stays.ended_by == "succeeded")].min()
+        is_late = has_partition(x.study) & (stays.start_s >= first_success_s)
         yield (
             "gang starts whole",
             differ(stays.start_s[own & ~is_late].value_counts() % row["count"] if "gang" in row else 0, 0),

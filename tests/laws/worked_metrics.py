@@ -47,6 +47,12 @@ WORKED = {
         "test_load_without_requests_is_named_beside_the_overload": "unrequested_load_percent",
         "test_replay_shows_the_wait_of_a_job_that_never_started": "unstarted_wait_max",
     },
+    "simulation/health/test_serving.py": {
+        "test_probes_rank_as_renewal_reward_says": "misrouted_traffic_percent",
+    },
+    "simulation/raft/test_outage_outcomes.py": {
+        "test_percentiles_count_each_delayed_write": "commit_latency_p50 commit_latency_p99",
+    },
     "simulation/jobs/test_checkpoint_cost.py": {
         "test_useful_work_is_weighted_by_size_and_needs_no_checkpoints": "useful_work_percent",
     },

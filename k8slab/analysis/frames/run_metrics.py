@@ -158,6 +158,12 @@ _WORKLOADS: Final = (
         "percent",
         "The demand that `overload_percent` leaves out. Omitted if 0.",
     ),
+    MetricDefinition(
+        "misrouted_traffic_percent",
+        "misrouted traffic",
+        "percent",
+        "The share of traffic that went to ready pods that did not serve",
+    ),
     _count("rollouts_complete", "rollouts complete", "Rollouts that finished. Only with updates."),
     _count("rollouts_stuck", "rollouts stuck", "Rollouts that stopped making progress. Only with updates."),
 )
@@ -487,6 +493,7 @@ _HARMS: Final = {
     ),
     "unavailable_mean": Outcome("unavailability", 2),
     "unavailable_after_start_mean": Outcome("unavailability", 2),
+    "misrouted_traffic_percent": Outcome("misrouting", 1),
     "launches_failed": Outcome("launches", 1),
     "commit_latency_p50": Outcome("commit latency", 5, is_harm=False),
     "commit_latency_p99": Outcome("commit latency", 50, is_harm=False, is_tail=True),
@@ -596,6 +603,7 @@ _ADDED_TO_BACKTESTS: Final = (
     "detection_delay_mean", "undetected_outages", "recoveries_completed", "recovery_max", "recovery_max_low",
     "wait_max", "wait_p95", "jct_max", "jct_p95", "pending_max", "makespan", "commit_latency_p99",
     "memory_requested_mean", "running_mean", "nodes_occupied_mean", "unrequested_load_percent",
+    "misrouted_traffic_percent",
 )  # fmt: skip
 # The outcomes that a backtest copies from its runs, apart from those for which it has its own columns.
 BACKTEST_OUTCOMES: Final = tuple(

@@ -39,7 +39,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("evictions", "int64", "count", "requeues: times that the pod lost its node and became pending again"),
         Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
         Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
-        Column("job", "string", "", "the id of the pod's job in a trace, or else its gang; missing if it has neither"),
+        Column("job", "string", "", "the job's id in a trace, its gang, or a retried Job's first pod; else missing"),
         Column("tenant", "string", "", "the pod's tenant; by default its namespace"),
     ),
     # Run.frames.pod_intervals: one row per stay of a pod on a node, in order of binding.
@@ -77,7 +77,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     ),
     # Run.frames.jobs: one row per submitted job, in order of submission.
     "run_jobs": (
-        Column("job", "string", "", "the trace's id; without one, the name of the gang or the pod"),
+        Column("job", "string", "", "the trace's id; without one, the name of the gang or the first pod"),
         Column("tenant", "string", "", "the job's tenant; by default its namespace"),
         Column(
             "status",
@@ -236,7 +236,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("time_s", "float64", "s", "simulated time of the change"),
         Column("workload", "string", "", "workload name"),
         Column("ready", "int64", "count", "pods that were reported as ready and were not terminating"),
-        Column("serving", "int64", "count", "ready pods whose node was actually up"),
+        Column("serving", "int64", "count", "ready pods that responded: on a node that was up, started and not hung"),
     ),
     # Run.frames.detectors: one row per failure detector, the active one first.
     "run_detectors": (

@@ -104,7 +104,7 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
         "bounded_slowdown": np.maximum(jct_s / np.maximum(duration_s, SLOWDOWN_BOUND_S), 1.0),
         "duration_s": duration_s,
         "estimate_s": _seconds(table.estimate_ns[jobs], missing=np.inf),
-        "requeues": table.over_all_pods(np.maximum, outcomes.history.evictions, 0)[jobs],
+        "requeues": outcomes.requeues[jobs],
         "lost_cpu_s": lost_amounts[:, state.schema.index(CPU)] / 1000,
         "lost_gpu_s": lost_amounts @ milli_units(table.resources) / MILLI_PER_GPU,
         "priority": table.priority[jobs],
@@ -115,9 +115,6 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     frame["total_wait_s"] = _seconds(totals["wait_ns"])
     frame["overhead_s"] = _seconds(totals["overhead_ns"])
     frame["lost_work_s"] = _seconds(outcomes.work.lost_ns[jobs])
-    # Only the progress of jobs can tell a requeue from a resize, which unbinds pods too.
-    if outcomes.world.parts.progress is not None:
-        frame["requeues"] = outcomes.world.parts.progress.requeues[jobs]
     frame["finish_time_fairness"] = jct_s / _fair_share_time_s(outcomes, duration_s)
     if len(jobs):
         # Without deadlines, the table has no such column.

@@ -1,7 +1,8 @@
 """The work that jobs lost, and the time in which they did work that they kept.
 
 Checkpoints, speeds and suspensions are known only to `JobProgress`. For a run without it, the same rule is applied to
-the journal: a job works while its containers run on machines that are up, and starts from zero if it loses a pod.
+the journal: a job works while its containers run on machines that are up and none of them hangs, and starts from zero
+if it loses a pod.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.simulation.runtime.container_runs import Attempts, container_attempts
-from k8slab.simulation.workloads.availability import PodIntervals, serving_intervals
+from k8slab.simulation.workloads.availability import PodIntervals, outside_gaps, while_nodes_up
+from k8slab.simulation.workloads.serving import hang_intervals
 from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
@@ -90,9 +92,9 @@ def _pods_of_disturbed_jobs(world: World, table: JobTable) -> Mask:
 def _with_attempts(work: Work, world: World, table: JobTable, attempts: Attempts) -> Work:
     """Fill in the jobs of some attempts. The concurrent attempts of a job's pods are one run of that job."""
     journal = world.state.journal.columns(copy=False)
+    attempts = _until_replaced(world, attempts)
     has_finished = (attempts.last >= 0) & (journal["verb"][attempts.last] == _FINISHED)
     succeeded = has_finished & (journal["value"][attempts.last] == SUCCEEDED)
-    attempts = _until_replaced(world, attempts, succeeded)
     job = table.jobs_of(attempts.pod.astype(np.int64))
     run = _run_numbers(job, attempts, len(journal["verb"]))
 
@@ -103,15 +105,16 @@ def _with_attempts(work: Work, world: World, table: JobTable, attempts: Attempts
 
     # A machine that comes up again begins a new attempt, so an attempt works at most until its first downtime.
     numbers = np.arange(len(job))
-    up = serving_intervals(world, PodIntervals(numbers, attempts.node, attempts.start_ns, attempts.end_ns))
+    up = while_nodes_up(world, PodIntervals(numbers, attempts.node, attempts.start_ns, attempts.end_ns))
     stop_ns = attempts.start_ns.copy()
     np.maximum.at(stop_ns, up.pod_rows, up.end_ns)
     is_cut = ~succeeded & ((attempts.last >= 0) | (stop_ns < attempts.end_ns) | world.kubelets.down(attempts.node))
     # If a pod is bound to a machine that is down, the rest of its gang cannot work either.
     stop_ns = np.where(stop_ns > attempts.start_ns, stop_ns, journal["time_ns"][attempts.first])
     cut_ns = per_run(np.minimum, np.where(is_cut, stop_ns, NEVER), NEVER)
+    spans = PodIntervals(numbers, attempts.node, attempts.start_ns, np.minimum(stop_ns, cut_ns[run]))
     # On a partitioned node, a pod can hold the node for longer than its work takes.
-    worked_ns = np.clip(np.minimum(stop_ns, cut_ns[run]) - attempts.start_ns, 0, world.kubelets.lifetime(attempts.pod))
+    worked_ns = np.clip(_without_hangs_ns(world, table, attempts, spans), 0, world.kubelets.lifetime(attempts.pod))
     lost_ns = np.where(succeeded | (cut_ns[run] == NEVER), 0, worked_ns)
 
     losses = Losses(per_run(np.maximum, job, 0), cut_ns, per_run(np.maximum, lost_ns, 0))
@@ -124,7 +127,20 @@ def _with_attempts(work: Work, world: World, table: JobTable, attempts: Attempts
     return work._replace(losses=Losses(*(column[losses.lost_ns > 0] for column in losses)))
 
 
-def _until_replaced(world: World, attempts: Attempts, succeeded: Mask) -> Attempts:
+def _without_hangs_ns(world: World, table: JobTable, attempts: Attempts, spans: PodIntervals) -> Ints:
+    """Return int64[K]: the time in each attempt's span in which no pod of its job hung. Spans have attempts as rows."""
+    hangs = hang_intervals(world)
+    # A pod that has been replaced holds up nobody.
+    last_ns = np.zeros(world.state.pod_count, dtype=np.int64)
+    np.maximum.at(last_ns, attempts.pod, attempts.end_ns)
+    end_ns = np.maximum(hangs.start_ns, np.minimum(hangs.end_ns, last_ns[hangs.pod_rows]))
+    working = outside_gaps(spans, table.jobs_of(attempts.pod), table.jobs_of(hangs.pod_rows), hangs.start_ns, end_ns)
+    total_ns = np.zeros(len(attempts.pod), dtype=np.int64)
+    np.add.at(total_ns, working.pod_rows, working.end_ns - working.start_ns)
+    return total_ns
+
+
+def _until_replaced(world: World, attempts: Attempts) -> Attempts:
     """End the attempts of a workload's pod when the pod begins to terminate, because the workload then replaces it."""
     journal = world.state.journal.columns(copy=False)
     entries = np.flatnonzero((journal["verb"] == _LEAVING) & (journal["value"] != 0))
@@ -132,7 +148,7 @@ def _until_replaced(world: World, attempts: Attempts, succeeded: Mask) -> Attemp
     entry_of_pod[journal["pod_row"][entries]] = entries
     entry = entry_of_pod[attempts.pod]
     is_within = (attempts.first < entry) & ((entry < attempts.last) | (attempts.last < 0))
-    is_replaced = is_within & ~succeeded & (world.state.pod_owner[attempts.pod] >= 0)
+    is_replaced = is_within & (world.state.pod_owner[attempts.pod] >= 0)
     end_ns = np.where(is_replaced, journal["time_ns"][entry], attempts.end_ns)
     return attempts._replace(
         start_ns=np.minimum(attempts.start_ns, end_ns), end_ns=end_ns, last=np.where(is_replaced, entry, attempts.last)

@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.analysis.jobs.lost_work import Work, job_work
+from k8slab.analysis.jobs.replaced_pods import abandoned_ns, job_bindings, requeue_counts
 from k8slab.analysis.runtime.node_load import NodeChanges
 from k8slab.application.jobs.scheduler import SCALE_UP_TIMEOUT_NS, JobScheduler
 from k8slab.application.jobs.table import JobTable
@@ -23,6 +24,7 @@ from k8slab.domain.devices import milli_units
 from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
 from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import Notice
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.simulation.jobs.building import too_large_jobs
 from k8slab.simulation.jobs.deferral import deferring_parts
@@ -119,9 +121,29 @@ class JobOutcomes:
     @cached_property
     def end_ns(self) -> Ints:
         """int64[J]: the time at which the last pod ended, or NEVER."""
-        ended_ns = self.history.ended_ns.copy()
+        ended_ns = np.minimum(self.history.ended_ns, self._abandoned_ns)
+        ended_ns[self.world.workloads.jobs.lost_pods()] = NEVER
         ended_ns[self._refused_rows] = 0
         return self.table.per_job(np.maximum, ended_ns)
+
+    @cached_property
+    def _abandoned_ns(self) -> Ints:
+        return abandoned_ns(self.world, self.history)
+
+    @cached_property
+    def requeues(self) -> Ints:
+        """int64[J]: how often each job lost its nodes and had to wait for others."""
+        table = self.table
+        counts = table.over_all_pods(np.maximum, requeue_counts(self.world, self.history), 0)
+        progress = self.world.parts.progress
+        if progress is None:
+            return counts
+        # Only the progress of jobs can tell a requeue from a resize, which unbinds pods too. It misses replacements.
+        progress.grow()
+        requeues = progress.requeues[: table.count].copy()
+        jobs = table.jobs_of(np.fromiter(self.world.workloads.jobs.predecessors().values(), np.int64))
+        requeues[jobs] = np.maximum(requeues[jobs], counts[jobs] - progress.resizes[jobs])
+        return requeues
 
     @cached_property
     def _refused_rows(self) -> Ints:
@@ -141,14 +163,15 @@ class JobOutcomes:
         arrived = table.per_job(np.add, (self.history.arrived_ns < NEVER).astype(np.int64))
         is_held = np.zeros(state.pod_count, dtype=np.bool_)
         is_held[self._held_rows] = True
-        is_done = state.pod_phase == SUCCEEDED
+        # A Job counts a terminating pod as failed, however it ends.
+        is_done = (state.pod_phase == SUCCEEDED) & ~(is_terminating(state) & (state.pod_owner >= 0))
         # The other pods of an elastic job do the work of those that were rejected.
         is_done[self._refused_rows] = table.nominal[table.jobs_of(self._refused_rows)] > 0
         # The first condition that holds decides.
         conditions = {
             COMPLETED: table.per_job(np.logical_and, is_done),
             FAILED: self.end_ns < NEVER,
-            RUNNING: table.per_job(np.logical_or, state.pod_node >= 0),
+            RUNNING: table.per_job(np.logical_or, (state.pod_node >= 0) & (self._abandoned_ns == NEVER)),
             BLOCKED: table.per_job(np.logical_or, is_held),
             REJECTED: arrived == 0,
             INCOMPLETE_GANG: arrived < table.min_count[: table.count],
@@ -177,7 +200,7 @@ class JobOutcomes:
 
     def names(self, jobs: Ints) -> npt.NDArray[np.object_]:
         """Return the trace's id of each job, or else the name of its gang or its pod."""
-        pods = self.world.state.pod_columns(self.table.members[self.table.first[jobs]])
+        pods = self.world.state.pod_columns(self.table.first_leaders(jobs))
         names = np.empty(len(jobs), dtype=object)
         unnamed = np.arange(len(jobs))
         for key in (JOB, GANG):
@@ -203,7 +226,7 @@ class JobOutcomes:
     def segments(self) -> Segments:
         """When each job ran, and with how many pods."""
         job, at_ns, pods, milli_gpus = self._job_steps()
-        # A replaced pod can stay on a dead node after the end of its job.
+        # A replaced pod can still be terminating after the end of its job.
         pods = np.where(at_ns < self.end_ns[job], pods, 0)
         # A segment starts at each step that leaves its job with pods, and ends at the next step.
         starts = np.flatnonzero(pods)
@@ -224,7 +247,7 @@ class JobOutcomes:
         """Return what each job held after each time at which its pods arrived on nodes or left them."""
         state = self.world.state
         # Each entry is a pod that arrives on a node (sign 1) or leaves it (sign -1).
-        at_ns, _, pod, sign = self.history.bindings()
+        at_ns, pod, sign = job_bindings(self.history, self._abandoned_ns)
         job = self.table.jobs_of(pod.astype(np.int64))
         # Group the entries by job. Pods without a job sort first and are dropped.
         order = np.argsort(job, kind="stable")[np.count_nonzero(job < 0) :]

@@ -68,6 +68,15 @@ class Queues(NamedTuple):
         after_wait = np.exp(-served) + added
         return np.asarray(self.waiting * after_wait + (1 - self.waiting) * np.exp(-rest_s / self.service_s))
 
+    def excess_s(self, time_s: float) -> Floats:
+        """Return the mean time by which responses exceed a time that is not below the delay."""
+        rest_s = time_s - self.delay_s
+        # Exponential times have no memory, so each phase that is not over adds its mean.
+        served_at_once = (1 - self.waiting) * np.exp(-rest_s / self.service_s)
+        still_waiting = self.waiting * np.exp(-rest_s / self.wait_s)
+        served_later = self.share_above(time_s) - served_at_once
+        return served_at_once * self.service_s + still_waiting * self.wait_s + served_later * self.busy_service_s
+
 
 class TabulatedQueues(NamedTuple):
     """The distribution of the response time in each of n queues, as a row of a table.
@@ -93,12 +102,22 @@ class TabulatedQueues(NamedTuple):
 
     def share_above(self, time_s: Floats | float) -> Floats:
         """Return the probability that a response takes longer than a time."""
+        return self._look_up(self.table, time_s)
+
+    def excess_s(self, time_s: float) -> Floats:
+        """Return the mean time by which responses exceed a time that is not below the delay."""
+        areas = np.diff(self.times, append=self.times[-1]) * (self.table + np.roll(self.table, -1, axis=1)) / 2
+        tails = areas[:, ::-1].cumsum(axis=1)[:, ::-1]
+        # As a share of the whole area, so that the error of the table cancels.
+        return np.asarray(self.unit_s * self.mean * self._look_up(tails / tails[:, :1], time_s))
+
+    def _look_up(self, table: Floats, time_s: Floats | float) -> Floats:
         rest = np.clip((time_s - self.delay_s) / self.unit_s, self.times[0], self.times[-2])
         # The times are a geometric series, so a logarithm gives the fractional column. Interpolate between two columns.
         position = np.log(rest / self.times[0]) / np.log(self.times[1] / self.times[0])
         column = position.astype(np.int64)
-        before = self.table[self.curve, column]
-        return np.asarray(before + (position - column) * (self.table[self.curve, column + 1] - before))
+        before = table[self.curve, column]
+        return np.asarray(before + (position - column) * (table[self.curve, column + 1] - before))
 
 
 class Part(NamedTuple):
@@ -114,7 +133,7 @@ class Mixture(NamedTuple):
 
     parts     : the queues
     failed    : float64[G]  further requests, which get no response
-    timeout_s : the time that is counted for a failed request
+    timeout_s : the time of a failed request, and the longest time of any other
     """
 
     parts: list[Part]
@@ -127,12 +146,13 @@ class Mixture(NamedTuple):
 
     def total_times_s(self) -> Floats:
         """Return the sum of the response times."""
-        return self.failed * self.timeout_s + self._summed([part.queues.mean_s() for part in self.parts])
+        means_s = [part.queues.mean_s() - part.queues.excess_s(self.timeout_s) for part in self.parts]
+        return self.failed * self.timeout_s + self._summed(means_s)
 
     def slower_than(self, times_s: Floats) -> Floats:
         """Return the number of requests that take longer than their group's time."""
         shares = [part.queues.share_above(times_s[part.group]) for part in self.parts]
-        return self.failed * (times_s < self.timeout_s) + self._summed(shares)
+        return (self.failed + self._summed(shares)) * (times_s < self.timeout_s)
 
     def quantiles_s(self, level: float) -> Floats:
         """Return a quantile of the response times, or NaN for a group without requests."""
@@ -144,7 +164,7 @@ class Mixture(NamedTuple):
             middle = np.sqrt(low * high)
             is_short = self.slower_than(middle) > (1 - level) * counts
             low, high = np.where(is_short, middle, low), np.where(is_short, high, middle)
-        return np.where(counts > 0, high, np.nan)
+        return np.where(counts > 0, np.minimum(high, self.timeout_s), np.nan)
 
     def _summed(self, values: list[Floats]) -> Floats:
         """Add up a value of each request, given for the queues of each part."""

@@ -19,6 +19,7 @@ The frame `replicas` comes from `ResponseTime._replicas`. It has a row per repli
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -72,13 +73,15 @@ class Server(NamedTuple):
     threads: int | None
     sigma: float | None
     balancer: str
+    timeout_s: float
 
 
 class ReplicaQueues(NamedTuple):
     """The queues of a workload.
 
     rows  : the fields of `Queues` and of `TabulatedQueues`, with `curve` -1 where a formula applies. It also has
-            `bin`, `requests`, `is_unchecked`, and the seconds of `active_s` and `throttled_s` periods
+            `bin`, `requests`, `is_unchecked`, the seconds of `active_s` and `throttled_s` periods, and `dropped_share`,
+            the share of the requests that leave a full backlog
     table : the distributions to which `curve` refers
     """
 
@@ -105,15 +108,34 @@ class ReplicaQueues(NamedTuple):
         return [part for part in parts if len(part.group)]
 
 
-def distinct_replicas(replicas: pd.DataFrame) -> pd.DataFrame:
+def distinct_replicas(replicas: pd.DataFrame, step_s: float, timeout_s: float) -> pd.DataFrame:
     """Add the backlog to the rows of each replica and bin, and combine equal rows. `size` counts them."""
-    pod = replicas["pod_row"]
+    # A backlog does not outlast a break in serving that is as long as the timeout, so a new queue begins then.
+    break_s = step_s * (replicas.groupby("pod_row")["bin"].diff() - 1)
+    breaks = (break_s >= timeout_s).groupby(replicas["pod_row"]).cumsum()
+    queue = replicas["pod_row"] * len(replicas) + breaks
+    growth_s = replicas["demand_s"] - replicas["capacity_s"]
     # This is Lindley's recursion for the CPU time that waits at the end of each bin: the running sum of the excess
     # demand, minus the lowest negative value of that sum so far. Excesses of -1, 3, -1 give backlogs of 0, 3, 2.
-    excess_s = (replicas["demand_s"] - replicas["capacity_s"]).groupby(pod).cumsum()
-    at_end_s = excess_s - excess_s.groupby(pod).cummin().clip(upper=0)
-    rows = replicas.assign(backlog_s=at_end_s.groupby(pod).shift(fill_value=0)).drop(columns=["pod_row", "node"])
+    excess_s = growth_s.groupby(queue).cumsum()
+    at_end_s = excess_s - excess_s.groupby(queue).cummin().clip(upper=0)
+    # Requests leave at the timeout, so no more work waits than the replica can do in that time.
+    most_s = timeout_s * replicas["capacity_s"] / replicas["serving_s"]
+    overflows = (at_end_s > most_s).groupby(queue).transform("any")
+    if overflows.any():
+        at_end_s[overflows] = _bounded_backlogs(queue[overflows], growth_s[overflows], most_s[overflows])
+    rows = replicas.assign(backlog_s=at_end_s.groupby(queue).shift(fill_value=0)).drop(columns=["pod_row", "node"])
     return pd.DataFrame(rows.groupby(list(rows.columns), as_index=False).size())
+
+
+def _bounded_backlogs(queues: Iterable[int], growths_s: Iterable[float], bounds_s: Iterable[float]) -> Floats:
+    """Return the backlog after each row, which stays between 0 and the row's bound."""
+    latest_s: dict[int, float] = {}
+    backlogs_s = []
+    for queue, growth_s, most_s in zip(queues, growths_s, bounds_s, strict=True):
+        latest_s[queue] = min(max(latest_s.get(queue, 0.0) + growth_s, 0.0), most_s)
+        backlogs_s.append(latest_s[queue])
+    return np.array(backlogs_s)
 
 
 def replica_queues(replicas: pd.DataFrame, server: Server, *, is_rough: bool = False) -> ReplicaQueues:
@@ -126,7 +148,8 @@ def replica_queues(replicas: pd.DataFrame, server: Server, *, is_rough: bool = F
     if is_sampled.any():
         sampled, table = _by_sampling(queues[is_sampled], replicas[is_sampled], server, is_rough=is_rough)
         queues = pd.concat([queues[~is_sampled], sampled])
-    return ReplicaQueues(_with_backlogs(queues.reset_index(drop=True), replicas.loc[queues.index]), table)
+    rows = _with_backlogs(queues.reset_index(drop=True), replicas.loc[queues.index], server.timeout_s)
+    return ReplicaQueues(rows, table)
 
 
 def _by_formula(replicas: pd.DataFrame, cpu_time_s: float) -> pd.DataFrame:
@@ -162,6 +185,7 @@ def _by_formula(replicas: pd.DataFrame, cpu_time_s: float) -> pd.DataFrame:
         is_unchecked=is_unchecked,
         active_s=replicas["size"] * replicas["serving_s"] * (load > 0),
         throttled_s=0.0,
+        dropped_share=0.0,
     )
 
 
@@ -256,7 +280,7 @@ def _nearest(values: Floats, grid: Floats | Ints) -> Floats:
     return np.asarray(grid[np.sqrt(grid[:-1] * grid[1:]).searchsorted(values)].round(6), dtype=np.float64)
 
 
-def _with_backlogs(queues: pd.DataFrame, replicas: pd.DataFrame) -> pd.DataFrame:
+def _with_backlogs(queues: pd.DataFrame, replicas: pd.DataFrame, timeout_s: float) -> pd.DataFrame:
     """Split each queue that has a backlog during its bin into several, with the delays at evenly spaced times."""
     replicas = replicas.set_axis(queues.index)
     growth_s = replicas["demand_s"] - replicas["capacity_s"]
@@ -271,7 +295,8 @@ def _with_backlogs(queues: pd.DataFrame, replicas: pd.DataFrame) -> pd.DataFrame
         # Behind a backlog, a replica spends every quota.
         spends_quota = (delay_s > 0) & (replicas["burst_cores"] > replicas["cores"])
         sample = queues.assign(
-            delay_s=delay_s,
+            delay_s=delay_s.clip(upper=timeout_s),
+            dropped_share=(growth_s / replicas["demand_s"]).where((delay_s >= timeout_s) & (growth_s > 0), 0.0),
             requests=shares["requests"],
             active_s=shares["active_s"],
             throttled_s=shares["throttled_s"].mask(spends_quota, shares["active_s"]),

@@ -29,7 +29,6 @@ from k8slab.analysis.runtime.time_steps import SteppedReporter, check_node_rows,
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation import PodHangs
 from k8slab.units import counted, duration_ns, format_duration
 from k8slab.validation import check_integer, check_number
 
@@ -67,7 +66,8 @@ class ResponseTime(SteppedReporter):
         The most requests that a replica works on at once, such as 1 for Node.js. By default, it works on one for each
         free core of its node.
     timeout : str or float, default "30s"
-        The time that is counted for a request that reaches no serving replica. It must exceed the goal.
+        The longest time of any request. One that has waited so long leaves the backlog, and one that reaches no
+        serving replica counts with this time. It must exceed the goal.
     warmup : str or float, default 0
         The metrics leave out the time bins that start before this time, such as those before the first pod is ready.
     step : str or float, default "15s"
@@ -145,7 +145,7 @@ class ResponseTime(SteppedReporter):
         if not is_counted.any():
             raise InputError(f"warmup={self.warmup!r} leaves nothing of a run of {format_duration(run.until_ns)}")
         replicas = self._replicas(run, workload, edges_s)
-        distinct = distinct_replicas(replicas)
+        distinct = distinct_replicas(replicas, _seconds(self.step), _seconds(self.timeout))
         queues = replica_queues(distinct, self._server())
         failed = self._failed_requests(run, workload, edges_s)
         by_bin = self._statistics(queues, failed)
@@ -191,8 +191,8 @@ class ResponseTime(SteppedReporter):
             problems.append("its load is 0, so there are none.")
         if total["failed_percent"] > 0:
             problems.append(
-                "some requests reached no serving replica. They miss the goal, and count with the timeout of "
-                f"{_text(self.timeout)}. To leave out the start of the run, pass warmup."
+                "some requests reached no serving replica, or left a full backlog. They miss the goal, and count with "
+                f"the timeout of {_text(self.timeout)}. To leave out the start of the run, pass warmup."
             )
         if total["unchecked_percent"] > 0:
             problems.append(
@@ -205,8 +205,6 @@ class ResponseTime(SteppedReporter):
             problems.append("they may be too low, because the CPU limits of its containers need usage by container.")
         if assumed := run.assumed_usage("cpu"):
             problems.append(f"they depend on the other pods of a node. {assumed}")
-        if any(isinstance(fault, PodHangs) and fault.enabled for fault in run.simulation.faults):
-            problems.append("a pod that hangs counts as serving until a probe fails, so they are too low.")
         samples_ns = getattr(self._load(run), "times_ns", ())
         if len(samples_ns) > 1 and np.median(np.diff(samples_ns)) < duration_ns(self.step):
             problems.append(f"bursts of its load are averaged over {_text(self.step)}. Pass a shorter step.")
@@ -223,8 +221,8 @@ class ResponseTime(SteppedReporter):
             f"Each replica of {self.workload} is a first-come, first-served queue that works on {threads} at a time, "
             f"on the cores that the mean usage of its neighbors leaves it, in steps of {_text(self.step)}.",
             "A backlog stays with its replica, a CPU limit is a quota for each period of 100 ms, and a request that "
-            f"reaches no serving replica counts as taking {_text(self.timeout)}. Retries, the network and calls to "
-            "other services are not modeled.",
+            f"times out or reaches no serving replica counts as taking {_text(self.timeout)}. Retries, the network "
+            "and calls to other services are not modeled.",
         ]
 
     def sections(self, run: RunRecord) -> list[Section]:
@@ -251,7 +249,9 @@ class ResponseTime(SteppedReporter):
         return load_in_run(run, self.workload, "ResponseTime")
 
     def _server(self) -> Server:
-        return Server(_seconds(self.cpu_time), self.threads, self.sigma, self.balancer or RANDOM)
+        return Server(
+            _seconds(self.cpu_time), self.threads, self.sigma, self.balancer or RANDOM, _seconds(self.timeout)
+        )
 
     def _extreme_servers(self) -> list[Server]:
         """Return the servers with the lowest and the highest p99, over the usual values of the omitted arguments."""
@@ -311,7 +311,7 @@ class ResponseTime(SteppedReporter):
         return replicas.assign(demand_s=load * pods["serving_s"], capacity_s=capacity * pods["serving_s"])
 
     def _failed_requests(self, run: RunRecord, workload: str, edges_s: Floats) -> Floats:
-        """Return the requests of each bin that found no ready replica, or reached a replica whose machine was down."""
+        """Return the requests of each bin that found no ready replica, or reached one that did not serve."""
         changes = run.frames.availability
         changes = changes[changes["workload"] == workload]
         # The share of requests that are lost: all of them before the first change, and while no replica is ready.
@@ -343,7 +343,7 @@ class ResponseTime(SteppedReporter):
             "p95_ms": 1000 * requests.quantiles_s(0.95),
             "p99_ms": 1000 * requests.quantiles_s(0.99),
             "missed_percent": 100 * requests.slower_than(np.full(len(failed), _seconds(self.goal))) / total,
-            "failed_percent": 100 * failed / total,
+            "failed_percent": 100 * (failed + summed(rows["requests"] * rows["dropped_share"])) / total,
             "unchecked_percent": 100 * summed(rows["requests"] * rows["is_unchecked"]) / total,
             "throttled_periods_percent": (100 * summed(rows["throttled_s"]) / summed(rows["active_s"])).fillna(0),
         }

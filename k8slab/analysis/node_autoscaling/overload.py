@@ -19,8 +19,9 @@ from k8slab.domain.resources import CPU
 from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.pod_autoscaling.scaling_record import SAMPLES
 from k8slab.simulation.runtime.history import Resizes
-from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals, serving_intervals
+from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
+from k8slab.simulation.workloads.serving import serving_intervals
 from k8slab.simulation.workloads.usage import Load, load_sampler
 
 if TYPE_CHECKING:

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 import pandas as pd
 
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.simulation.raft.commit_delay import CommitRecord
+    from k8slab.simulation.runtime.world import World
 
 _MS: Final = 1_000_000
 
@@ -27,13 +32,13 @@ class StoreReporter(Reporter):
         return {"commits": partial(commits_frame, store), "leaderless": partial(leaderless_frame, store, run.until_ns)}
 
     def metrics(self, run: RunRecord) -> Metrics:
-        if run.simulation.store is None:
+        if run.world.parts.store is None:
             return {}
-        latency = run.frames["commits"]["latency_ms"].to_numpy()
+        latency = write_latencies_ns(run.world, run.world.parts.store) / _MS
         leaderless = run.frames["leaderless"]
         percentiles = {q: np.percentile(latency, q) if len(latency) else np.nan for q in (50, 99)}
         return {
-            "commits": (len(latency), "count"),
+            "commits": (len(run.frames["commits"]), "count"),
             **{f"commit_latency_p{q}": (float(value), "ms") for q, value in percentiles.items()},
             "leader_losses": (len(leaderless), "count"),
             "leaderless": (float(leaderless["lasted_s"].sum()), "s"),
@@ -45,6 +50,36 @@ class StoreReporter(Reporter):
         text = "Commit latency of each controller's writes, and the intervals in which the store had no leader."
         plots = {"Commits and outages of the store": partial(store, run)}
         return [Section("Control plane store", text, plots)] if run.simulation.store else []
+
+
+def write_latencies_ns(world: World, commits: CommitRecord) -> Ints:
+    """Return the latency of each write, or its wait so far if the store had no leader at the end.
+
+    A blocked controller makes all its writes in one commit. Each was due when the controller asked for that commit,
+    unless its pod arrived only later.
+    """
+    journal = world.state.journal.columns(copy=False)
+    time_ns = journal["time_ns"]
+    pod = journal["pod_row"]
+    arrivals = np.flatnonzero(journal["verb"] == EVENT_TYPES.index("POD_ADDED"))
+    # The last entry is for the pod row -1, a write without a pod.
+    arrived_ns = np.zeros(world.state.pod_count + 1, dtype=np.int64)
+    arrived_ns[pod[arrivals]] = time_ns[arrivals]
+
+    sizes = np.array([len(rows) for rows in commits.journal_rows], dtype=np.int64)
+    rows = np.fromiter(chain.from_iterable(commits.journal_rows), np.int64)
+    waited_ns = np.array(commits.committed_ns, dtype=np.int64) - np.array(commits.asked_ns, dtype=np.int64)
+    age_ns = time_ns[rows] - arrived_ns[pod[rows]]
+    # A pod of age 0 was created by the commit itself. Some actions, such as scaling, leave no journal row.
+    latencies_ns = [np.minimum(waited_ns.repeat(sizes), np.where(age_ns > 0, age_ns, NEVER)), waited_ns[sizes == 0]]
+
+    now_ns = world.clock.now()
+    if commits.run.next_leader_ns(now_ns) > now_ns:
+        for name, asked_ns in commits.waiting.items():
+            # The scheduler has a binding for each new pod. Any other controller is taken to have one write.
+            due_ns = arrived_ns[world.state.pending_rows()] if name == world.scheduler.name else np.array([asked_ns])
+            latencies_ns.append(now_ns - due_ns[due_ns >= asked_ns])
+    return np.concatenate(latencies_ns)
 
 
 def commits_frame(commits: CommitRecord) -> pd.DataFrame:

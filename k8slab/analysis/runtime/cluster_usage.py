@@ -1,7 +1,7 @@
 """What the pods of a run used, summed by node or over the ready nodes. N is the number of nodes, and B of time bins.
 
 Both sums follow the rules of `RunRecord.pod_usage`. A pod uses resources while its containers run. A workload's load is
-divided among its ready pods, and the share of a pod on a machine that is down is lost.
+divided among its ready pods, and the share of a pod that does not serve is lost.
 """
 
 from __future__ import annotations

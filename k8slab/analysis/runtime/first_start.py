@@ -19,6 +19,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.workloads.availability import PodIntervals
 from k8slab.simulation.workloads.ready_start import owners_starting_empty
+from k8slab.simulation.workloads.serving import application_startup_ns
 from k8slab.simulation.workloads.specs import Deployment, StatefulSet
 
 if TYPE_CHECKING:
@@ -55,7 +56,8 @@ def _with_first_start(run: RunRecord, serving: PodIntervals) -> PodIntervals:
     first_served_ns = np.full(state.pod_count, NEVER)
     np.minimum.at(first_served_ns, serving.pod_rows, serving.start_ns)
     # A pod serves earlier than its startup time says with `start_ready`, and later if it crashes while it starts.
-    ready_ns = np.minimum(first_served_ns, history.bound_ns.clip(max=run.until_ns) + state.pod_startup_ns)
+    startup_ns = np.maximum(state.pod_startup_ns, application_startup_ns(run.world))
+    ready_ns = np.minimum(first_served_ns, history.bound_ns.clip(max=run.until_ns) + startup_ns)
     has_started = (history.bound_ns < NEVER) & (ready_ns < np.minimum(history.ended_ns, run.until_ns))
     rows = _initial_pods(run, np.where(has_started, ready_ns, NEVER))
     rows = rows[has_started[rows]]

@@ -45,6 +45,7 @@ _SENTENCES: Final = {
     "lost_cpu_hours": "Jobs lost {} core-hours of work.",
     "job_preemptions": "Jobs were preempted {} time{s}.",
     "total_wait_mean": "Jobs waited {} on average.",
+    "misrouted_traffic_percent": "{} of the traffic went to ready pods that did not serve.",
     "unavailable_mean": "On average, {} of the replicas were unavailable.",
     "unavailable_after_start_mean": "On average, {} of the replicas were unavailable, apart from their first start.",
 }
@@ -77,7 +78,7 @@ def failed_work(run: RunRecord) -> FailedWork:
     all_jobs = sum(workloads.spec(owner).kind == "Job" for owner in range(len(workloads.names)))
     pods = 0
     if run.waiting_kind == "job":
-        # The queue has a row for each attempt of a Job's pods, and only the Job knows whether it is retried.
+        # The queue has a row for each completion of a Job, but a Job that fails counts once.
         outcomes = run.frames.job_outcomes
         is_bare = state.pod_owner[outcomes.table.leaders(outcomes.submitted)] < 0
         status = run.frames.jobs["status"][is_bare]
@@ -156,7 +157,7 @@ def headline(run: RunRecord) -> str:
     # The user asked for what a reporter measures, so it comes first among the details.
     measured = [*run.reporter_sentences, _measures(run)]
     details = [*measured, _failed_autoscalers(run), *faults, _rejections(run), arrivals, *routine]
-    lead += decision_cautions(run.end_notices)
+    lead += [*decision_cautions(run.end_notices), *_unfinished_writes(run, value)]
     if run.interrupted:  # a reader must learn of the interruption however long the text is
         lead.append(arrivals)
     sentences: list[str] = []
@@ -278,6 +279,15 @@ def _failed_autoscalers(run: RunRecord) -> str:
         return ""
     subject = f"The HPA {names[0]}" if len(names) == 1 else f"{len(names):,} HPAs, such as {names[0]},"
     return f"{subject} could not read a metric at any time; frames.scaling has the condition."
+
+
+def _unfinished_writes(run: RunRecord, value: Values) -> list[str]:
+    """Return a sentence if the store had no leader at the end."""
+    if not value.get("leaderless"):
+        return []
+    outages = run.frames.leaderless
+    starts_s = outages.loc[outages["end_ns"] == run.until_ns, "start_ns"] / SECOND_NS
+    return [f"Writes to the store from {_rounded_duration(start_s)} on never finished." for start_s in starts_s]
 
 
 def _node_faults(run: RunRecord) -> pd.DataFrame:

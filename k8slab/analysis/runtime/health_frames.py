@@ -13,14 +13,16 @@ import pandas as pd
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice
 from k8slab.simulation.health.detection import Detection, all_detectors, evaluate_detector, taint_evictions
+from k8slab.simulation.health.node_ages import new_node_notices
 from k8slab.simulation.workloads.availability import (
     CountSeries,
     PodIntervals,
     ready_intervals,
-    serving_intervals,
     workload_steps,
 )
+from k8slab.simulation.workloads.serving import serving_intervals
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 
 if TYPE_CHECKING:
@@ -46,6 +48,9 @@ class HealthReporter(Reporter):
             run.simulation.parts, run.world, run._serving_intervals if run.world.workloads.names else None
         )
         return {} if unavailable is None else {"unavailable_mean": (unavailable, "percent")}
+
+    def notices(self, run: RunRecord) -> list[Notice]:
+        return list(new_node_notices(run.simulation.faults, run.until_ns))
 
     def sections(self, run: RunRecord) -> list[Section]:
         from k8slab.analysis.runtime.plots.failure_plots import detectors, failures
@@ -101,9 +106,7 @@ def availability_frame(world: World) -> pd.DataFrame:
         frame["time_s"].append(at / SECOND_NS)
         frame["workload"].append(np.full(len(at), name, dtype=object))
         for column, steps in zip(("ready", "serving"), counts, strict=True):
-            # The count after the last step up to each time, which is 0 before the first step.
-            step_index = np.searchsorted(steps.at_ns, at, side="right")
-            frame[column].append(np.append(0, steps.value)[step_index])
+            frame[column].append(steps.at(at))
     empty = {"time_s": np.float64, "workload": object, "ready": np.int64, "serving": np.int64}
     return pd.DataFrame(
         {name: np.concatenate([np.zeros(0, dtype=empty[name]), *parts]) for name, parts in frame.items()}
@@ -136,8 +139,8 @@ def unavailable_percent(parts: Sequence[Part], world: World, serving: PodInterva
         # Both counts are constant from each of these times to the next.
         at = np.unique(np.concatenate([desired_steps.at_ns, serving_steps.at_ns]))
         durations = np.diff(np.append(at, until_ns)).astype(np.float64)  # int64 ends at 292 replica-years
-        replicas = desired_steps.value[np.searchsorted(desired_steps.at_ns, at, side="right") - 1]
-        available = np.append(0, serving_steps.value)[np.searchsorted(serving_steps.at_ns, at, side="right")]
+        replicas = desired_steps.at(at)
+        available = serving_steps.at(at)
         missing_pod_ns += float((np.maximum(replicas - available, 0) * durations).sum())
         desired_pod_ns += float((replicas * durations).sum())
     return 100.0 * missing_pod_ns / desired_pod_ns if desired_pod_ns else None

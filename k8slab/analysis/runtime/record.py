@@ -36,7 +36,8 @@ from k8slab.policies.routing import missing_profile_notices
 from k8slab.simulation.runtime.container_runs import container_runs
 from k8slab.simulation.runtime.history import History, Resizes
 from k8slab.simulation.runtime.settings import setting_notices
-from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals, serving_intervals
+from k8slab.simulation.workloads.availability import CountSeries, PodIntervals, ready_intervals, workload_steps
+from k8slab.simulation.workloads.serving import serving_intervals
 from k8slab.simulation.workloads.specs import Deployment, StatefulSet, pods_by_scheduler
 from k8slab.units import counted, duration_ns
 
@@ -72,6 +73,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.runtime.first_start import FirstStartReporter
     from k8slab.analysis.runtime.health_frames import HealthReporter
     from k8slab.analysis.runtime.incident_counts import DetectionReporter, IncidentReporter
+    from k8slab.analysis.runtime.misrouted_traffic import MisroutingReporter
     from k8slab.analysis.runtime.occupied_nodes import OccupancyReporter
     from k8slab.analysis.runtime.overfilled_nodes import OverfillReporter
     from k8slab.analysis.runtime.recovery_frames import RecoveryReporter
@@ -102,6 +104,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         DetectionReporter(),
         OccupancyReporter(),
         OverfillReporter(),
+        MisroutingReporter(),
     )
 
 
@@ -288,6 +291,11 @@ class RunRecord(TextFromAnswer):
     @cached_property
     def _serving_intervals(self) -> PodIntervals:
         return serving_intervals(self.world, self._ready_intervals)
+
+    @cached_property
+    def replica_counts(self) -> tuple[list[CountSeries], list[CountSeries]]:
+        """The ready and the serving pods of each workload over time. It is internal."""
+        return workload_steps(self.world, self._ready_intervals), workload_steps(self.world, self._serving_intervals)
 
     @cached_property
     def _cluster_usage(self) -> ClusterUsage:
@@ -615,7 +623,7 @@ class RunRecord(TextFromAnswer):
         pandas.DataFrame
             One row per pod, node and bin in which the pod ran, with `pod`, `namespace`, `workload`, `node`, `pod_row`
             (the position in `frames.pods`), `start_s`, `end_s`, `running_s`, `serving_s` (the part of that time in
-            which it was ready and not terminating) and `serving_from_s` (when it first served in the bin, if it did).
+            which it was ready and responded) and `serving_from_s` (when it first served in the bin, if it did).
             The other columns are means over `running_s`. Each resource has two, such as `memory_requested_bytes` and
             `memory_used_bytes`. The CPU also has `cpu_demand_milli`, and `cpu_available_milli`: the most that the pod
             could have got, given its limit and its neighbors' demand.

@@ -28,9 +28,9 @@ from k8slab.simulation.workloads.availability import (
     CountSeries,
     PodIntervals,
     ready_intervals,
-    serving_intervals,
     workload_steps,
 )
+from k8slab.simulation.workloads.serving import serving_intervals
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -343,8 +343,8 @@ def _track(
     instants_ns = np.append(np.unique(events.at_ns[events.at_ns < until_ns]), until_ns)
     # The events of instant i are those from `first_event[i]` up to `first_event[i + 1]`.
     first_event = np.searchsorted(events.at_ns, instants_ns)
-    desired_counts = _counts_at(desired, instants_ns)
-    serving_counts = _counts_at(serving, instants_ns)
+    desired_counts = desired.at(instants_ns)
+    serving_counts = serving.at(instants_ns)
     tracker = _Tracker(losses)
     loss_instants = np.searchsorted(instants_ns, [loss.at_ns for loss in losses]).tolist()
     end_of_run = len(instants_ns) - 1
@@ -366,11 +366,6 @@ def _track(
             if tracker.is_idle:
                 break
     return tracker.recoveries
-
-
-def _counts_at(steps: CountSeries, at_ns: Ints) -> Ints:
-    """Return the count at each time, which is 0 before the first step."""
-    return np.append(0, steps.value)[np.searchsorted(steps.at_ns, at_ns, side="right")]
 
 
 def _seconds(at_ns: int) -> float:

@@ -19,6 +19,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.state_codes import BOUND_EVENT, LEAVING_EVENT
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED
+from k8slab.simulation.workloads.serving import hang_intervals
 from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
@@ -75,7 +76,7 @@ class Loss(NamedTuple):
 
     at_ns       : when the replica stopped serving. If it was not serving yet, when the failure reached it
     began_ns    : when the failure began, which is earlier if the pod served until the control plane reacted
-    detected_ns : when the control plane or the kubelet noticed. NEVER for an outage, whose detection is another Loss
+    detected_ns : when the control plane or the kubelet noticed. NEVER if the detection is another Loss
     """
 
     at_ns: int
@@ -164,12 +165,14 @@ class LossFinder:
             self._warned_ns.setdefault(faults["node_row"].item(row), faults["start_ns"].item(row))
         # By pod, the faults in which it hung.
         self._hangs: dict[int, list[_Fault]] = defaultdict(list)
-        for row in np.flatnonzero((faults["pod_row"] >= 0) & (faults["fault"] == "hang")).tolist():
-            self._hangs[faults["pod_row"].item(row)].append(self._fault(row))
+        self._hang_rows = np.column_stack(hang_intervals(world)).tolist()
+        for pod, _, start_ns, end_ns in self._hang_rows:
+            self._hangs[pod].append(_Fault(start_ns, end_ns, ""))
 
     def losses(self) -> list[Loss]:
         """Return the losses before the end of the run, in order of time."""
-        found = [*self._outages(), *self._unhealthy_nodes(), *self._failed_readiness(), *self._exits_and_evictions()]
+        found = [*self._outages(), *self._hung_replicas()]
+        found += [*self._unhealthy_nodes(), *self._failed_readiness(), *self._exits_and_evictions()]
         until_ns = self._world.clock.now()
         return sorted((loss for loss in found if loss.at_ns < until_ns), key=lambda loss: loss.at_ns)
 
@@ -181,6 +184,11 @@ class LossFinder:
             cause = self._outage_cause(node, start_ns)
             for pod, at_ns in self._pods_on(node, start_ns, end_ns):
                 yield Loss(at_ns, pod, cause, at_ns, NEVER)
+
+    def _hung_replicas(self) -> Iterator[Loss]:
+        for pod, node, start_ns, _ in self._hang_rows:
+            if (pod, start_ns) in self._pods_on(node, start_ns, start_ns + 1):
+                yield Loss(start_ns, pod, Cause.HANG, start_ns, NEVER)
 
     def _unhealthy_nodes(self) -> Iterator[Loss]:
         """Yield the losses on nodes that the control plane marked, whether or not they were down."""

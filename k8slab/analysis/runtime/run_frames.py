@@ -163,7 +163,12 @@ def pods_frame(world: World, history: History) -> pd.DataFrame:
     for resource, column in zip(state.schema.names, state.schema.columns, strict=True):
         if resource != PODS:
             frame[column] = columns.requests[:, state.schema.index(resource)]
-    return pd.DataFrame(frame | job_columns(columns.labels, columns.namespaces))
+    frame |= job_columns(columns.labels, columns.namespaces)
+    # Without a label, a job has the name of its first pod.
+    for pair in world.workloads.jobs.predecessors().items():
+        new, old = rows.searchsorted(pair)
+        frame["job"][new] = frame["job"][old] = frame["job"][old] or frame["pod"][old]
+    return pd.DataFrame(frame)
 
 
 def nodes_frame(world: World, history: History) -> pd.DataFrame:

@@ -107,6 +107,20 @@ class PodProber:
                 self._unhealthy[row] = self._unhealthy[row][0], now_ns
                 self._plan_transitions(row, now_ns)
 
+    def fail_until(self, row: int, now_ns: int, well_ns: int) -> None:
+        """Move the end of a pod's current failure, or begin a failure. Unlike `fall_ill`, it is not replicated."""
+        if not self._running(np.array([row]), now_ns):
+            return
+        since_ns, until_ns = self._unhealthy.get(row, (0, -1))
+        is_failing = since_ns >= self._state.pod_runs_ns[row] and until_ns >= now_ns
+        earlier_plan = self._plan.get(row)
+        planned = len(self._due)
+        self._unhealthy[row] = since_ns if is_failing else now_ns, well_ns
+        self._plan_transitions(row, now_ns)
+        # If no probe notices a new failure, the pod still becomes ready again after the earlier one.
+        if not is_failing and earlier_plan is not None and len(self._due) == planned:
+            self._plan[row] = earlier_plan
+
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods that fail their probes."""
         self._plan, self._unhealthy = rows.rekey(self._plan), rows.rekey(self._unhealthy)

@@ -27,16 +27,24 @@ class JobInputs(OrderInputs):
     it reads anything that depends on the time. The caller of a speed function resets both flags before the call, and
     learns from them when to evaluate the speed again.
 
-    cpu_usage : takes pod rows, and returns the milli-CPU that each uses while it runs, int64[n]
+    cpu_usage  : takes pod rows, and returns the milli-CPU that each uses while it runs, int64[n]
+    cpu_demand : the same without CPU limits
     """
 
     progress: JobProgress
     read_neighbors = False
 
-    def __init__(self, inputs: OrderInputs, state: ExtendedStatePort, cpu_usage: Callable[[Ints], Ints]) -> None:
+    def __init__(
+        self,
+        inputs: OrderInputs,
+        state: ExtendedStatePort,
+        cpu_usage: Callable[[Ints], Ints],
+        cpu_demand: Callable[[Ints], Ints],
+    ) -> None:
         vars(self).update(vars(inputs))
         self.state = state
         self.cpu_usage = cpu_usage
+        self.cpu_demand = cpu_demand
 
 
 class ActiveJob(QueuedJob):
@@ -226,7 +234,7 @@ class ActiveJob(QueuedJob):
         return self._load(index, state.requested[index, self.node_rows], lambda pods: state.pod_request[pods, index])
 
     def usage_load(self) -> Floats:
-        """Like ``node_load("cpu")``, for the CPU that the pods use instead of their requests.
+        """Like ``node_load("cpu")``, for the CPU that the pods use within their limits, instead of their requests.
 
         Returns
         -------
@@ -238,6 +246,16 @@ class ActiveJob(QueuedJob):
         pods = state.pods_on(np.unique(nodes))
         used = np.bincount(state.pod_node[pods], usage(pods), state.node_count)
         return self._load(state.schema.index(CPU), used[nodes], usage)
+
+    def unthrottled_share(self) -> Floats:
+        """Return the share of each running pod's CPU demand that its limit allows.
+
+        Returns
+        -------
+        float64[size]
+        """
+        demand = self._inputs.cpu_demand(self.pod_rows)
+        return np.where(demand > 0, self._inputs.cpu_usage(self.pod_rows) / np.maximum(demand, 1), 1.0)
 
     def _load(self, resource: int, used: Floats | Ints, amounts: Callable[[Ints], Ints]) -> Floats:
         """Return the amount used on each pod's node, divided by the node's capacity.

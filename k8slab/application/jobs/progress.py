@@ -217,7 +217,7 @@ class JobProgress:
         self._timers: list[tuple[int, int]] = []
         # The jobs that are losing their nodes. The pods of a gang count as one requeue, even at different times.
         self._requeuing: set[int] = set()
-        # The saved work of each workload's lost pods, from which their replacements continue.
+        # The saved work of each job's lost pods, from which their replacements continue.
         self._orphaned: dict[int, list[int]] = {}
         # The jobs whose bound pods the next `sync` must read, as an ordered set.
         self._changed = dict.fromkeys(table.jobs_of(np.flatnonzero(state.pod_node >= 0)).tolist())
@@ -306,9 +306,9 @@ class JobProgress:
             no_rows = jobs[:0]
             speeds[is_bound & (jobs == job)] = self.speed_with(job, pod_rows=no_rows, node_rows=no_rows, now_ns=now_ns)
         # A replacement pod will continue from the saved work of a lost one.
-        for owner, saved in self._orphaned.items():
+        for job, saved in self._orphaned.items():
             if saved:
-                is_replacement = ~is_running & (done_ns == 0) & (state.pod_owner[pod_rows] == owner)
+                is_replacement = ~is_running & (done_ns == 0) & (jobs == job)
                 done_ns[is_replacement] = saved[0]
 
         # Find the time from which the remaining work counts, relative to now. For a pod that advances, this time can be
@@ -365,6 +365,18 @@ class JobProgress:
         self.sync(now_ns)
         for job in set(self._table.jobs_of(pod_rows).tolist()) & self.running.keys():
             self._interrupt(job, now_ns, saves=False)
+
+    def pause(self, pod_rows: Ints, now_ns: int, until_ns: int) -> None:
+        """Let the jobs of hung pods do no work until a time, or until they restart. They keep what they have done."""
+        self.sync(now_ns)
+        hung = pod_rows[self._pod_runs[pod_rows] & (self._pod_end[pod_rows] > now_ns)]
+        for job in np.unique(self._table.jobs_of(hung)).tolist():
+            self.settle(job, now_ns)
+            resume_ns = self.resume_ns.item(job)
+            unpaid_ns = min(max(resume_ns - now_ns, 0), self.cost_ns.item(job))
+            self.cost_ns[job] = unpaid_ns
+            self.resume_ns[job] = max(resume_ns, until_ns + unpaid_ns)
+            self.update_speed(job, now_ns)
 
     def stop(self, job: int, reason: StopReason, now_ns: int) -> None:
         """Record that the queue has unbound all pods of a job. Call it before the next `sync`."""
@@ -430,6 +442,13 @@ class JobProgress:
             self.sync(now_ns)
             self.speeds.timed = {job for job in self.speeds.timed if job in self.running}
             for job in sorted(self.speeds.timed):
+                self.update_speed(job, now_ns)
+
+    def update_speeds_on(self, node_rows: set[int], now_ns: int) -> None:
+        """Evaluate the speeds again that depended on the pods of these nodes."""
+        if self.speeds is not None:
+            self.sync(now_ns)
+            for job in sorted(self.running.keys() & self.speeds.affected(node_rows)):
                 self.update_speed(job, now_ns)
 
     def update_speed(self, job: int, now_ns: int) -> None:
@@ -561,7 +580,7 @@ class JobProgress:
                 self.requeues[job] += 1
                 self._requeuing.add(job)
             if is_replaced:
-                self._orphaned.setdefault(owner, []).append(self._pod_saved.item(pod))
+                self._orphaned.setdefault(job, []).append(self._pod_saved.item(pod))
 
     def _interrupt(self, job: int, now_ns: int, *, saves: bool) -> None:
         """Stop a job's progress, and either save it or return to the last checkpoint."""
@@ -628,7 +647,7 @@ class JobProgress:
                 self._forget(job)
         if not len(pods):
             return
-        orphaned = self._orphaned.get(state.pod_owner.item(pods[0]))
+        orphaned = self._orphaned.get(job)
         if orphaned:
             self._inherit_work(job, pods, before, orphaned)
         self.running[job] = pods
@@ -638,7 +657,7 @@ class JobProgress:
         self.gpus[job] = sum(state.pod_request.take(pods, axis=0).dot(self._table.milli_gpus).tolist()) / MILLI_PER_GPU
 
     def _inherit_work(self, job: int, pods: Ints, before: Ints | None, orphaned: list[int]) -> None:
-        """Let a job's new pods continue from the saved work of their workload's lost pods, one lost pod each.
+        """Let a job's new pods continue from the saved work of its lost pods, one lost pod each.
 
         before   : the pods that the job ran until now, or None
         orphaned : the saved work of each lost pod. The entries that are used are removed

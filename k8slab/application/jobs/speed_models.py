@@ -127,7 +127,8 @@ def _spans(job: ActiveJob, label: str, argument: str) -> bool:
 class CpuContention:
     """The speed of a job on a node whose pods use more CPU than it has: all of them slow down by the same factor.
 
-    A pod uses its request times the share in its `Usage`. The `Load` of a Deployment does not count.
+    A pod uses its request times the share in its `Usage`, or its share of a `Load`, which is read once a minute. It
+    uses no more than its CPU limit, and a job whose limit is half of its demand takes twice as long.
 
     Parameters
     ----------
@@ -153,4 +154,5 @@ class CpuContention:
         -------
         float
         """
-        return self.threshold / max(float(job.usage_load().max()), self.threshold)
+        node_speeds = self.threshold / job.usage_load().clip(min=self.threshold)
+        return float((node_speeds * job.unthrottled_share()).min())

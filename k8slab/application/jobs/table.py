@@ -50,6 +50,8 @@ class JobTable:
 
     # The number of changes so far.
     revision = 0
+    # Whether `replace_pod` has been called.
+    _has_replacements = False
 
     def __init__(self, resources: Sequence[str]) -> None:
         self.resources = tuple(resources)
@@ -102,6 +104,12 @@ class JobTable:
         """Return the row of each job's first pod, which is its largest."""
         return self.members[self.first[jobs]]
 
+    def first_leaders(self, jobs: Ints) -> Ints:
+        """Like `leaders`, as of the submission of the jobs."""
+        if not self._has_replacements:
+            return self.leaders(jobs)
+        return np.asarray(np.concatenate([pods.rows[first] for pods, first in self._batches])[jobs])
+
     def column(self, name: str) -> npt.NDArray[Any]:
         """Return an array or a label of each job's first pod, with NaN or None where it is missing.
 
@@ -139,12 +147,21 @@ class JobTable:
 
     def over_all_pods(self, operation: np.ufunc, values: npt.NDArray[Any], initial: float) -> npt.NDArray[Any]:
         """Like `per_job`, including the pods that were replaced."""
-        if not self._joined:
+        if not self._joined and not self._has_replacements:
             return self.per_job(operation, values)
         jobs = self.jobs_of(np.arange(len(values)))
         result = np.full(self.count, initial, dtype=values.dtype)
         operation.at(result, jobs[jobs >= 0], values[jobs >= 0])
         return result
+
+    def replace_pod(self, old: int, new: int) -> None:
+        """Let a new pod with the same requests continue a job that consists of one pod."""
+        job = self.job_of.item(old)
+        self.members[self.first[job]] = new
+        self.job_of = with_room(self.job_of, new + 1, -1)
+        self.job_of[new] = job
+        self._has_replacements = True
+        self.revision += 1
 
     def set_pods(self, job: int, pods: PodColumns) -> None:
         """Make these the pods of a job. Its other pods count as replaced."""

@@ -10,7 +10,7 @@ import math
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -39,6 +39,8 @@ class _Progress:
     retries        : by pod row, the number of earlier failures of the pod's index
     waiting        : the number of failures of each index that waits for its next pod
     failure        : why the Job has failed, or ""
+    lost           : the rows of the failed pods that have yet to be replaced, oldest first
+    predecessors   : by pod row, the failed pod whose work it repeats
     """
 
     succeeded: int = 0
@@ -49,6 +51,12 @@ class _Progress:
     retries: dict[int, int] = field(default_factory=dict)
     waiting: list[int] = field(default_factory=list)
     failure: str = ""
+    lost: list[int] = field(default_factory=list)
+    predecessors: dict[int, int] = field(default_factory=dict)
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        # Older pickles lack them.
+        vars(self).update({"lost": [], "predecessors": {}, **attributes})
 
 
 class Jobs(Reconciler):
@@ -72,6 +80,19 @@ class Jobs(Reconciler):
     def failing(self) -> list[int]:
         """Return the Jobs that have a `failure`."""
         return [owner for owner in self._progress if self.failure(owner)]
+
+    def lost_pods(self, owner: int | None = None) -> list[int]:
+        """Return the failed pods that the next pods of a Job, or of all Jobs, will replace."""
+        jobs = self._progress.values() if owner is None else [self._progress[owner]]
+        return [row for progress in jobs if not progress.failure for row in progress.lost]
+
+    def predecessor(self, row: int) -> int:
+        """Return the pod that a Job's pod replaces, or -1."""
+        return self._progress[self._state.pod_owner.item(row)].predecessors.get(row, -1)
+
+    def predecessors(self) -> dict[int, int]:
+        """Return the `predecessor` of each pod that has one, in the order in which each Job created its pods."""
+        return {new: old for progress in self._progress.values() for new, old in progress.predecessors.items()}
 
     def tolerated_evictions(self, owner: int) -> float:
         """Return how many of its running pods can be evicted once each before a Job is bound to fail."""
@@ -107,6 +128,8 @@ class Jobs(Reconciler):
             # The new pods take over the failure counts of the indexes that wait for a retry, in order.
             progress.retries.update(zip(rows, progress.waiting, strict=False))
             del progress.waiting[: len(rows)]
+            progress.predecessors.update(zip(rows, progress.lost, strict=False))
+            del progress.lost[: len(rows)]
         elif len(active) > desired:
             workloads.remove(owner, workloads.deletion_order(owner, active, now_ns)[: len(active) - desired])
         return deadline_ns
@@ -121,7 +144,7 @@ class Jobs(Reconciler):
         workloads = self._workloads
         progress = self._progress[owner]
         rows = workloads.pods(owner)
-        if progress.streak or progress.waiting or workloads.gate is not None:
+        if progress.streak or progress.waiting or progress.lost or workloads.gate is not None:
             return None
         has_desired_pods = len(rows) > 0 and len(rows) == self.desired(owner)
         if not has_desired_pods or np.count_nonzero(is_terminating(self._state, rows)):
@@ -134,15 +157,18 @@ class Jobs(Reconciler):
 
     def count_ends(self, change: Change, owners: Sequence[int]) -> None:
         """Count succeeded and failed pods. A terminating pod counts as failed, however it ends."""
-        if change.event_type not in ("FINISHED", "LEAVING"):
+        if change.event_type not in ("FINISHED", "LEAVING", "POD_REMOVED"):
             return
         for owner, row in zip(owners, change.pod_rows.tolist(), strict=True):
             if owner < 0 or self._workloads.spec(owner).kind != "Job":
                 continue
-            if change.event_type == "FINISHED" and is_terminating(self._state, row):
+            if change.event_type != "LEAVING" and is_terminating(self._state, row):
                 continue  # The pod was counted when it began to terminate.
             progress = self._progress[owner]
-            if change.event_type == "FINISHED" and change.value == SUCCEEDED:
+            if change.event_type == "POD_REMOVED":
+                if self._state.pod_phase[row] < SUCCEEDED:
+                    progress.lost.append(row)
+            elif change.event_type == "FINISHED" and change.value == SUCCEEDED:
                 progress.succeeded = progress.succeeded + 1
                 progress.streak = 0
             else:
@@ -158,10 +184,12 @@ class Jobs(Reconciler):
         action = rules.on_disruption if is_disruption else "Count"
         counted_failures = 0 if action == "Ignore" else 1
         progress.failed += counted_failures
+        progress.lost.append(row)
         if rules.limit_per_index is not None:
             failures = progress.retries.pop(row, 0) + counted_failures
             if action == "FailIndex" or failures > rules.limit_per_index:
                 progress.failed_indexes += 1
+                progress.lost.pop()
             else:
                 progress.waiting.append(failures)
         if progress.failure:

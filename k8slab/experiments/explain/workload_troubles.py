@@ -18,7 +18,8 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED
-from k8slab.simulation.workloads.availability import ready_intervals, serving_intervals
+from k8slab.simulation.workloads.availability import ready_intervals
+from k8slab.simulation.workloads.serving import application_startup_ns, hang_intervals, serving_intervals
 from k8slab.units import counted, format_duration, joined
 
 
@@ -152,8 +153,11 @@ class Troubles:
         by_reason = defaultdict(list)
         outages = downtimes(world)
         down = outages.node[(outages.start_ns <= at_ns) & (at_ns < outages.end_ns)]
+        hangs = hang_intervals(world)
+        hung = hangs.pod_rows[(hangs.start_ns <= moment_ns) & (moment_ns < hangs.end_ns)]
+        startup_ns = np.maximum(world.state.pod_startup_ns, application_startup_ns(world))
         for pod in pods.tolist():
-            if reason := self._why_unready(pod, down):
+            if reason := self._why_unready(pod, down, hung, startup_ns.item(pod)):
                 by_reason[reason].append(self._state.pod_name(pod))
         if not by_reason:
             return ""
@@ -163,7 +167,7 @@ class Troubles:
             return f"had {count}, {reason} ({listed(names)})"
         return f"had {count}: " + joined(f"{len(names):,} {key} ({listed(names)})" for key, names in by_reason.items())
 
-    def _why_unready(self, pod: int, down: Ints) -> str:
+    def _why_unready(self, pod: int, down: Ints, hung: Ints, startup_ns: int) -> str:
         """Return a phrase for a bound pod that did not serve, or "" if it becomes ready at the very end of the run."""
         state = self._state
         at_ns = self._at_ns
@@ -175,7 +179,9 @@ class Troubles:
             return "on a node that was unreachable or not ready"
         if runs_ns > at_ns:
             return "waiting for a restart"
-        if runs_ns + state.pod_startup_ns.item(pod) > at_ns:
+        if pod in hung:
+            return "hanging"
+        if runs_ns + startup_ns > at_ns:
             return "still starting"
         is_ready_at_end = at_ns == self._run.until_ns and self._run.world.state.pod_ready_ns[pod] <= at_ns
         return "" if is_ready_at_end else "failing a probe or crashed"

@@ -29,7 +29,7 @@ from k8slab.simulation.health.fault_times import (
     draw_poisson_times,
     fault_times,
 )
-from k8slab.simulation.health.faults import CorrelatedFailures, GroupFailures, ListedFailures
+from k8slab.simulation.health.faults import CorrelatedFailures, GroupFailures, ListedFailures, NodeFailures
 
 
 @dataclass(frozen=True)
@@ -89,6 +89,8 @@ def make_fault_sampler(fault: Fault, initial: InitialFaults) -> FaultSampler:
 def _draw_independent(fault: Fault, initial: InitialFaults, node: AddedNode) -> FaultTimes:
     rng = initial.streams.generator(f"faults/{fault.name}/{node.name}")
     times = fault.draw(node.targets, initial.until_ns - node.at_ns, rng)
+    if isinstance(fault, NodeFailures) and fault.steady_state:
+        times = times.take(times.start_ns > 0)  # The machine has a random age, but it is up when it joins.
     if not len(times.start_ns):
         return times
     return times._replace(start_ns=times.start_ns + node.at_ns, node_row=np.full_like(times.node_row, node.row))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -15,6 +16,7 @@ from k8slab.domain.health.detectors import FailureDetector, Suspicions
 from k8slab.domain.instants import SECOND_NS, total_ns
 from k8slab.simulation.health.fault_times import DOWN, merge_intervals
 from k8slab.simulation.health.node_timelines import removed_ns
+from k8slab.simulation.workloads.serving import application_startup_ns
 
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
@@ -93,7 +95,10 @@ def evaluate_detector(world: World, detector: FailureDetector) -> Detection:
     down, until = timelines.faults.only(DOWN), np.minimum(removed_ns(world), world.clock.now())
     node, start, end = merge_intervals(down.node_row, down.start_ns, np.minimum(down.end_ns, until[down.node_row]))
     in_run = start < until[node]
-    suspicions = _clip(timelines.heartbeats.suspicions(detector), until)
+    suspicions = timelines.heartbeats.suspicions(detector)
+    if world.parts.store is not None:
+        suspicions = _as_written(world, suspicions)
+    suspicions = _clip(suspicions, until)
     return match_suspicions(node[in_run], start[in_run], end[in_run], suspicions)
 
 
@@ -121,6 +126,14 @@ def all_detectors(world: World) -> Mapping[str, FailureDetector]:
     # A comparison detector with the name of the active one must not replace it.
     compared = {f"{name} (compared)" if name == active else name: item for name, item in health.compare.items()}
     return {active: health.detector, **compared}
+
+
+def _as_written(world: World, suspicions: Suspicions) -> Suspicions:
+    """Postpone the starts and the ends of suspicions until the store has a leader."""
+    start_ns = world.writable_ns(suspicions.start_ns)
+    end_ns = world.writable_ns(suspicions.end_ns)
+    lasts = start_ns < end_ns
+    return Suspicions(*merge_intervals(suspicions.node_rows[lasts], start_ns[lasts], end_ns[lasts]))
 
 
 def _clip(suspicions: Suspicions, until_ns: Ints) -> Suspicions:
@@ -202,21 +215,37 @@ def _was_down(world: World, nodes: Ints, at_ns: Ints) -> npt.NDArray[np.bool_]:
 
 
 def _successors(world: World, journal: Mapping[str, npt.NDArray[np.int64]], at_ns: Ints, pods: Ints) -> Ints:
-    """Return each pod's replacement from the same time step: the pod itself if it is bare, or -1 if none."""
+    """Return the replacement of each evicted pod: the pod itself if it is bare, or -1 if it has none.
+
+    That is the next pod of its owner that replaces no other. In a StatefulSet it also has the same name, and in a
+    DaemonSet the same node.
+    """
     from k8slab.state import EVENT_TYPES
 
-    added = journal["verb"] == EVENT_TYPES.index("POD_ADDED")
-    rows, times = journal["pod_row"][added], journal["time_ns"][added]
-    owners = world.state.pod_owner
-    created: dict[tuple[int, int], list[int]] = {}
-    for row, time in zip(rows.tolist(), times.tolist(), strict=True):
-        if owners[row] >= 0:
-            created.setdefault((time, int(owners[row])), []).append(row)
+    state = world.state
+    owners = state.pod_owner
+
+    def identity(pod: int) -> tuple[int, str | int]:
+        owner = owners.item(pod)
+        kind = world.workloads.spec(owner).kind
+        if kind == "StatefulSet":
+            return owner, state.pod_name(pod)
+        return owner, state.pod_last_node.item(pod) if kind == "DaemonSet" else ""
+
+    added = np.flatnonzero(journal["verb"] == EVENT_TYPES.index("POD_ADDED"))
+    added = added[np.isin(owners[journal["pod_row"][added]], owners[pods][owners[pods] >= 0])]
+    created: dict[tuple[int, str | int], deque[tuple[int, int]]] = defaultdict(deque)
+    for row, time in zip(journal["pod_row"][added].tolist(), journal["time_ns"][added].tolist(), strict=True):
+        created[identity(row)].append((time, row))
     successors = []
     for time, pod in zip(at_ns.tolist(), pods.tolist(), strict=True):
-        owner = int(owners[pod])
-        replacements = created.get((time, owner), [])
-        successors.append(pod if owner < 0 else (replacements.pop(0) if replacements else -1))
+        if owners[pod] < 0:
+            successors.append(pod)
+            continue
+        candidates = created[identity(pod)]
+        while candidates and candidates[0] <= (time, pod):
+            candidates.popleft()
+        successors.append(candidates.popleft()[1] if candidates else -1)
     return np.array(successors, dtype=np.int64)
 
 
@@ -228,7 +257,7 @@ def _next_ready(world: World, journal: Mapping[str, npt.NDArray[np.int64]], pods
     rows, times = journal["pod_row"][bound], journal["time_ns"][bound]
     order = np.lexsort((times, rows))
     rows, times = rows[order], times[order]
-    startup = world.state.pod_startup_ns
+    startup = np.maximum(world.state.pod_startup_ns, application_startup_ns(world))
     ready_ns = np.full(len(pods), until)
     for index, (pod, now) in enumerate(zip(pods.tolist(), at_ns.tolist(), strict=True)):
         bind_times = times[np.searchsorted(rows, pod, side="left") : np.searchsorted(rows, pod, side="right")]

@@ -118,31 +118,54 @@ class Weibull:
     mean_ns: float
     shape: float = 1.0
 
+    @property
+    def scale_ns(self) -> float:
+        """The scale parameter, or the constant."""
+        return self.mean_ns / gamma(1 + 1 / self.shape) if self.shape else self.mean_ns
+
+    def draw_remaining(self, count: int, rng: np.random.Generator) -> Ints:
+        """Return int64[count]: what remains of the durations that are in progress at a random time."""
+        # A random time hits a duration in proportion to its length, and at a uniformly distributed point.
+        lengths = rng.standard_gamma(1 + 1 / self.shape, count) ** (1 / self.shape) if self.shape else 1.0
+        return np.clip(self.scale_ns * lengths * rng.random(count), 1, PERMANENT_NS).astype(np.int64)
+
     def draw(self, count: int, rng: np.random.Generator) -> Ints:
         """Return int64[count] durations of at least 1 ns."""
         if self.shape == 0:
             return np.full(count, max(1, round(self.mean_ns)), dtype=np.int64)
-        scale = self.mean_ns / gamma(1 + 1 / self.shape)
         # Clip to avoid overflow: int64 nanoseconds cover only 292 years.
-        drawn = np.minimum(scale * rng.weibull(self.shape, count), 2.0**62)
+        drawn = np.minimum(self.scale_ns * rng.weibull(self.shape, count), 2.0**62)
         return np.maximum(drawn, 1).astype(np.int64)
 
 
 def draw_renewals(
-    count: int, uptime: Weibull, downtime: Weibull, until_ns: int, rng: np.random.Generator
+    count: int,
+    uptime: Weibull,
+    downtime: Weibull,
+    until_ns: int,
+    rng: np.random.Generator,
+    *,
+    steady_state: bool = False,
 ) -> tuple[Ints, Ints, Ints]:
     """Draw `count` alternating renewal processes. Return (process, start, duration), each int64[F].
 
     Every process starts with a fresh uptime at 0. Each vectorized round draws one more failure per process, so the
     number of rounds is the largest failure count. Failures that start at or after `until_ns` are omitted.
+
+    With `steady_state`, each process starts at a random point of its life instead, which can be within a downtime.
     """
     FAULTS.check(count * (until_ns / max(uptime.mean_ns + downtime.mean_ns, 1)), "expected faults (until / mtbf)")
     parts = []
-    repaired_ns = np.zeros(count, dtype=np.int64)  # by process
     # The processes that may fail again before the end.
     running = np.arange(count)
+    next_failure_ns = uptime.draw_remaining(count, rng) if steady_state else uptime.draw(count, rng)
+    # Without repairs, the nodes of a running cluster are those that have not failed yet.
+    if steady_state and downtime.mean_ns < PERMANENT_NS:
+        down = np.flatnonzero(rng.random(count) < downtime.mean_ns / (uptime.mean_ns + downtime.mean_ns))
+        remaining_ns = downtime.draw_remaining(len(down), rng)
+        parts.append((down, np.zeros_like(remaining_ns), remaining_ns))
+        next_failure_ns[down] = remaining_ns + uptime.draw(len(down), rng)
     while len(running):
-        next_failure_ns = repaired_ns[running] + uptime.draw(len(running), rng)
         is_in_run = next_failure_ns < until_ns
         if not np.count_nonzero(is_in_run):
             break
@@ -150,7 +173,7 @@ def draw_renewals(
         start = next_failure_ns[is_in_run]
         duration = downtime.draw(len(running), rng)
         parts.append((running, start, duration))
-        repaired_ns[running] = start + duration
+        next_failure_ns = start + duration + uptime.draw(len(running), rng)
     if not parts:
         return _NONE, _NONE, _NONE
     processes, starts, durations = zip(*parts, strict=True)

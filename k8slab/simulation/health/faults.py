@@ -40,13 +40,34 @@ from k8slab.simulation.health.fault_times import (
     draw_renewals,
     fault_times,
 )
+from k8slab.simulation.reprs import repr_without_default
 from k8slab.units import duration_ns, is_permanent
 
 Range: TypeAlias = Duration | Sequence[Duration]
 
 
-@dataclass(frozen=True, kw_only=True)
-class NodeFailures(Fault):
+class _Outages(Fault):
+    """Outages that alternate with uptimes. A subclass has the fields of both distributions."""
+
+    steady_state: bool | None
+
+    def __repr__(self) -> str:
+        return repr_without_default(self, "steady_state")
+
+    def check(self) -> None:
+        self.weibull("mtbf", "shape")
+        self.weibull("repair", "repair_shape")
+        if not isinstance(self.steady_state, bool | np.bool_ | None):
+            raise InputError(f"{self.where('steady_state')}: {self.steady_state!r}; expected true or false")
+
+    def _draw_outages(self, count: int, until_ns: int, rng: np.random.Generator) -> tuple[Ints, Ints, Ints]:
+        uptime = self.weibull("mtbf", "shape")
+        downtime = self.weibull("repair", "repair_shape")
+        return draw_renewals(count, uptime, downtime, until_ns, rng, steady_state=bool(self.steady_state))
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class NodeFailures(_Outages):
     """Independent node outages. Each node fails and recovers by its own renewal process.
 
     Parameters
@@ -62,6 +83,10 @@ class NodeFailures(Fault):
         Weibull shape of the outage duration; 0 makes it constant.
     nodes : sequence of str or mapping of str to str, default ()
         The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
+    steady_state : bool, optional
+        With True, nodes have random ages, and some start within an outage. A run of any length then has the expected
+        unavailability ``repair / (mtbf + repair)``. With False, all nodes start new. So they do by default, but a run
+        warns if a `shape` other than 0 or 1 then changes its expected number of failures by over 10 %.
     name : str, default "node"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -74,20 +99,16 @@ class NodeFailures(Fault):
     shape: float = 1.0
     repair_shape: float = 1.0
     nodes: Sequence[str] | Mapping[str, str] = ()
-
-    def check(self) -> None:
-        self.weibull("mtbf", "shape")
-        self.weibull("repair", "repair_shape")
+    steady_state: bool | None = None
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         rows = targets.rows(self.nodes)
-        uptime, downtime = self.weibull("mtbf", "shape"), self.weibull("repair", "repair_shape")
-        index, start, duration = draw_renewals(len(rows), uptime, downtime, until_ns, rng)
+        index, start, duration = self._draw_outages(len(rows), until_ns, rng)
         return fault_times(start, DOWN, rows[index], duration)
 
 
-@dataclass(frozen=True, kw_only=True)
-class GroupFailures(Fault):
+@dataclass(frozen=True, kw_only=True, repr=False)
+class GroupFailures(_Outages):
     """Outages in which all nodes with the same value of a label fail and recover together.
 
     Parameters
@@ -104,6 +125,8 @@ class GroupFailures(Fault):
         Weibull shape of the outage duration.
     values : sequence of str, default ()
         Label values of the affected groups. Empty means all groups.
+    steady_state : bool, optional
+        Whether groups have random ages at the start, as for `NodeFailures`.
     name : str, default "group"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -117,19 +140,15 @@ class GroupFailures(Fault):
     shape: float = 1.0
     repair_shape: float = 1.0
     values: Sequence[str] = ()
-
-    def check(self) -> None:
-        self.weibull("mtbf", "shape")
-        self.weibull("repair", "repair_shape")
+    steady_state: bool | None = None
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         groups = targets.groups(self.label, self.values)
-        uptime, downtime = self.weibull("mtbf", "shape"), self.weibull("repair", "repair_shape")
-        index, start, duration = draw_renewals(len(groups), uptime, downtime, until_ns, rng)
+        index, start, duration = self._draw_outages(len(groups), until_ns, rng)
         return _expand_groups(groups, index, start, duration, DOWN)
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True, repr=False)
 class RackFailures(GroupFailures):
     """Outages in which all nodes of a rack fail and recover together.
 
@@ -147,6 +166,8 @@ class RackFailures(GroupFailures):
         Weibull shape of the outage duration.
     values : sequence of str, default ()
         Names of the affected racks. Empty means all racks.
+    steady_state : bool, optional
+        Whether racks have random ages at the start, as for `NodeFailures`.
     name : str, default "rack"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -157,7 +178,7 @@ class RackFailures(GroupFailures):
     label: str = "rack"
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True, repr=False)
 class ZoneFailures(GroupFailures):
     """Outages in which all nodes of a zone fail and recover together.
 
@@ -175,6 +196,8 @@ class ZoneFailures(GroupFailures):
         Weibull shape of the outage duration.
     values : sequence of str, default ()
         Names of the affected zones. Empty means all zones.
+    steady_state : bool, optional
+        Whether zones have random ages at the start, as for `NodeFailures`.
     name : str, default "zone"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -591,7 +614,7 @@ class OomKills(Fault):
     Parameters
     ----------
     limit_factor : float, default 1.0
-        A pod's memory limit as a multiple of its request; at least 1.
+        The memory limit of a pod that declares none, as a multiple of its request; at least 1.
     ramp : str or float, default "10m"
         Time from a container's start until it reaches its full memory usage, as a duration or in seconds. Usage
         grows linearly, so the time of the kill is known at the start.
@@ -614,10 +637,12 @@ class OomKills(Fault):
 class PodHangs(Fault):
     """Applications that stop responding while their container keeps running. Only probes detect this.
 
+    A hung replica does not serve. A hung job does no work, and neither does the rest of its gang.
+
     Parameters
     ----------
     mtbf : str or float
-        Mean time from a container's start until it hangs, as a duration such as "12h" or in seconds.
+        Mean time from a container's start, or from the end of its last hang, until it hangs, such as "12h".
     duration : str, float or None, default "1h"
         How long the application hangs, unless its container is restarted. None means no limit.
     shape : float, default 1.0

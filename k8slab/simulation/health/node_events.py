@@ -13,6 +13,7 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.health.node_changes import is_deleted, remove_taint, set_taint
 from k8slab.application.health.node_health import NodeHealthMonitor
 from k8slab.application.runtime.calendar import Rank
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Taint
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError
@@ -61,7 +62,8 @@ def listed_effects(faults: Sequence[Fault]) -> set[int]:
 class NodeEvents:
     """Partitions nodes, makes them NotReady, taints them and deletes them.
 
-    faults : the run's enabled faults, which `FaultTimes.source` refers to
+    faults      : the run's enabled faults, which `FaultTimes.source` refers to
+    writable_ns : `World.writable_ns`. Every effect but a partition is a write to the Node object
     """
 
     name = "node-events"
@@ -79,12 +81,14 @@ class NodeEvents:
         kubelets: Kubelets,
         evictor: Evictor,
         monitor: NodeHealthMonitor,
+        writable_ns: Callable[[Ints], Ints],
     ) -> None:
         self._state = state
         self._faults = faults
         self._kubelets = kubelets
         self._evictor = evictor
         self._monitor = monitor
+        self._writable_ns = writable_ns
         self._changes: list[_Change] = []
         self._sequence = 0
         self._active: Counter[_Condition] = Counter()
@@ -107,8 +111,12 @@ class NodeEvents:
 
     def run_once(self, now_ns: int) -> None:
         was_active: dict[_Condition, bool] = {}
+        writable_ns = self._writable_ns(np.array([now_ns])).item()
         while self._changes and self._changes[0].at_ns <= now_ns:
             change = heapq.heappop(self._changes)
+            if writable_ns > now_ns and change.condition.effect != PARTITION:
+                heapq.heappush(self._changes, change._replace(at_ns=writable_ns))
+                continue
             was_active.setdefault(change.condition, self._active[change.condition] > 0)
             self._active[change.condition] += change.step
         # Ends come first, so that one taint can follow another with the same key.

@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import MEMORY
@@ -24,6 +24,7 @@ from k8slab.state import ClusterState
 from k8slab.state.tables import Column
 
 FaultHandler = Callable[[Ints, str, int, int], object]
+Limits = Callable[[Ints], Floats]
 
 
 def uniform(seed: int, keys: Ints, attempts: Ints) -> npt.NDArray[np.float64]:
@@ -112,7 +113,16 @@ class ContainerFaults:
     def started(self, starts: ContainerStarts) -> None:
         """Schedule the faults of containers that have started."""
         for fault in self.foresee(starts):
-            heapq.heappush(self._heap, fault)
+            self._schedule(fault)
+
+    def prolong(self, starts: ContainerStarts) -> None:
+        """Schedule the faults that `started` left out, for containers that now run beyond their normal end."""
+        endless = starts._replace(end_ns=np.full(len(starts.end_ns), NEVER))
+        for fault in set(self.foresee(endless)).difference(self.foresee(starts)):
+            self._schedule(fault)
+
+    def _schedule(self, fault: PredictedFault) -> None:
+        heapq.heappush(self._heap, fault)
 
     def foresee(self, starts: ContainerStarts) -> list[PredictedFault]:
         """Return (fault time, pod row, start time) for the containers that fail before they finish."""
@@ -173,56 +183,6 @@ class ContainerFaults:
         return bool(state.pod_alive[row] and state.pod_node[row] >= 0 and state.pod_runs_ns[row] == start_ns)
 
 
-class SkippableContainerFaults(ContainerFaults):
-    """Container faults that usually have no effect and only need to be recorded.
-
-    has_effect : pod row -> whether a fault of this pod affects the run
-    emit       : called with pod rows, their nodes and the time, to record faults that have no effect
-    """
-
-    def __init__(
-        self,
-        name: str,
-        state: ClusterStatePort,
-        after: Callable[[Ints, Ints], Ints],
-        on_fault: FaultHandler,
-        *,
-        fixed: bool,
-        reason: str,
-        exit_code: int,
-        down: Callable[[npt.NDArray[np.int32]], npt.NDArray[np.bool_]],
-        has_effect: Callable[[int], bool],
-        emit: Callable[[Ints, Ints, int], object],
-    ) -> None:
-        super().__init__(name, state, after, on_fault, fixed=fixed, reason=reason, exit_code=exit_code, down=down)
-        self._has_effect = has_effect
-        self._emit = emit
-        # Faults without effect from the last lookahead, in order, each with its node, or -1 if it is not to be
-        # recorded.
-        self._skipped: list[tuple[PredictedFault, int]] = []
-
-    def look_ahead(self, now_ns: int, before_ns: int) -> int:
-        self._skipped = []
-        while self._heap and self._heap[0][0] < before_ns:
-            at_ns, row, start_ns = fault = self._heap[0]
-            nodes = self._state.pod_node[row : row + 1]
-            fails = self._is_same_container(row, start_ns) and not self._down(nodes)[0]
-            if fails and self._has_effect(row):
-                return at_ns
-            heapq.heappop(self._heap)
-            self._skipped.append((fault, int(nodes[0]) if fails else -1))
-        return before_ns
-
-    def roll_back(self, to_ns: int) -> None:
-        for fault, node in self._skipped:
-            at_ns, row, _ = fault
-            if at_ns >= to_ns:
-                heapq.heappush(self._heap, fault)
-            elif node >= 0:
-                self._emit(np.array([row]), np.array([node]), at_ns)
-        self._skipped = []
-
-
 class CrashTimes:
     """Weibull-distributed times from container start to crash, for a fraction of the pods."""
 
@@ -247,9 +207,15 @@ class CrashTimes:
 
 
 class OomTimes:
-    """Times from container start to OOM kill. Memory grows linearly to its full usage over `ramp_ns`."""
+    """Times from container start to OOM kill. Memory grows linearly to its full usage over `ramp_ns`.
 
-    def __init__(self, usage: PodUsage, state: ClusterStatePort, limit_factor: float, ramp_ns: int) -> None:
+    limits : pod rows -> their declared limits, or infinity for a pod to which `limit_factor` applies
+    """
+
+    def __init__(
+        self, usage: PodUsage, state: ClusterStatePort, limit_factor: float, ramp_ns: int, limits: Limits | None
+    ) -> None:
+        self._limits = limits
         self._usage = usage
         self._state = state
         self._memory = state.schema.index(MEMORY)
@@ -259,6 +225,9 @@ class OomTimes:
     def __call__(self, pod_rows: Ints, attempts: Ints) -> Ints:
         used = self._usage.full(pod_rows, self._memory)
         limit = self._limit_factor * self._state.pod_request[pod_rows, self._memory]
+        if self._limits is not None:
+            declared = self._limits(pod_rows)
+            limit = np.where(np.isfinite(declared), declared, limit)
         over = ((used > limit) & (limit > 0)).nonzero()[0]
         after = np.full(len(pod_rows), NEVER)
         if len(over):

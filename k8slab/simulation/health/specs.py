@@ -39,6 +39,7 @@ from k8slab.simulation.disruption.evictor import budgets_of, ensure_evictor, nod
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import SLOW, FaultTimes, combine_faults
 from k8slab.simulation.health.faults import ListedFailures, OomKills, PodCrashes, PodHangs, SlowNodes
+from k8slab.simulation.health.hangs import Hangs
 from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.health.node_events import HANDLED_EFFECTS, NodeEvents, check_partitions, listed_effects
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
@@ -46,13 +47,14 @@ from k8slab.simulation.health.node_timelines import NodeTimelines, targets_of
 from k8slab.simulation.health.pod_faults import (
     ContainerFaults,
     CrashTimes,
+    Limits,
     OomTimes,
     PodKeys,
-    SkippableContainerFaults,
     seed_of,
 )
 from k8slab.simulation.reprs import repr_without_default
 from k8slab.simulation.runtime.world import JoinWatcher, World
+from k8slab.simulation.workloads.availability import HANG
 from k8slab.simulation.workloads.kubelets import ContainerStarts
 from k8slab.units import duration_ns
 
@@ -165,7 +167,8 @@ class Health:
     drains : sequence of Drain, default ()
         Scheduled node drains.
     probes : mapping of str to Probes or mapping, optional
-        Container probes, or the arguments of `Probes`, by workload name.
+        Container probes, or the arguments of `Probes`, by workload name. Without an entry, a pod is ready when its
+        `startup` is over. With only a liveness probe, it is ready at once, and so gets traffic before it serves.
     move_after : int, optional
         Number of restarts on one node after which a failing pod is rescheduled. By default it never is.
     heartbeat_history : bool, default True
@@ -239,7 +242,9 @@ class Health:
         object.__setattr__(self, key, converted)
 
 
-def build_health(world: World, faults: Sequence[Fault] = (), health: Health | None = None) -> None:
+def build_health(
+    world: World, faults: Sequence[Fault] = (), health: Health | None = None, memory_limits: Limits | None = None
+) -> None:
     """Add faults and all health controllers to a run.
 
     Raises InputError if two faults have the same name, and UnknownName if a fault names an unknown node or label.
@@ -259,7 +264,7 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     timelines = NodeTimelines(world, enabled, drawn, heartbeats, settings.detector)
     slow = bool((drawn.effect == SLOW).any()) or any(isinstance(fault, SlowNodes) for fault in enabled)
     controllers = _HealthControllers(world, settings, drawn, timelines, slow=slow)
-    controllers.add_pod_faults(enabled)
+    controllers.add_pod_faults(enabled, memory_limits)
     if listed_effects(enabled) & HANDLED_EFFECTS:
         _add_node_events(world, enabled, controllers.node_faults, controllers.evictor).add(drawn)
     if len(drawn.start_ns):
@@ -284,7 +289,7 @@ def restart_policies(world: World, rows: Ints) -> list[str]:
 def _add_node_events(world: World, faults: Sequence[Fault], node_faults: NodeFaults, evictor: Evictor) -> NodeEvents:
     monitor = world.find_controller(NodeHealthMonitor)
     assert monitor is not None
-    events = NodeEvents(world.state, faults, world.kubelets, evictor, monitor)
+    events = NodeEvents(world.state, faults, world.kubelets, evictor, monitor, world.writable_ns)
     node_faults.on_add = events.add
     world.calendar.add(events)
     return events
@@ -389,6 +394,9 @@ class _HealthControllers:
         # Both mappings are by owner, and `_register_probes` fills them for the workloads that have probes.
         self._startup_ns: dict[int, int] = {}
         self._probes = self._register_probes(settings.probes)
+        world.probed_startup_ns = self._startup_ns
+        # By pod row and container start, the end of the last hang of a container that has probes.
+        self._hangs_until: dict[tuple[int, int], int] = {}
         self.prober = PodProber(
             state,
             sink,
@@ -434,7 +442,7 @@ class _HealthControllers:
             # only the pods of workloads have probes.
             world.kubelets.on_start(self._started, lambda starts: [])
 
-    def add_pod_faults(self, faults: Sequence[Fault]) -> None:
+    def add_pod_faults(self, faults: Sequence[Fault], memory_limits: Limits | None) -> None:
         """Add the controllers that crash, hang or OOM-kill containers."""
         world = self._world
         keys = PodKeys(world.state, lambda: world.workloads.names)
@@ -443,11 +451,11 @@ class _HealthControllers:
             if isinstance(fault, PodCrashes | PodHangs):
                 crash = CrashTimes(keys, seed_of(sequence), fault.ns("mtbf"), fault.shape, fault.share)
                 if isinstance(fault, PodHangs):
-                    controller: ContainerFaults = self._hang_controller(fault, crash)
+                    controller: ContainerFaults = Hangs(fault.name, world, crash, fault.ns("duration"), self._hung)
                 else:
                     controller = self._exit_controller(fault, crash, "Error", fault.exit_code)
             elif isinstance(fault, OomKills):
-                oom = OomTimes(world.usage, world.state, fault.limit_factor, fault.ns("ramp"))
+                oom = OomTimes(world.usage, world.state, fault.limit_factor, fault.ns("ramp"), memory_limits)
                 # 137 is the exit code after SIGKILL.
                 controller = self._exit_controller(fault, oom, "OOMKilled", 137)
             else:
@@ -460,30 +468,21 @@ class _HealthControllers:
         self._emit_fault(rows, self._nodes(rows), reason, now_ns, now_ns)
         self.restarts.exited(rows, reason, now_ns, exit_code)
 
-    def _hang_controller(self, fault: PodHangs, delays: CrashTimes) -> SkippableContainerFaults:
-        """Return the controller for a hang fault, which only probes can detect."""
-        duration_ns = fault.ns("duration")
-        until_ns = self._world.until_ns
+    def _hung(self, rows: Ints, now_ns: int, end_ns: int) -> None:
+        """Record a hang, and let the probes of its pods fail."""
+        self._emit_fault(rows, self._nodes(rows), HANG, now_ns, min(end_ns, self._world.until_ns))
+        for row in rows.tolist():
+            if (probes := self._probes_of(row)) is not None:
+                container = row, self._world.state.pod_runs_ns.item(row)
+                self._hangs_until[container] = max(end_ns, self._hangs_until.get(container, 0))
+                self._update_probes(row, probes, now_ns)
 
-        def emit(rows: Ints, nodes: Ints, now_ns: int) -> None:
-            self._emit_fault(rows, nodes, "hang", now_ns, min(now_ns + duration_ns, until_ns))
-
-        def hang(rows: Ints, reason: str, exit_code: int, now_ns: int) -> None:
-            emit(rows, self._nodes(rows), now_ns)
-            self.prober.fall_ill(rows, now_ns, now_ns + duration_ns)
-
-        return SkippableContainerFaults(
-            fault.name,
-            self._world.state,
-            delays,
-            hang,
-            fixed=True,
-            reason="hang",
-            exit_code=0,
-            down=self._world.kubelets.down,
-            has_effect=lambda row: self._probes_of(row) is not None,
-            emit=emit,
-        )
+    def _update_probes(self, row: int, probes: Probes, now_ns: int) -> None:
+        """Let the probes of a pod fail for as long as it hangs or its node is too slow."""
+        state = self._world.state
+        hangs_until_ns = self._hangs_until.get((row, state.pod_runs_ns.item(row)), now_ns)
+        times_out = probes.time_out_at(self._slow.get(state.pod_node.item(row), 1.0))
+        self.prober.fail_until(row, now_ns, NEVER if times_out else max(hangs_until_ns, now_ns))
 
     def _exit_controller(
         self, fault: Fault, delays: CrashTimes | OomTimes, reason: str, exit_code: int
@@ -554,11 +553,7 @@ class _HealthControllers:
             for pod in state.pods_on(row).tolist():
                 probes = self._probes_of(pod)
                 if probes is not None and probes.time_out_at(factor) != probes.time_out_at(before):
-                    pod_rows = np.array([pod], dtype=np.int64)
-                    if probes.time_out_at(factor):
-                        self.prober.fall_ill(pod_rows, now_ns)
-                    else:
-                        self.prober.get_well(pod_rows, now_ns)
+                    self._update_probes(pod, probes, now_ns)
 
     def _started(self, starts: ContainerStarts) -> None:
         """Make containers that start on a slow node fail their probes immediately, if they would time out."""

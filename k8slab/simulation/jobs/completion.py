@@ -19,8 +19,10 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.state_codes import PENDING, RUNNING
 from k8slab.errors import InputError
+from k8slab.simulation.health.fault_times import PERMANENT_NS
 from k8slab.simulation.jobs.deferral import Deferral
 from k8slab.simulation.jobs.load_factor import LATEST_NS
 from k8slab.simulation.runtime.world import World
@@ -191,7 +193,10 @@ def _next_target_ns(world: World, active: Ints, job_controller_ns: int | None) -
 
 def _finite_job_pods(world: World) -> Ints:
     owned = np.flatnonzero(world.state.pod_owner >= 0)
-    return owned[world.kubelets.lifetime(owned) < LATEST_NS]
+    # An evicted pod can stay on a dead node for good, and matters only until its Job has replaced it.
+    is_abandoned = is_terminating(world.state, owned) & world.kubelets.unreachable(world.state.pod_node[owned])
+    is_abandoned[is_abandoned] = ~np.isin(owned[is_abandoned], world.workloads.jobs.lost_pods())
+    return owned[(world.kubelets.lifetime(owned) < LATEST_NS) & ~is_abandoned]
 
 
 class _Stall:
@@ -297,14 +302,17 @@ def _held(world: World, rows: Ints) -> Ints:
 
 def _latest_end_ns(world: World, rows: Ints) -> int:
     """Return the latest time at which one of these pods, if it runs, is due to finish; 0 if none runs."""
+    # A pod that hangs for good is due beyond the limit of a run with faults.
+    never_ns = PERMANENT_NS if world.until_ns < PERMANENT_NS else NEVER
     if world.parts.progress is not None:
         # Any event can change the end, so return the time of the next event.
-        return world.calendar.next_ns() if (world.parts.progress.end_ns(rows) < NEVER).any() else 0
+        return world.calendar.next_ns() if (world.parts.progress.end_ns(rows) < never_ns).any() else 0
     start_ns = world.state.pod_runs_ns[rows]
     running = start_ns < NEVER
     # The cap keeps the sum within int64.
     lifetime_ns = np.minimum(world.kubelets.lifetime(rows[running]), NEVER - start_ns[running])
-    return int((start_ns[running] + lifetime_ns).max(initial=0))
+    due_ns = world.kubelets.due_ns(rows)
+    return int(np.append(start_ns[running] + lifetime_ns, due_ns[due_ns < never_ns]).max(initial=0))
 
 
 def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:

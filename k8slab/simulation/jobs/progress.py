@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import numpy as np
@@ -17,12 +17,14 @@ from k8slab.application.jobs.speed import JobSpeeds, Speed
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import CPU
 from k8slab.infrastructure.clocks import VirtualClock
+from k8slab.simulation.jobs.cpu_usage import CpuUsage
 from k8slab.simulation.runtime.world import World
 
 
-def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequence[Speed]) -> None:
+def build_progress(
+    world: World, checkpoints: Checkpoints | None, speeds: Sequence[Speed], cpu_limits: Callable[[Ints], Floats]
+) -> None:
     """Let a `JobProgress` finish the pods of jobs in place of the kubelets."""
     scheduler = world.scheduler
     state = world.state
@@ -33,7 +35,10 @@ def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequen
     world.kubelets.on_halt = progress.halt
     world.kubelets.time_left_s = partial(_time_left_s, world.clock, parts.table, progress)
     world.calendar.add(progress)
-    inputs = JobInputs(scheduler.order_inputs(0), state, partial(world.usage.full, resource=state.schema.index(CPU)))
+    cpu = CpuUsage(world, progress, cpu_limits)
+    if speeds and world.usage.loads_by_owner:
+        world.calendar.add(cpu)
+    inputs = JobInputs(scheduler.order_inputs(0), state, cpu.within_limits, cpu.demand)
     if parts.queue.allocate is not None:
         own = copy_allocator(parts.queue, speeds)
         parts.queue = own.queue

@@ -77,10 +77,12 @@ class JobSources:
         pods = self.state.pod_columns(added)
 
         # Handle the pods gang by gang. A negative key groups the pods without a gang, each of which becomes its own
-        # job.
+        # job, unless it continues the job of a lost pod.
         keys = gang_keys(pods.labels.get(GANG), pods.namespaces)
+        predecessors = np.fromiter(map(self._workloads.jobs.predecessor, added.tolist()), np.int64)
+        continues = (keys < 0) & (predecessors >= 0)
         for key in np.unique(keys).tolist():
-            (group,) = (keys == key).nonzero()
+            (group,) = ((keys == key) & ~continues).nonzero()
             name = None if key < 0 else (pods.namespaces[group[0]], pods.labels[GANG][group[0]])
             if name in self._gangs:
                 self._join(table, self._gangs[name], added[group])
@@ -88,6 +90,8 @@ class JobSources:
             table.add(pods.take(group), at_ns[group], self.kubelets.lifetime(added[group]), gangs=key >= 0)
             if name is not None:
                 self._gangs[name] = table.count - 1
+        for old, new in zip(predecessors[continues].tolist(), added[continues].tolist(), strict=True):
+            table.replace_pod(old, new)
         return added
 
     def _join(self, table: JobTable, job: int, rows: Ints) -> None:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.application.health.pod_restarts import PodRestarts
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.simulation.disruption.evictor import ensure_evictor
@@ -37,6 +38,22 @@ def build_overcommit(world: World, inputs: RunInputs) -> None:
         restarts = world.restarts or PodRestarts(state, world.sink, policy_of=policy_of, stopped=evictor.end_early)
         world.memory = MemoryEnforcer(world, memory_limits, containers, restarts)
         world.calendar.add(world.memory)
+
+
+class DeclaredLimits:
+    """Gives a model the limits of pods, as `PodLimits.of` does, whether or not the run has `usage`."""
+
+    def __init__(self, world: World, inputs: RunInputs, resource: str) -> None:
+        self._world = world
+        self._resource = resource
+        self._own = PodLimits(world, inputs, resource, PodContainers(world, inputs))
+
+    def __call__(self, pod_rows: Ints) -> Floats:
+        delivered = self._world.delivered
+        if delivered is None:
+            return self._own.of(pod_rows)
+        # Only these follow a vertical autoscaler that sizes single containers.
+        return (delivered.cpu_limits if self._resource == CPU else delivered.memory_limits).of(pod_rows)
 
 
 def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits, containers: PodContainers) -> bool:

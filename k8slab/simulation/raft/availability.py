@@ -2,7 +2,8 @@
 
 As in the compiled election model, a leader is usable while a majority of the voters is up and in its term. The lab can
 also cut links, which that model cannot. A voter that is cut off from the leader does not count, because with PreVote it
-would stay in the leader's term for as long as the partition lasts.
+would stay in the leader's term for as long as the partition lasts. A member that is blocked on its disk sends
+nothing, so it is neither a usable leader nor a supporter.
 """
 
 from __future__ import annotations
@@ -12,7 +13,9 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from k8slab.domain.raft import Membership
-from k8slab.simulation.raft.world import LinkChange, Record, RoleChange, VoterChange
+from k8slab.simulation.raft.world import DiskChange, LinkChange, Record, RoleChange, VoterChange
+
+_Change = RoleChange | LinkChange | VoterChange | DiskChange
 
 
 class Outage(NamedTuple):
@@ -30,12 +33,15 @@ class _Cluster:
         self._roles: dict[str, RoleChange] = {}
         self._memberships: dict[str, Membership] = {}
         self._cut: frozenset[tuple[str, str]] = frozenset()
+        self._is_blocked: dict[str, bool] = {}
 
-    def apply(self, change: RoleChange | LinkChange | VoterChange) -> None:
+    def apply(self, change: _Change) -> None:
         if isinstance(change, RoleChange):
             self._roles[change.member] = change
         elif isinstance(change, LinkChange):
             self._cut = change.cut
+        elif isinstance(change, DiskChange):
+            self._is_blocked[change.member] = change.is_blocked
         else:
             self._memberships[change.leader] = change.membership
 
@@ -50,6 +56,8 @@ class _Cluster:
         return all(2 * len(voters & supporters) > len(voters) for voters in quorums)
 
     def _supports(self, name: str, leader: str) -> bool:
+        if self._is_blocked.get(name) or self._is_blocked.get(leader):
+            return False
         state = self._roles[name]
         is_cut_off = name != leader and not self._cut.isdisjoint({(name, leader), (leader, name)})
         return state.role != "down" and state.term == self._roles[leader].term and not is_cut_off
@@ -57,7 +65,7 @@ class _Cluster:
 
 def find_outages(record: Record, members: tuple[str, ...], until_ns: int) -> list[Outage]:
     """Return the intervals without a usable leader before `until_ns`, in order. `members` are the initial voters."""
-    changes: list[RoleChange | LinkChange | VoterChange] = [*record.roles, *record.links, *record.voters]
+    changes: list[_Change] = [*record.roles, *record.links, *record.voters, *record.disks]
     time_of = attrgetter("at_ns")
     cluster = _Cluster(members)
     outages = []

@@ -143,7 +143,7 @@ class LabRun(Reported, DropsCachedValues):
         - `without_leader_max_ms`: the longest time without one after the first election. If no leader was ever usable,
           it is the whole time.
         - `leaders_elected`: the elections that a member won.
-        - `write_latency_median_ms`: of the writes that completed; NaN without any.
+        - `write_latency_median_ms`: an unfinished write counts with its wait so far. NaN if no write completed.
         - `messages` and `violations` (0 or 1).
         - `availability_after_start_percent`: like `availability_percent`, but from the first election on.
         """
@@ -155,17 +155,32 @@ class LabRun(Reported, DropsCachedValues):
         gaps_ns = [lengths_ns[outage] for outage in outages if outage.from_ns]
         longest_gap_ns = max(gaps_ns, default=0) if with_leader_ns else end_ns
         elections = [change for change in self.record.roles if change.role == "leader" and change.at_ns < end_ns]
-        writes = self.commit_latency()
-        latencies_ns = writes.loc[writes["invoked_ns"] + writes["latency_ns"] < end_ns, "latency_ns"]
+        finished_ns, overdue_ns = self._write_times_ns()
         return {
             "availability_percent": 100 * with_leader_ns / end_ns if end_ns else np.nan,
             "without_leader_max_ms": longest_gap_ns / MS,
             "leaders_elected": len(elections),
-            "write_latency_median_ms": float(latencies_ns.median()) / MS if len(latencies_ns) else np.nan,
+            "write_latency_median_ms": float(np.median(finished_ns + overdue_ns)) / MS if finished_ns else np.nan,
             "messages": len(self.record.messages),
             "violations": int(self.violation is not None),
             "availability_after_start_percent": 100 * with_leader_ns / max(with_leader_ns + sum(gaps_ns), 1),
         }
+
+    def _write_times_ns(self) -> tuple[list[int], list[int]]:
+        """Return the latencies of the writes that finished before the repair, and the waits of the overdue ones.
+
+        A write is overdue if it has waited for longer than the median latency. Any other was merely in progress.
+        """
+        end_ns = self._fault_phase_ns
+        finished_ns = []
+        waits_ns = []
+        for write in (operation for operation in self.history if operation.kind != "get"):
+            if write.returned is not None and write.returned < end_ns:
+                finished_ns.append(write.returned - write.invoked)
+            else:
+                waits_ns.append(end_ns - write.invoked)
+        usual_ns = np.median(finished_ns) if finished_ns else 0
+        return finished_ns, [wait_ns for wait_ns in waits_ns if wait_ns > usual_ns]
 
     @property
     def _fault_phase_ns(self) -> int:
@@ -316,7 +331,8 @@ class LabRun(Reported, DropsCachedValues):
     def outages(self) -> pd.DataFrame:
         """Return each interval without a usable leader, including the time before the first election.
 
-        A leader is usable while a majority of the voters is up, in its term and not cut off from it.
+        A leader is usable while a majority of the voters is up, in its term and not cut off from it. A member
+        does not count while it is blocked on a disk sync that takes longer than a heartbeat interval.
 
         Returns
         -------
@@ -365,16 +381,18 @@ class LabRun(Reported, DropsCachedValues):
             )
         if self.missed_actions:
             verdict += f" {describe_missed(self.missed_actions)}"
+        _, overdue_ns = self._write_times_ns()
+        unfinished = f" {counted(len(overdue_ns), 'write')} never finished in that period." if overdue_ns else ""
         metrics = self.metrics
         period = f"In {self._fault_phase_ns / MS:,.0f} ms, {counted(len(self.members), 'member')}"
         if not metrics["leaders_elected"]:
-            return f"{verdict} {period} elected no leader."
+            return f"{verdict} {period} elected no leader.{unfinished}"
         elected = counted(int(metrics["leaders_elected"]), "leader")
         share = f"{metrics['availability_after_start_percent']:.1f} % of the time after the first election"
         text = f"{verdict} {period} elected {elected}, and had one with a majority {share}."
         if gap_ms := metrics["without_leader_max_ms"]:
             text += f" They were without one for up to {gap_ms:,.0f} ms."
-        return text
+        return text + unfinished
 
     def __repr__(self) -> str:
         verdict = "no violation" if self.violation is None else f"violated {self.violation.rule}"

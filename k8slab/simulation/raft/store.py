@@ -12,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.distributions import Duration
@@ -31,8 +32,8 @@ class Store:
     A controller run takes effect once a majority of members has persisted it. At that time the controller reads the
     state, decides and acts, so work that arrives in the meantime joins the same batch. While the store has no leader,
     pods still run, finish and fail, and nodes still join and leave, but nothing is bound, evicted, scaled or repaired.
-    All controllers from the node lifecycle controller to the scheduler write through the store. Kubelets and the
-    heartbeat input of failure detectors bypass it.
+    All controllers from the node lifecycle controller to the scheduler write through the store. The conditions of nodes
+    and the endpoints of replicas change without latency, but only while there is a leader.
 
     Parameters
     ----------
@@ -64,6 +65,9 @@ class Store:
     In Kubernetes, kubelets cannot renew their node leases while etcd has no leader. However, kube-controller-manager
     then loses its own lease after 10 s, and restarts the grace period of every node when it is reelected. Node leases
     therefore bypass this model, and a store outage never marks a node as unhealthy.
+
+    The percentiles of the commit latency count each changed pod or node as a write. A write that never finished counts
+    with its wait until the end of the run.
 
     Examples
     --------
@@ -228,7 +232,7 @@ class StoreRun:
         """Return the commit time of a write requested at `now_ns` (or `NEVER`) and its retry count."""
         start_ns, retries = now_ns, 0
         while True:
-            start_ns = self._next_leader_ns(start_ns)
+            start_ns = self.next_leader_ns(start_ns)
             if start_ns >= NEVER:
                 return NEVER, retries
             done_ns = start_ns + self._latency_ns(start_ns)
@@ -238,7 +242,13 @@ class StoreRun:
             # The leader failed before the commit, so the client retries with the next leader.
             start_ns, retries = int(self._starts[position]), retries + 1
 
-    def _next_leader_ns(self, at_ns: int) -> int:
+    def writable_ns(self, at_ns: Ints) -> Ints:
+        """Like `next_leader_ns`, for many times. Time 0 stays, because the initial state needs no write."""
+        ends_ns = np.array([0, *(interval.end_ns for interval in self.leaderless)], dtype=np.int64)
+        return np.where(at_ns > 0, np.maximum(at_ns, ends_ns[self._starts.searchsorted(at_ns, side="right")]), at_ns)
+
+    def next_leader_ns(self, at_ns: int) -> int:
+        """Return the first time from `at_ns` on at which there is a leader, or NEVER."""
         position = int(np.searchsorted(self._starts, at_ns, side="right")) - 1
         return at_ns if position < 0 else max(at_ns, self.leaderless[position].end_ns)
 

@@ -80,6 +80,14 @@ class VoterChange(NamedTuple):
     membership: Membership
 
 
+class DiskChange(NamedTuple):
+    """From this time on, a member is blocked on its disk, or no longer is."""
+
+    at_ns: int
+    member: str
+    is_blocked: bool
+
+
 class Delivery(NamedTuple):
     """A sent message. `arrived_ns` is -1 if it was lost."""
 
@@ -108,6 +116,7 @@ class Record:
     missed : the actions of the schedule that hit no member
     links  : the changes of the cut links
     voters : the membership of each leader, and its changes
+    disks  : the starts and the ends of the syncs that take longer than a heartbeat interval
     """
 
     roles: list[RoleChange]
@@ -118,6 +127,7 @@ class Record:
     missed: tuple[MissedAction, ...] = ()
     links: tuple[LinkChange, ...] = ()
     voters: tuple[VoterChange, ...] = ()
+    disks: tuple[DiskChange, ...] = ()
 
 
 class LabMember:
@@ -237,6 +247,8 @@ class SimulatedCluster:
         self._roles = dict.fromkeys(self.members, ("", -1))
         # The last recorded membership of each member that has been leader.
         self._memberships: dict[str, Membership] = {}
+        # By member in a long disk sync, the time from which it counts as blocked.
+        self._stalled_ns: dict[str, int] = {}
         self.clients: dict[int, LabClient] = {}
         for member in self.members.values():
             self._observe_start(member)
@@ -287,10 +299,23 @@ class SimulatedCluster:
             sync_ns = self._sync_time(member) if ready.must_sync else 0
             if sync_ns:
                 member.writing = ready
+                self._begin_stall(member, sync_ns)
                 self._schedule_event(self.now + sync_ns, self._on_sync_done, member, member.life)
             else:
                 self._complete_ready(member, ready)
         self._observe(member)
+
+    def _begin_stall(self, member: LabMember, sync_ns: int) -> None:
+        """Record a sync that holds up a heartbeat. The time of an ordinary sync is latency, and not an outage."""
+        heartbeat_ns = member.config.heartbeat_ticks * self.schedule.clocks.tick_ns
+        if sync_ns > heartbeat_ns:
+            _, ordinary_ns = self.schedule.disk.sync_ns
+            self._stalled_ns[member.name] = self.now + min(ordinary_ns, heartbeat_ns)
+            self.record.disks += (DiskChange(self._stalled_ns[member.name], member.name, True),)
+
+    def _end_stall(self, member: LabMember) -> None:
+        if member.name in self._stalled_ns:
+            self.record.disks += (DiskChange(max(self.now, self._stalled_ns.pop(member.name)), member.name, False),)
 
     def _sync_time(self, member: LabMember) -> int:
         low, high = self.schedule.disk.sync_ns
@@ -300,6 +325,7 @@ class SimulatedCluster:
         if member.up and member.life == incarnation and member.writing is not None:
             ready = member.writing
             member.writing = None
+            self._end_stall(member)
             self._complete_ready(member, ready)
             self._process_ready(member)
 
@@ -434,6 +460,7 @@ class SimulatedCluster:
         if member is None or not member.up:
             return
         member.up = False
+        self._end_stall(member)
         if action.down_ns:
             self._schedule_event(self.now + action.down_ns, self.restart, member.name)
         if member.writing is not None and self._streams["disk"].chance(self.schedule.disk.torn):

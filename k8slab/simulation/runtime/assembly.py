@@ -24,6 +24,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.devices import SLICING_LABEL
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.runtime.fast_paths import FAST_FORWARD
 from k8slab.errors import InputError
 from k8slab.policies.feasibility import effective_policy, with_pooled_gpus
@@ -31,7 +32,9 @@ from k8slab.simulation.disruption.evictor import adopt_terminating_pods, ensure_
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.health.cloud_faults import SpotInterruptions, UnavailableOfferings
 from k8slab.simulation.health.fault_times import DELETE
+from k8slab.simulation.health.faults import OomKills
 from k8slab.simulation.health.node_events import NodeEvents, check_partitions, listed_effects
+from k8slab.simulation.health.pod_faults import Limits
 from k8slab.simulation.health.specs import build_health, build_preemption
 from k8slab.simulation.jobs.building import QueueSettings
 from k8slab.simulation.jobs.completion import horizons
@@ -178,9 +181,16 @@ def _usage(world: World, inputs: RunInputs) -> None:
         build_usage(world, inputs.usage, inputs.parts, inputs.loads, scaled)
 
 
+def _limits(world: World, inputs: RunInputs, resource: str) -> Limits:
+    from k8slab.simulation.overcommit.building import DeclaredLimits
+
+    return DeclaredLimits(world, inputs, resource)
+
+
 def _health(world: World, inputs: RunInputs) -> None:
     if inputs.faults or inputs.health is not None or _starts_in_incident(world, inputs):
-        build_health(world, inputs.faults, inputs.health)
+        kills = any(isinstance(fault, OomKills) for fault in inputs.faults)
+        build_health(world, inputs.faults, inputs.health, _limits(world, inputs, MEMORY) if kills else None)
     else:
         build_preemption(world)
     adopt_terminating_pods(world)
@@ -209,7 +219,7 @@ def _progress(world: World, inputs: RunInputs) -> None:
     if _tracks_progress(inputs):
         from k8slab.simulation.jobs.progress import build_progress
 
-        build_progress(world, inputs.checkpoints, inputs.speed)
+        build_progress(world, inputs.checkpoints, inputs.speed, _limits(world, inputs, CPU))
         check_partitions(world, listed_effects(inputs.faults))
 
 

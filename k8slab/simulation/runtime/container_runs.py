@@ -9,7 +9,7 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.state_codes import BOUND_EVENT, RESTARTED_EVENT
-from k8slab.simulation.workloads.availability import PodIntervals, serving_intervals
+from k8slab.simulation.workloads.availability import PodIntervals, while_nodes_up
 from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
@@ -115,6 +115,6 @@ def container_runs(world: World) -> PodIntervals:
     runs = PodIntervals(attempts.pod[ran], attempts.node[ran], attempts.start_ns[ran], attempts.end_ns[ran])
     if world.parts.node_faults is None:
         return runs
-    runs = serving_intervals(world, runs)
+    runs = while_nodes_up(world, runs)
     order = np.lexsort((runs.start_ns, runs.pod_rows))
     return PodIntervals(*(column[order] for column in runs))

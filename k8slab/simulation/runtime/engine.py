@@ -403,7 +403,12 @@ class _PodInitializer:
         part = self._parts[owner]
         if isinstance(part, Job):
             lifetimes = self._stream(f"lifetimes/{part.name}")
-            self._kubelets.set_lifetime(rows, as_distribution(part.durations).draw(len(rows), lifetimes))
+            # A replacement has the same work as the lost pod. With a new draw, a failure could shorten a Job.
+            lost = np.array(self.workloads.jobs.lost_pods(owner)[: len(rows)], dtype=np.int64)
+            if len(lost):
+                self._kubelets.set_lifetime(rows[: len(lost)], self._kubelets.lifetime(lost))
+            if len(new := rows[len(lost) :]):
+                self._kubelets.set_lifetime(new, as_distribution(part.durations).draw(len(new), lifetimes))
         # Read the requests at pod creation, because admission may have filled in defaults.
         self.usage.set_share(rows, part.usage, self._usage_stream(part))
         if self.workloads.rollout(owner) is None:

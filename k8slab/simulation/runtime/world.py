@@ -93,6 +93,7 @@ class World:
     restarts      : the kubelets' handling of container exits, if the run has health controllers
     fit_policy    : a cheaper policy whose filters accept the same nodes as those of `policy`, if there is one
     placer        : what the scheduler places pods with
+    probed_startup_ns : by workload with probes, the startup time of its application. Its pods have that of the probes
     """
 
     cluster: Cluster
@@ -120,6 +121,11 @@ class World:
     memory: MemoryEnforcer | None = None
     restarts: PodRestarts | None = None
     placer: PlacerPort | None = None
+    probed_startup_ns: Mapping[int, int] | None = None
+
+    def writable_ns(self, at_ns: Ints) -> Ints:
+        """Return the first time from each of these on at which the store has a leader. Time 0 needs no write."""
+        return at_ns if self.parts.store is None else self.parts.store.run.writable_ns(at_ns)
 
     def find_controller(self, kind: type[_Controller]) -> _Controller | None:
         """Return the run's controller of this class, if it has one, even if a store has wrapped it."""

@@ -1,4 +1,4 @@
-"""Compute how many pods of each workload were ready, and how many actually served, over the course of a run."""
+"""When pods were ready, and operations on such intervals. `serving` derives when they actually served."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.policies.selection.classes import RowsByCode
 from k8slab.state import EVENT_TYPES
@@ -14,6 +14,8 @@ from k8slab.state import EVENT_TYPES
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
+# The name of a hang in the table `faults`.
+HANG: Final = "hang"
 _EVENT_CODES: Final = {event_type: code for code, event_type in enumerate(EVENT_TYPES)}
 _BEGINS: Final = ("BOUND", "RESTARTED", "READY")
 _ENDS: Final = ("UNBOUND", "FINISHED", "POD_REMOVED", "LEAVING")
@@ -41,9 +43,16 @@ class CountSeries(NamedTuple):
     at_ns: Ints
     value: Ints
 
+    def at(self, times_ns: Ints) -> Ints:
+        """Return the count at each time."""
+        return np.append(0, self.value)[np.searchsorted(self.at_ns, times_ns, side="right")]
+
 
 def ready_intervals(world: World) -> PodIntervals:
-    """Return the intervals in which pods were ready. A terminating pod is not ready."""
+    """Return the intervals in which pods were ready. A terminating pod is not ready.
+
+    Endpoints are written to the store, so a replica that changes while the store has no leader does so only afterward.
+    """
     journal = world.state.journal.columns(copy=False)
     chosen = np.isin(journal["verb"], [_EVENT_CODES[event] for event in (*_BEGINS, *_ENDS)])
     pod, event = journal["pod_row"][chosen], journal["verb"][chosen]
@@ -55,8 +64,19 @@ def ready_intervals(world: World) -> PodIntervals:
     ends = np.where(np.append(pod[1:] == pod[:-1], False), np.append(time[1:], 0), world.clock.now())
     bound_node = _forward_fill(node, event == _EVENT_CODES["BOUND"])
     terminating = _is_terminating(event, value, pod)
+    if world.parts.store is not None:
+        is_replica = replica_pods(world)[pod]
+        ready = np.where(is_replica, world.writable_ns(ready), ready)
+        ends = np.where(is_replica, np.minimum(world.writable_ns(ends), world.clock.now()), ends)
     valid = (ready < ends) & ~terminating
     return PodIntervals(pod[valid], bound_node[valid], ready[valid], ends[valid])
+
+
+def replica_pods(world: World) -> Mask:
+    """Return bool[P]: the pods of Deployments and StatefulSets."""
+    kinds = [world.workloads.spec(owner).kind for owner in range(len(world.workloads.names))]
+    # The last entry is for the owner -1, a pod without a workload.
+    return np.asarray(np.isin([*kinds, ""], ("Deployment", "StatefulSet"))[world.state.pod_owner])
 
 
 def _ready_from(world: World, pod: Ints, event: Ints, time: Ints, value: Ints) -> Ints:
@@ -86,7 +106,7 @@ def _is_terminating(event: Ints, value: Ints, pod: Ints) -> np.ndarray:
     return np.asarray((last_terminating >= first) & (last_terminating > last_bound))
 
 
-def serving_intervals(world: World, intervals: PodIntervals) -> PodIntervals:
+def while_nodes_up(world: World, intervals: PodIntervals) -> PodIntervals:
     """Remove the times at which a pod's node was down, whether or not the outage was detected."""
     if world.parts.node_faults is None:
         return intervals
@@ -95,20 +115,36 @@ def serving_intervals(world: World, intervals: PodIntervals) -> PodIntervals:
 
 def outside_outages(intervals: PodIntervals, node: Ints, start_ns: Ints, end_ns: Ints) -> PodIntervals:
     """Remove the outages of their nodes, which may overlap, from some intervals. The result is in no fixed order."""
-    parts = []
-    remaining = np.arange(len(node))
-    # Each round removes one outage of every node, and sets aside the intervals of the nodes that have none left.
-    while len(remaining):
-        nodes, first = np.unique(node[remaining], return_index=True)
-        has_outage = np.isin(intervals.node_rows, nodes)
-        parts.append(_take(intervals, ~has_outage))
-        affected = _take(intervals, has_outage)
-        outage = remaining[first][nodes.searchsorted(affected.node_rows)]
-        before = affected._replace(end_ns=np.minimum(affected.end_ns, start_ns[outage]))
-        after = affected._replace(start_ns=np.maximum(affected.start_ns, end_ns[outage]))
-        intervals = _joined([_take(piece, piece.start_ns < piece.end_ns) for piece in (before, after)])
-        remaining = np.delete(remaining, first)
-    return _joined([*parts, intervals])
+    return outside_gaps(intervals, intervals.node_rows, node, start_ns, end_ns)
+
+
+def outside_gaps(intervals: PodIntervals, keys: Ints, gap_keys: Ints, start_ns: Ints, end_ns: Ints) -> PodIntervals:
+    """Remove from each interval the gaps that have its key, such as its pod. An empty gap splits an interval."""
+    has_gaps = np.isin(keys, gap_keys)
+    if not has_gaps.any():
+        return intervals
+    affected = _take(intervals, has_gaps)
+    # With the starts and the ends sorted separately, the time outside all gaps lies between end i - 1 and start i.
+    ends_ns, first = _sort_and_search(gap_keys, end_ns, keys[has_gaps], affected.start_ns + 1)
+    starts_ns, last = _sort_and_search(gap_keys, start_ns, keys[has_gaps], affected.end_ns)
+    counts = np.maximum(last - first + 1, 0)
+    source = np.repeat(np.arange(len(counts)), counts)
+    gap = np.arange(len(source)) + (first - counts.cumsum() + counts)[source]
+    pieces = _take(affected, source)
+    pieces = pieces._replace(
+        start_ns=np.where(gap > first[source], ends_ns[gap - 1], pieces.start_ns),
+        end_ns=np.where(gap < last[source], starts_ns.take(gap, mode="clip"), pieces.end_ns),
+    )
+    return _joined([_take(intervals, ~has_gaps), _take(pieces, pieces.start_ns < pieces.end_ns)])
+
+
+def _sort_and_search(keys: Ints, times_ns: Ints, wanted_keys: Ints, wanted_ns: Ints) -> tuple[Ints, Ints]:
+    """Return the times sorted by key and time, and the number of pairs that sort before each wanted pair."""
+    distinct_ns, ranks = np.unique(times_ns, return_inverse=True)
+    size = len(distinct_ns)
+    codes = np.sort(keys.astype(np.int64) * size + ranks)
+    wanted = wanted_keys.astype(np.int64) * size + distinct_ns.searchsorted(wanted_ns)
+    return distinct_ns[codes % size], codes.searchsorted(wanted)
 
 
 def _joined(parts: list[PodIntervals]) -> PodIntervals:

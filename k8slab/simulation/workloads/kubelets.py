@@ -79,7 +79,9 @@ class Kubelets:
         self._unreported: dict[int, _Unreported] = {}
         # By pod row, the (node, time) of each binding to a node that was down or partitioned.
         self._missed: dict[int, set[tuple[int, int]]] = {}
-        # The number of times that nodes went down or recovered.
+        # By pod row and container start, the end of the container's last pause.
+        self._paused_until: dict[tuple[int, int], int] = {}
+        # The number of changes that the journal does not show: nodes went down or recovered, or pods paused.
         self.outage_transitions = 0
         # The watchers, and the `predict` function of each; see `on_start`.
         self._watchers: list[Callable[[ContainerStarts], None]] = []
@@ -96,7 +98,7 @@ class Kubelets:
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
         # Older pickles lack them.
-        vars(self).update({"_partitioned": set(), "_unreported": {}, "_missed": {}, **attributes})
+        vars(self).update({"_partitioned": set(), "_unreported": {}, "_missed": {}, "_paused_until": {}, **attributes})
 
     # -- calls from other controllers -----------------------------------------------
 
@@ -141,6 +143,31 @@ class Kubelets:
         pods = self._state.pods_on(node_rows)
         if len(pods):
             self._restart(pods, now_ns)
+
+    def pause(self, pod_rows: Ints, now_ns: int, until_ns: int) -> ContainerStarts:
+        """Postpone the completions of pods that do no work until a time. Return those that pause for the first time."""
+        self._catch_up()
+        self.outage_transitions += 1
+        prolonged = []
+        for row, due_ns in zip(pod_rows.tolist(), self.due_ns(pod_rows).tolist(), strict=True):
+            report = self._unreported.get(row)
+            end_ns = due_ns if report is None else report.end_ns
+            if not now_ns < end_ns < NEVER:
+                continue
+            container = row, self._state.pod_runs_ns.item(row)
+            if container not in self._paused_until:
+                prolonged.append(row)
+            from_ns = max(self._paused_until.get(container, 0), now_ns)
+            self._paused_until[container] = max(from_ns, until_ns)
+            end_ns = min(end_ns + max(until_ns - from_ns, 0), NEVER)
+            if report is None:
+                self._timers.put(np.array([end_ns], dtype=np.int64), np.array([row], dtype=np.int64))
+            else:
+                self._unreported[row] = report._replace(end_ns=end_ns)
+        rows = np.array(prolonged, dtype=np.int64)
+        starts = self._starts(rows, self._state.pod_runs_ns[rows])
+        # These starts have already been counted.
+        return starts._replace(prior_starts=starts.prior_starts - 1)
 
     def _restart(self, pod_rows: Ints, now_ns: int) -> None:
         """Start the containers of pods whose node has returned. Those that were bound meanwhile start only now."""
