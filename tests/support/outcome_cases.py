@@ -467,6 +467,12 @@ CASES = {
         lambda run: (END_S - run.frames.node_intervals["launched_s"]).sum() / 3600,
         partial(launching, 0),
     ),
+    # Two of six ready pods are down until their node is marked.
+    "misrouted_traffic_percent": Case(
+        partial(service, troubled=True),
+        lambda run: 100 / 3 * DEMAND[120 : int(run.frames.detections["found_s"].item())].sum() / DEMAND.sum(),
+        partial(service, troubled=False),
+    ),
     # A write takes at least 1 ns.
     "commit_latency_p50": Case(
         partial(stored, troubled=True),

@@ -32,6 +32,7 @@ _COLORS: Final[dict[str, str]] = {
     Cause.GANG: "#a3601a",
     Cause.GATE: "#80608f",
     Cause.STORE: "#0f5a5e",
+    Cause.REPLACEMENT: "#7d5a5a",
     Cause.UNKNOWN: "#4a4f57",
 }
 

@@ -33,6 +33,7 @@ class Cause(StrEnum):
     RESERVATION = "reservation"
     QUEUE_ORDER = "queue order"
     STORE = "store"
+    REPLACEMENT = "replacement"
     UNKNOWN = "unknown"
 
 
@@ -62,6 +63,7 @@ MEANINGS: Final = {
     Cause.RESERVATION: "the free capacity was reserved for an earlier job, or for a pod that had preempted others",
     Cause.QUEUE_ORDER: "the queue held it back, although it fit",
     Cause.STORE: "the scheduler's write to the store was not yet committed",
+    Cause.REPLACEMENT: "its Job had not yet replaced a failed pod",
     Cause.UNKNOWN: "of a cause that is unknown",
 }
 

@@ -164,8 +164,15 @@ class Diagnosis:
     def _demand(self, pod: int) -> Demand:
         if self.queue is not None and (job := self.job_of(pod)) >= 0:
             return self.queue.demand(job)
-        pods = np.array([pod])
+        pods = np.array([self._current(pod)])
         return Demand(pods[self.state.is_pending(pods)])
+
+    def _current(self, pod: int) -> int:
+        """Return the pod itself, or the pod that it replaces if its Job has not created it at the time of `state`."""
+        jobs = self.run.world.workloads.jobs
+        while self.run.history.arrived_ns[pod] > self.state.now_ns and jobs.predecessor(pod) >= 0:
+            pod = jobs.predecessor(pod)
+        return pod
 
     def find(self, pod: int, at_ns: int, end_ns: int, *, is_brief: bool = False) -> Finding:
         """Say why a pod, or its job, waits after the events of a time. The wait lasts until `end_ns`.
@@ -173,6 +180,7 @@ class Diagnosis:
         is_brief : whether the detail may be incomplete
         """
         self.state.seek(at_ns)
+        pod = self._current(pod)
         demand = self._demand(pod)
         try:
             return self._before_filters(pod, demand) or self._by_filters(pod, demand, end_ns, is_brief=is_brief)
@@ -188,6 +196,8 @@ class Diagnosis:
             parents = state.pod_columns(np.array([pod])).labels_of(0).get(DEPENDS_ON)
             if parents and self.run.history.arrived_ns[pod] > state.now_ns:
                 return Finding(Cause.DEPENDENCY, f"It depends on {parents}.")
+            if state.pod_owner[pod] >= 0 and (state.pod_leaving[pod] or self.run.history.ended_ns[pod] <= state.now_ns):
+                return Finding(Cause.REPLACEMENT, f"It had lost {state.pod_name(pod)}.")
             return Finding(Cause.UNKNOWN, "It had no pod that the scheduler could try.")
         if self.queue is not None and self.queue.lacks_quota(self.job_of(pod)):
             return self._admission.find(self.job_of(pod), demand._replace(needed=min(demand.needed, len(demand.pods))))

@@ -23,9 +23,11 @@ from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import DUE_IN_S
 from k8slab.domain.notices import Notice
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, PODS
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.jobs.completion import early_end_notices
+from k8slab.simulation.workloads.serving import hang_intervals
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -54,8 +56,19 @@ class JobReporter(Reporter):
         if run.reports_jobs:
             is_complete = run.to_completion and not notices
             notices += run.frames.job_outcomes.notices(to_completion=is_complete)
+            notices += _hang_notices(run) if is_complete else []
         of_speeds = [*contention_notices(run), *unused_speed_notices(run), *slowdown_notices(run)]
         return [*notices, *of_speeds, *order_notices(run.world), *topology_notices(run.world), *_allocator_notices(run)]
+
+
+def _hang_notices(run: RunRecord) -> list[Notice]:
+    hangs = hang_intervals(run.world)
+    pods = run.world.jobs.owned_job_pods(np.unique(hangs.pod_rows[hangs.end_ns == run.until_ns]))
+    count = int(np.count_nonzero(~is_terminating(run.world.state, pods) & (run.world.state.pod_node[pods] >= 0)))
+    message = (
+        f"The run ended before its Jobs, because {counted(count, 'pod')} still hung. A liveness probe ends a hang."
+    )
+    return [Notice("hung-jobs", message, count)] if count else []
 
 
 def _allocator_notices(run: RunRecord) -> list[Notice]:

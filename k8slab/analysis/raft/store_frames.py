@@ -75,10 +75,10 @@ def write_latencies_ns(world: World, commits: CommitRecord) -> Ints:
 
     now_ns = world.clock.now()
     if commits.run.next_leader_ns(now_ns) > now_ns:
-        for name, asked_ns in commits.waiting.items():
-            # The scheduler has a binding for each new pod. Any other controller is taken to have one write.
-            due_ns = arrived_ns[world.state.pending_rows()] if name == world.scheduler.name else np.array([asked_ns])
-            latencies_ns.append(now_ns - due_ns[due_ns >= asked_ns])
+        due_ns = arrived_ns[world.state.pending_rows()]
+        due_ns = due_ns[due_ns >= commits.waiting.get(world.scheduler.name, NEVER)]
+        # Only the bindings of new pods are known in advance. Without any, each blocked controller counts as one write.
+        latencies_ns.append(now_ns - (due_ns if len(due_ns) else np.fromiter(commits.waiting.values(), np.int64)))
     return np.concatenate(latencies_ns)
 
 

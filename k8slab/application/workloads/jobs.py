@@ -88,7 +88,8 @@ class Jobs(Reconciler):
 
     def predecessor(self, row: int) -> int:
         """Return the pod that a Job's pod replaces, or -1."""
-        return self._progress[self._state.pod_owner.item(row)].predecessors.get(row, -1)
+        progress = self._progress.get(self._state.pod_owner.item(row))
+        return -1 if progress is None else progress.predecessors.get(row, -1)
 
     def predecessors(self) -> dict[int, int]:
         """Return the `predecessor` of each pod that has one, in the order in which each Job created its pods."""

@@ -45,7 +45,9 @@ _NEED_DETAIL: Final = (
     Cause.PRIORITY_CUTOFF,
 )
 # The causes for which the filters reject the pod.
-_REJECTED: Final = frozenset(Cause) - {Cause.DEPENDENCY, Cause.QUOTA, Cause.NOT_ADMITTED, Cause.GANG, Cause.UNKNOWN}
+_REJECTED: Final = frozenset(Cause).difference(
+    (Cause.DEPENDENCY, Cause.QUOTA, Cause.NOT_ADMITTED, Cause.GANG, Cause.REPLACEMENT, Cause.UNKNOWN)
+)
 
 
 class PodStory:

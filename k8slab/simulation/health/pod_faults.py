@@ -107,11 +107,15 @@ class ContainerFaults:
         self._exit_code = exit_code
         self._down = down
         self._heap: list[PredictedFault] = []
+        # By pod row, its valid entry of the heap. A gang that is requeued can start twice at the same time.
+        self._latest: dict[int, PredictedFault] = {}
         # Most pods start only once, so draw first starts in bulk and restarts on demand.
         self._first_start_delays = Column(np.int64)
 
     def started(self, starts: ContainerStarts) -> None:
         """Schedule the faults of containers that have started."""
+        for row in starts.pod_rows[starts.restarted].tolist():
+            self._latest.pop(row, None)
         for fault in self.foresee(starts):
             self._schedule(fault)
 
@@ -122,6 +126,8 @@ class ContainerFaults:
             self._schedule(fault)
 
     def _schedule(self, fault: PredictedFault) -> None:
+        _, row, _ = fault
+        self._latest[row] = fault
         heapq.heappush(self._heap, fault)
 
     def foresee(self, starts: ContainerStarts) -> list[PredictedFault]:
@@ -155,8 +161,9 @@ class ContainerFaults:
     def run_once(self, now_ns: int) -> None:
         due = []
         while self._heap and self._heap[0][0] <= now_ns:
-            _, row, start = heapq.heappop(self._heap)
-            due.append((row, start))
+            _, row, start = fault = heapq.heappop(self._heap)
+            if self._latest.get(row) is fault:
+                due.append((row, start))
         rows = np.array(sorted(row for row, start in due if self._is_same_container(row, start)), dtype=np.int64)
         rows = rows[~self._down(self._state.pod_node[rows])] if len(rows) else rows
         if len(rows) and not self._fixed:
@@ -174,7 +181,7 @@ class ContainerFaults:
         later = after > now_ns - start_ns
         for index in np.flatnonzero(later & (after < NEVER)).tolist():
             start = int(start_ns[index])
-            heapq.heappush(self._heap, (start + int(after[index]), int(rows[index]), start))
+            self._schedule((start + int(after[index]), int(rows[index]), start))
         return rows[~later]
 
     def _is_same_container(self, row: int, start_ns: int) -> bool:

@@ -40,7 +40,7 @@ def test_only_jobs_that_are_not_retried_have_failed(queue):
     jobs = [sim.Job(f"job-{limit}", {"cpu": 1}, durations=300, backoff_limit=limit) for limit in (0, 6)]
     run = simulation(jobs, health=drain(60), queue=queue).run(1200)
     assert values(run, "failed_jobs") == [1]
-    assert run.frames.jobs["lost_work_s"].tolist() == [60, 60, 0]
+    assert run.frames.jobs["lost_work_s"].tolist() == [60, 60]
 
 
 @pytest.mark.parametrize("queue", QUEUES[:2])

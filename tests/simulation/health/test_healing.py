@@ -389,9 +389,9 @@ def test_probe_results_on_silent_node_apply_when_heartbeats_resume():
         frame = availability_frame(world)
         return list(zip(frame["time_s"].round().tolist(), frame["ready"], strict=True))
 
-    # The node is Unknown from 130 s to 325 s. A 10-minute hang lasts beyond that.
-    assert ready("10m") == [(0, 1), (130, 0), (750, 1)]
-    assert ready("1m") == [(0, 1), (130, 0), (325, 1)]
+    # The node is Unknown from 130 s to 325 s. A 10-minute hang lasts beyond that. Further hangs follow.
+    assert ready("10m")[:3] == [(0, 1), (130, 0), (750, 1)]
+    assert ready("1m")[:3] == [(0, 1), (130, 0), (325, 1)]
 
 
 def test_pod_restarted_on_silent_node_is_ready_when_heartbeats_resume():

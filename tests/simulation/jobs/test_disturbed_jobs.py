@@ -47,7 +47,19 @@ def test_replacement_keeps_the_place_of_its_job_in_the_queue():
     later = [sim.Job(name, REQUESTS, durations="1h", at=at) for name, at in (("second", 1), ("third", 2))]
     run = simulate([JOB, *later], outage(), queue="fcfs")
     assert run.frames.jobs["end_s"].tolist() == [7201, 3601, 10801]
-    assert run.longest_waits()["job"].nunique() == 2
+    assert sorted(run.longest_waits()["wait_s"]) == [3601 - 1550, 7201 - 2]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("queue", ["kubernetes", "fcfs"])
+def test_waits_of_a_retried_job_have_their_causes(queue):
+    others = sim.Job("other", REQUESTS, durations=50, completions=2, parallelism=2)
+    job = sim.Job("train", REQUESTS, durations="1h", at=20)
+    run = simulate([others, job], sim.PodCrashes(mtbf=100, shape=0), until=200, queue=queue)
+    causes = run.wait_causes(kind="job").set_index("cause")["wait_s"]
+    assert causes.to_dict() == pytest.approx({"full": 30, "replacement": 10})
+    assert "had not yet replaced" in str(run.explain("train-0", kind="job", at=155))
+    assert "train-1" in str(run.explain("train-0", kind="job"))
 
 
 def test_replacement_repeats_the_drawn_duration():
@@ -66,6 +78,7 @@ def test_job_that_hangs_for_good_never_completes():
     run = simulate(JOB, sim.PodHangs(mtbf="10m", shape=0, duration=None), until="100m")
     assert run.frames.jobs["status"].tolist() == ["running"]
     assert run.job_metrics()["useful_work_percent"][0] == 10
+    assert "1 pod still hung" in str(run.simulation.run("completion").notices)
 
 
 @pytest.mark.long

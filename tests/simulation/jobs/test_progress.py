@@ -51,7 +51,7 @@ def test_replacement_pod_of_a_job_workload_continues_from_the_checkpoint():
     batch = k8slab.simulation.Job(name="batch", requests={"cpu": 1}, durations=1000)
     health = k8slab.simulation.Health(drains=[k8slab.simulation.Drain(node="n0", at=250)])
     result = run(nodes(4, 2), batch, health=health, checkpoints=Checkpoints(100))
-    assert result.frames.jobs[["start_s", "end_s"]].iloc[-1].tolist() == [260, 1060]
+    assert result.frames.job_segments[["start_s", "end_s"]].to_numpy().tolist() == [[0, 260], [260, 1060]]
 
 
 def test_gang_preempts_lower_priorities_only_and_only_if_it_then_fits():

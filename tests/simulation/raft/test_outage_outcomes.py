@@ -35,7 +35,7 @@ def test_leader_that_is_blocked_on_its_disk_is_not_available():
 
 def test_lab_counts_the_writes_that_never_finished():
     run = lab_run(raft.Crash("3400ms", raft.LEADER), raft.Crash("3900ms", raft.LEADER), timeout="150ms")
-    assert "7 writes never finished" in run.text or "6 writes never finished" in run.text
+    assert "7 writes never finished" in run.text
     assert run.metrics["write_latency_median_ms"] > 1000
 
 

@@ -146,7 +146,7 @@ def first_arrival_ns(run: Run, subject: Subject) -> int | None:
 def _first_pod(run: Run, subject: Subject) -> int:
     """Return the row of the subject's pod, or of the pod that leads the subject's job."""
     rows = np.flatnonzero(_all_names(run.diagnosis, subject.kind) == subject.name)[:1]
-    return int(rows[0] if subject.kind == "pod" else run.frames.job_outcomes.table.leaders(rows)[0])
+    return int(rows[0] if subject.kind == "pod" else run.frames.job_outcomes.table.first_leaders(rows)[0])
 
 
 def _is_waiting(run: Run, unit: str, pods: Ints) -> npt.NDArray[np.bool_]:
