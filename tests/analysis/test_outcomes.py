@@ -132,8 +132,10 @@ def test_run_names_a_workload_that_a_failure_displaced():
 
 
 def test_recoveries_follow_their_own_cause_and_not_another_fault():
-    run = incident([{**DOWN, "duration": 240, "effect": "silent"}], faults=[sim.PodHangs(mtbf=900)])
-    assert "hung" in run.text
+    crashes = sim.PodCrashes(mtbf=800, shape=0)  # Without a startup time, a first crash costs nothing.
+    instant = sim.Deployment("web", {"cpu": 1}, replicas=3)
+    run = incident([{**DOWN, "duration": 240, "effect": "silent"}], instant, faults=[crashes])
+    assert "crashed" in run.text
     assert re.search(r"\(missed heartbeats\); recovery took", lead(run))
 
 

@@ -8,9 +8,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
 from k8slab.simulation.health.pod_faults import ContainerFaults, CrashTimes
 from k8slab.simulation.workloads.availability import HANG
 
@@ -53,12 +51,7 @@ def _pause_work(world: World, rows: Ints, now_ns: int, end_ns: int) -> None:
     """Stop the work of hung pods, and of the other pods of their gangs, which wait for them."""
     if world.parts.progress is not None:
         world.parts.progress.pause(rows, now_ns, end_ns)
-    elif isinstance(world.scheduler, JobScheduler):
-        table = world.scheduler.parts.table
-        gangs = [table.pods_of(job) for job in table.jobs_of(rows).tolist() if job >= 0]
-        # A pod that has been replaced holds up nobody.
-        rows = np.unique(np.concatenate([rows, *(pods for pods in gangs if np.isin(pods, rows).any())]))
-    prolonged = world.kubelets.pause(rows[world.state.pod_runs_ns[rows] < NEVER], now_ns, end_ns)
+    prolonged = world.kubelets.pause(rows, now_ns, end_ns)
     if len(prolonged.pod_rows):
         for controller in world.calendar.controllers:
             if isinstance(controller, ContainerFaults):

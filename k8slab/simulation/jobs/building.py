@@ -67,6 +67,7 @@ def build_job_scheduler(
     table = sources.new_table(with_running_peers=True)
     sources.register(table, np.flatnonzero(sources.state.pod_owner >= 0), 0)
     sources.kubelets.is_stalled = partial(_is_stalled, sources, table)
+    sources.kubelets.with_peers = partial(_with_peers, table)
     return JobScheduler(
         sources.state,
         placer,
@@ -78,6 +79,12 @@ def build_job_scheduler(
         register=partial(sources.register, table),
         capacity_only=capacity_only,
     )
+
+
+def _with_peers(table: JobTable, rows: Ints) -> Ints:
+    """Add the other pods of their gangs to some pods. A pod that has been replaced has no peers."""
+    gangs = [table.pods_of(job) for job in table.jobs_of(rows).tolist() if job >= 0]
+    return np.unique(np.concatenate([rows, *(pods for pods in gangs if np.isin(pods, rows).any())]))
 
 
 def _is_stalled(sources: JobSources, table: JobTable, rows: Ints) -> Mask:

@@ -62,6 +62,8 @@ class Kubelets:
     rank: int = Rank.PODS
     # Returns which pods, bool[n], cannot finish because they depend on a pod that has stopped or whose node is down.
     is_stalled: Callable[[Ints], npt.NDArray[np.bool_]] | None = None
+    # Returns some pods together with the other pods of their gangs.
+    with_peers: Callable[[Ints], Ints] | None = None
     # Set by a controller that finishes the pods in place of the kubelets. It takes the pods of nodes that go down.
     on_halt: Callable[[Ints, int], None] | None = None
     # Set by the same controller. See `PodColumns.time_left_s`.
@@ -148,6 +150,8 @@ class Kubelets:
         """Postpone the completions of pods that do no work until a time. Return those that pause for the first time."""
         self._catch_up()
         self.outage_transitions += 1
+        if self.with_peers is not None:
+            pod_rows = self.with_peers(pod_rows)
         prolonged = []
         for row, due_ns in zip(pod_rows.tolist(), self.due_ns(pod_rows).tolist(), strict=True):
             report = self._unreported.get(row)

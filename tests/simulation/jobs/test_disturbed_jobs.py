@@ -59,7 +59,7 @@ def test_waits_of_a_retried_job_have_their_causes(queue):
     causes = run.wait_causes(kind="job").set_index("cause")["wait_s"]
     assert causes.to_dict() == pytest.approx({"full": 30, "replacement": 10})
     assert "had not yet replaced" in str(run.explain("train-0", kind="job", at=155))
-    assert "train-1" in str(run.explain("train-0", kind="job"))
+    assert "waited 40s, in 2 waits" in str(run.explain("train-0", kind="job"))
 
 
 def test_replacement_repeats_the_drawn_duration():
