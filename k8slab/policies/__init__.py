@@ -382,7 +382,8 @@ def as_policy(given: PolicyLike | PathLike[str]) -> Policy:
 
 def as_policies(given: Iterable[PolicyLike] | Mapping[str, PolicyLike] | PolicyLike) -> tuple[Policy, ...]:
     """Apply `as_policy` to one value, or to each of several. The keys of a mapping become the policies' names."""
-    if names_variants(given, as_policy) and not any(isinstance(key, Policy) or is_plugin(key) for key in given):
+    has_policy_keys = isinstance(given, Mapping) and any(isinstance(key, Policy) or is_plugin(key) for key in given)
+    if not has_policy_keys and names_variants(given, as_policy):
         return tuple(as_policy(value).renamed(str(name)) for name, value in given.items())
     if isinstance(given, str) or not isinstance(given, Iterable):
         return (as_policy(given),)

@@ -240,5 +240,5 @@ def test_record_of_changes_keeps_the_compiled_queue_loop():
 
 def test_long_settings_are_left_out_whole():
     events = ", ".join(f"(at: {minute}m, node: a)" for minute in range(50))
-    rows = [{"setting": "faults", "kind": "ListedFailures", "text": f"name: long, events: ({events}), enabled: True"}]
-    assert setting_sentences(rows) == ["Settings of ListedFailures: name = long, and more in the manifest."]
+    rows = [{"setting": "health", "kind": "Health", "text": f"name: long, events: ({events}), enabled: True"}]
+    assert setting_sentences(rows) == ["Settings of Health: name = long, and more in the manifest."]

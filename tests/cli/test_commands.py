@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -314,7 +315,8 @@ def test_help_names_every_command_that_uses_a_real_cluster() -> None:
 
 def test_help_lists_each_command_once_with_research_first() -> None:
     text = run("--help").stdout
-    assert [text.split().count(name) for name in ("compare", "simulate", "sweep", "replay", "warmup")] == [1] * 5
+    listed = re.findall(r"^\W+(?:k8slab )?(\S+)(?: --help)?  ", text, re.MULTILINE)
+    assert [listed.count(name) for name in ("compare", "simulate", "sweep", "replay", "warmup")] == [1] * 5
     assert text.index("Research") < text.index(" raft ") < text.index("Your cluster")
 
 

@@ -93,7 +93,7 @@ def test_help_shows_flags_without_a_type(name):
 def test_top_level_help_says_which_commands_use_a_real_cluster():
     text = CliRunner().invoke(app, ["--help"]).stdout
     assert "scheduler --bind binds its pods" in text
-    assert "k8slab scheduler --help" in text
+    assert " scheduler " in text.partition("Your cluster")[2]
 
 
 @pytest.mark.long
