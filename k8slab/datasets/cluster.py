@@ -17,6 +17,7 @@ from k8slab.datasets import _parts
 from k8slab.datasets.changes import attached
 from k8slab.datasets.opendc import is_topology, read_topology
 from k8slab.datasets.tables import headings
+from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
 from k8slab.datasets.tables.frames import cluster_frame, read_cluster
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.storage import load_cluster, save_cluster
@@ -262,7 +263,14 @@ class Cluster(SuggestsNames):
         return Cluster.of(**synthetic_cluster(nodes, zones, seed))
 
     @classmethod
-    def from_frame(cls, frame: pd.DataFrame | Mapping[str, Any], *, source: str = "a frame") -> Cluster:
+    def from_frame(
+        cls,
+        frame: pd.DataFrame | Mapping[str, Any],
+        *,
+        source: str = "a frame",
+        columns: Columns = None,
+        units: Units = None,
+    ) -> Cluster:
         """Build a cluster from a table with one row per node.
 
         Parameters
@@ -283,6 +291,8 @@ class Cluster(SuggestsNames):
             - `label:KEY`, `foreign:RESOURCE_COLUMN` (usage not attributed to a pod) and `array:NAME`.
         source : str, default "a frame"
             A description of the data, for error messages and manifests.
+        columns, units : mapping, optional
+            The heading and the unit of each field, as for `load`.
 
         Returns
         -------
@@ -305,10 +315,12 @@ class Cluster(SuggestsNames):
         >>> Cluster.from_frame({"node": ["a", "b"], "cpu": [16, "7500m"], "memory": ["64Gi", "30Gi"]})
         Cluster(2 nodes, 23.5 cores, 94 GiB)
         """
-        return read_cluster(Cluster, FrameReader(Table(frame, headings.NODES, source)))
+        return read_cluster(
+            Cluster, FrameReader(Table(frame, headings.NODES, source, mapping=ColumnMapping.of(columns, units)))
+        )
 
     @classmethod
-    def load(cls, path: TextSource) -> Cluster:
+    def load(cls, path: TextSource, *, columns: Columns = None, units: Units = None) -> Cluster:
         """Read a cluster from a CSV or Parquet table with the columns of `from_frame`.
 
         The separator, encoding and header row are detected, and headings such as "Memory (GiB)" are understood; see
@@ -320,6 +332,10 @@ class Cluster(SuggestsNames):
             The table, which may be compressed with gzip. "-" is standard input.
             The files that `save` wrote next to it are read too. A JSON or YAML file is read as by `from_kubernetes`,
             unless it is a topology of OpenDC.
+        columns : mapping or list, optional
+            The heading of each field, as in ``{"cpu": "size"}``, or the fields in order; see docs/reference/tables.md.
+        units : mapping of str to str, optional
+            The unit of each field, such as ``{"memory": "GiB"}``, or the quantity that 1 stands for.
 
         Returns
         -------
@@ -341,15 +357,18 @@ class Cluster(SuggestsNames):
         In a workbook, a cell that is merged over several rows applies to each of them, and a formula without a stored
         result is an error. Save .xls and .ods files as .xlsx or CSV.
         """
+        mapping = ColumnMapping.of(columns, units)
         if is_topology(path):
+            mapping.refuse(str(path))
             hosts, notices = read_topology(path)
             emit_warnings(notices)
             cluster = cls.from_frame(hosts, source=source_name(path))
             return replace(cluster, notices=(*cluster.notices, *notices))
         if is_manifest_file(path):
+            mapping.refuse(str(path))
             return cls.from_kubernetes(path)
         with advising_loader(path, Content.TABLE):
-            return load_cluster(Cluster, Workload, path)
+            return load_cluster(Cluster, Workload, path, mapping)
 
     @classmethod
     def from_kubernetes(cls, source: str | PathLike[str] | Mapping[str, Any] | Any) -> Cluster:

@@ -10,9 +10,9 @@ from __future__ import annotations
 import io
 import os
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import numpy as np
 
@@ -37,6 +37,7 @@ from k8slab.datasets.kubernetes.sources import (
     split_sources,
 )
 from k8slab.datasets.opendc import is_topology
+from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
@@ -46,6 +47,8 @@ from k8slab.files.archives import is_tar
 from k8slab.files.chunks import ChunkStream, join, peek
 from k8slab.files.text import STDIN, decode, read_chunks
 from k8slab.units import counted
+
+T = TypeVar("T", Cluster, Workload)
 
 _TABLE_SUFFIXES: Final = (".csv", ".tsv", ".tab", ".psv", ".parquet", ".pq", ".xlsx", ".xlsm", ".xls", ".ods")
 # Text that starts like JSON, or has a line with the key `kind` or `apiVersion`.
@@ -69,7 +72,8 @@ def read_inputs(
     ----------
     cluster : path, open file, parsed objects, a list of these, or Cluster
         The nodes, with any other objects. A path names a table, a JSON or YAML file, or a folder
-        of JSON and YAML files; "-" is standard input.
+        of JSON and YAML files; "-" is standard input. A table may also be the result of `Cluster.load` or
+        `Workload.load`, which take `columns` and `units`.
     workload : path, open file, parsed objects, or a list of these, optional
         The pods and controllers to place. By default, the pods and controllers in `cluster`.
     schedulers : collection of str, default ("default-scheduler",)
@@ -151,10 +155,31 @@ def read_cluster(source: Source) -> Cluster:
 
 def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
     """Read the pending pods of tables and manifests, without a cluster."""
-    sources = list(map(classify, split_sources(source)))
+    sources = list(map(classify, _split(source)))
     manifests = [entry for is_table, entry in sources if not is_table]
     parts = [Workload.from_kubernetes(manifests, scheduler=schedulers)] if manifests else []
-    return join_workloads(parts + [Workload.load(entry) for is_table, entry in sources if is_table])
+    return join_workloads(parts + [load_table(Workload, entry) for is_table, entry in sources if is_table])
+
+
+def with_mapped_tables(kind: type[T], paths: Sequence[Any], columns: Columns = None, units: Units = None) -> list[Any]:
+    """Return the inputs with their tables loaded, if `columns` or `units` is given."""
+    mapping = ColumnMapping.of(columns, units)
+    if not mapping:
+        return list(paths)
+    sources = list(map(classify, dict.fromkeys(paths)))
+    if not any(is_table for is_table, _ in sources):
+        mapping.refuse(f"the {kind.__name__.lower()} is not given as a table")
+    return [kind.load(source, columns=columns, units=units) if is_table else source for is_table, source in sources]
+
+
+def load_table(kind: type[T], source: Any) -> T:
+    """Load a table, unless it is loaded already."""
+    return source if isinstance(source, kind) else kind.load(source)
+
+
+def _split(source: Any) -> list[Any]:
+    has_tables = isinstance(source, list | tuple) and any(isinstance(part, Cluster | Workload) for part in source)
+    return list(source) if has_tables else split_sources(source)
 
 
 def classify(source: Any) -> tuple[bool, Any]:
@@ -164,7 +189,7 @@ def classify(source: Any) -> tuple[bool, Any]:
     stream is returned.
     """
     is_path = isinstance(source, str | os.PathLike) and str(source) != STDIN
-    if is_topology(source):
+    if isinstance(source, Cluster | Workload) or is_topology(source):
         return True, source
     if is_path and (os.path.isdir(source) or has_manifest_suffix(source)):
         return False, source
@@ -202,7 +227,7 @@ class _Inputs:
         for key, entry in cluster_sources.items():
             is_table, source = classify(entry)
             if is_table:
-                node_tables.append(Cluster.load(source))
+                node_tables.append(load_table(Cluster, source))
             else:
                 self.dump.add_source(source, in_workload=workload is None or key in workload_sources)
                 workload_sources.pop(key, None)
@@ -217,7 +242,7 @@ class _Inputs:
             raise InputError(f"the cluster ({self._nodes.source}) has no pods; give --workload too")
         for is_table, source in map(classify, workload_sources.values()):
             if is_table:
-                self._pod_tables.append(Workload.load(source))
+                self._pod_tables.append(load_table(Workload, source))
             else:
                 self.dump.add_source(source, in_cluster=False)
 
@@ -299,7 +324,7 @@ def _distinct(source: Source) -> dict[object, Source]:
     """Return the inputs of an argument without duplicates. The key is the real path of a file, or an object's id."""
     if isinstance(source, list | tuple) and not source:
         return {}
-    parts = split_sources(source)
+    parts = _split(source)
     return {os.path.realpath(part) if isinstance(part, str | os.PathLike) else id(part): part for part in parts}
 
 

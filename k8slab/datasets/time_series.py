@@ -13,19 +13,22 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
 
-from k8slab.datasets.tables.cells import NumberFormat
+from k8slab.datasets.tables.cells import NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_columns
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, find_column, holds_data, mapping_advice
+from k8slab.datasets.tables.column_units import any_unit, heading_unit, resource_units, unit_size, unknown_unit
 from k8slab.datasets.tables.extra_rows import find_text_rows, is_total_label
 from k8slab.datasets.tables.files import parquet_frame
 from k8slab.datasets.tables.headings import USAGE, squash
-from k8slab.datasets.tables.times import DATE_FORMS, MAX_SECONDS, TIME_UNITS, read_times
+from k8slab.datasets.tables.series_labels import separates_series
+from k8slab.datasets.tables.times import INSTANT_UNITS, MAX_SECONDS, TIME_UNITS, read_times
 from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, MEMORY, column_of
 from k8slab.errors import InputError, UnknownName
-from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
-from k8slab.units import counted
+from k8slab.files.csv_reader import check_extra_cells, read_rows
+from k8slab.units import counted, duration_ns
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -38,6 +41,7 @@ _TIME_HEADING: Final = re.compile(r"(?:date|time|timestamp|datetime|ts)(?:utc|(s
 _SEARCHED_LINES: Final = 100
 _SEARCHED_CELLS: Final = 200
 _NAME_HEADINGS: Final = ("series", "metric")
+_LABEL_HEADINGS: Final = (*_NAME_HEADINGS, "pod", "workload", "namespace", "container")
 _NO_SAMPLE: Final = r"(?i)undefined|no data|[+-]?inf(?:inity)?"
 # A value as Grafana formats it: a number, a scale and a unit, such as "1.25K req/s".
 _FORMATTED: Final = re.compile(
@@ -64,33 +68,40 @@ def cores_per_unit(heading: str) -> float:
 
 
 def other_unit(heading: str) -> str:
-    """Return "memory" or "percentages" if a heading says that its series holds these instead of CPU, or else ""."""
+    """Return what a heading says that its series holds instead of CPU, such as "memory" or "MHz", or else ""."""
     column = USAGE.match(heading)
     word = squash(heading.partition("{")[0])
     if word.endswith("bytes") or (column is not None and column.name in (MEMORY, column_of(MEMORY))):
         return "memory"
-    return "percentages" if word.endswith(("%", "percent", "percentage", "pct")) else ""
+    if word.endswith(("%", "percent", "percentage", "pct")):
+        return "percentages"
+    return "" if cores_per_unit(heading) != 1 or heading_unit(heading, resource_units(CPU)) else any_unit(heading)
 
 
-def read_series(content: bytes, name: str, column: str | None = None, time_unit: str | None = None) -> pd.Series[Any]:
+def read_series(
+    content: bytes, name: str, column: str | None = None, time_unit: str | None = None, **options: Any
+) -> pd.Series[Any]:
     """Return the values of a table's series in the unit of its name, indexed by seconds. Missing samples are NaN.
 
     The table has a time column, and either one column per series or the columns Series and Value. `column` names one
     of several series. Raises InputError with the line of an invalid cell, or if the choice is unclear.
+    `options` are for `SeriesTable.read`.
     """
-    table = SeriesTable.read(content, name, time_unit)
+    table = SeriesTable.read(content, name, time_unit, **options)
     cells = _select(table.values, name, column, table.notices)
     (series,) = table.series({str(cells.name): cells}).values()
+    table.reject_mixed(series, cells)
     series = table.without_repeats(series, cells)
     emit_warnings(table.notices)
     return series
 
 
-def read_all_series(content: bytes, name: str, time_unit: str | None = None) -> pd.DataFrame:
+def read_all_series(content: bytes, name: str, time_unit: str | None = None, **options: Any) -> pd.DataFrame:
     """Like `read_series`, but return every series, as columns with a common index."""
     import pandas as pd
 
-    return pd.concat(read_each_series(SeriesTable.read(content, name, time_unit)), axis="columns", sort=True)
+    table = SeriesTable.read(content, name, time_unit, **options)
+    return pd.concat(read_each_series(table), axis="columns", sort=True)
 
 
 def read_each_series(
@@ -104,7 +115,18 @@ def read_each_series(
     columns = table.columns()
     if not columns:
         raise InputError(f"{table.name}: it has no series. Add a column of values")
-    found = table.series(columns, parse, expected)
+    if _is_long(table.values):
+        found = table.series(columns, parse, expected)
+        for column, series in found.items():
+            table.reject_mixed(series, columns[column])
+    else:
+        try:
+            found = table.series(columns, parse, expected)
+        except InputError as error:
+            if all(holds_data(cells.dropna().astype(str).tolist() or ["0"]) for cells in columns.values()):
+                raise
+            advice = mapping_advice(["pod" if parse else "series", "value"], list(columns))
+            raise InputError(f"{error}. A column of text may name the series. {advice}") from None
     found = {column: table.without_repeats(series, columns[column]) for column, series in found.items()}
     emit_warnings(table.notices)
     return found
@@ -137,6 +159,8 @@ class SeriesTable(NamedTuple):
     separator : the separator of a text file, or else ""
     time_unit : the unit of the times, if the caller gave one
     notices   : what was skipped or is doubtful so far
+    labels    : the columns that might tell several series apart
+    scale     : the cores, bytes or GPUs of a bare 1, if the caller gave the unit of the values
     """
 
     name: str
@@ -145,18 +169,68 @@ class SeriesTable(NamedTuple):
     separator: str
     time_unit: str | None
     notices: list[Notice]
+    labels: pd.DataFrame
+    scale: float | None
 
     @classmethod
-    def read(cls, content: bytes, name: str, time_unit: str | None) -> SeriesTable:
-        if time_unit and time_unit not in (*TIME_UNITS, *DATE_FORMS):
-            raise UnknownName("time unit", time_unit, (*TIME_UNITS, *DATE_FORMS))
-        frame, separator, notices = _read_frame(content, name)
-        timed = [position for position, heading in enumerate(frame.columns) if _is_time_heading(heading)]
-        if len(timed) != 1 or not len(frame):
-            found = f"{counted(len(timed), 'time column')} and {counted(len(frame), 'row')}"
-            raise InputError(f"{name}: it has {found}; expected one column named Time, and a row for each sample")
-        values = frame.drop(columns=frame.columns[timed[0]])
-        return cls(name, frame.iloc[:, timed[0]], values, separator, time_unit, notices)
+    def read(
+        cls,
+        content: bytes,
+        name: str,
+        time_unit: str | None,
+        mapping: ColumnMapping = UNMAPPED,
+        *,
+        where: Mapping[str | int, Any] | None = None,
+        step: str | float | None = None,
+        resource: str = CPU,
+        label_fields: Collection[str] = ("series",),
+    ) -> SeriesTable:
+        """Read a table with the fields time, value and `label_fields`. See `RecordedLoad.from_file`."""
+        for given, known in ((mapping.columns, ("time", "value", *label_fields)), (mapping.units, ("time", "value"))):
+            if unknown := [field for field in given if field not in known]:
+                raise UnknownName("field", unknown[0], known, likely="value" if unknown[0] == resource else None)
+        if sum((time_unit is not None, "time" in mapping.units, step is not None)) > 1:
+            raise InputError(f"{name}: expected only one of time_unit, units['time'] and step")
+        time_unit = mapping.units.get("time", time_unit)
+        if time_unit and time_unit not in INSTANT_UNITS:
+            raise UnknownName("time unit", time_unit, INSTANT_UNITS)
+        frame, separator, notices = _read_frame(content, name, mapping)
+        mapped = mapping.positions(list(frame.columns), name)
+        timed = _time_columns(frame, name, mapping, has_step=step is not None)
+        frame, selecting = _selected_rows(frame, name, where or {})
+        taken = {*timed, *mapped.values(), *selecting}
+        others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
+        values = _value_columns(frame, others, mapped, label_fields)
+        scale = float(unit_size(resource, mapping.units["value"])) if "value" in mapping.units else None
+        if scale is None and "value" in mapped and values.shape[1] > 1:  # The series are not named after this heading.
+            heading = frame.columns[mapped["value"]]
+            unit = heading_unit(heading, resource_units(resource))
+            scale = float(unit_size(resource, unit)) if unit else None
+            notices += [] if unit else unknown_unit(name, "value", heading)
+        if step is None:
+            times = frame.iloc[:, timed[0]]
+        else:
+            by_series = values.groupby(values.iloc[:, 0] if _is_long(values) else np.zeros(len(values)), observed=True)
+            times = by_series.cumcount() * (duration_ns(step, "step", least_ns=1000) / 1e9)
+            time_unit = "s"
+        labels = others.drop(columns=values.columns, errors="ignore") if _is_long(values) else others
+        if mapping.columns.get("series") == "":
+            labels = labels.iloc[:, :0]
+        return cls(name, times, values, separator, time_unit, notices, labels, scale)
+
+    def reject_mixed(self, series: pd.Series[Any], cells: pd.Series[Any]) -> None:
+        """Raise InputError if another column shows that the samples of these cells belong to several series."""
+        has_value = series.notna().to_numpy()
+        seconds = series.index.to_numpy()[has_value]
+        for heading, labels in self.labels.loc[cells.index[has_value]].items():
+            if heading != cells.name and len(labels) and separates_series(labels, seconds):
+                first = {heading: cell_text(labels.iloc[0]) or ""}
+                each = {"series": heading, "value": "HEADING" if _is_long(self.values) else cells.name}
+                raise InputError(
+                    f"{self.name}: the column {heading!r} separates {labels.nunique(dropna=False):,} series. Select one "
+                    f"with where={first}, or read each with RecordedLoad.by_workload and columns={each}. "
+                    "If the rows are one series, pass columns={'series': ''}."
+                )
 
     def columns(self) -> dict[str, pd.Series[Any]]:
         """Return the cells of each series, by name."""
@@ -197,7 +271,7 @@ class SeriesTable(NamedTuple):
             for name, own_values, own_times in zip(names, np.split(values, ends), times, strict=True):
                 found[name] = pd.Series(own_values, index=own_times, name=name)
         for name in columns:
-            if parse is None and any(text.endswith("%") for text in texts[name]):
+            if parse is None and self.scale is None and any(text.endswith("%") for text in texts[name]):
                 where = self._cells(columns[name], common).locate(0)
                 message = f"{where}: 100% of {name} was read as 1 unit. Give its CPU as cpu_per_unit."
                 self.notices.append(Notice("doubtful-unit", message))
@@ -210,6 +284,8 @@ class SeriesTable(NamedTuple):
         by_time = series.groupby(level=0)
         differs = series.notna().to_numpy() & ~np.isclose(series, by_time.transform("first"))
         expected = f"a new time, because {series.name!r} has different values at the same time. Sum or average them."
+        expected += "".join(f" {notice}" for notice in self.notices if notice.code == "doubtful-time")
+        expected += " A load can also select rows with where={HEADING: VALUE}, or take its times from step=."
         self._cells(self.times.loc[cells.index], NumberFormat()).reject(differs, expected)
         return by_time.first()
 
@@ -218,7 +294,14 @@ class SeriesTable(NamedTuple):
         import pandas as pd
 
         times = self._cells(self.times[self.times.index.isin(lines)], numbers)
-        instants = read_times([times], self.time_unit or _unit_of(times.values), "time_unit={!r}")
+        unit = self.time_unit or _unit_of(times.values)
+        if not unit:
+            self.notices.extend(unknown_unit(self.name, "time", times.heading))
+        series = np.zeros(len(times.values), dtype=np.int64)
+        if names := [heading for heading in self.values.columns if squash(heading) in _LABEL_HEADINGS]:
+            rows = self.values.loc[times.values.index]
+            series = rows.groupby(names, sort=False, dropna=False, observed=True).ngroup().to_numpy()
+        instants = read_times([times], unit, "time_unit={!r}", is_guess=not self.time_unit, series=series)
         # The negated comparison also rejects NaN, which stands for an empty cell.
         times.reject(~(np.abs(instants.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit")
         self.notices.extend(instants.notices)
@@ -226,29 +309,86 @@ class SeriesTable(NamedTuple):
 
     def _values(self, cells: pd.Series[Any], numbers: NumberFormat, parse: Parser | None, expected: str) -> Numbers:
         given = self._cells(cells.mask(cells.astype(str).str.fullmatch(_NO_SAMPLE)), numbers)
-        convert = parse or partial(_load, heading_cores=cores_per_unit(given.heading))
-        values = given.numbers(lambda text: convert(text, numbers), expected)
+        scale = self.scale or 1.0
+        convert = partial(_load, heading_cores=self.scale or cores_per_unit(given.heading))
+        values = given.numbers(lambda text: parse(text, numbers) / scale if parse else convert(text, numbers), expected)
         given.reject(values < 0, "0 or more")
-        return values
+        return values * scale
 
     def _cells(self, cells: pd.Series[Any], numbers: NumberFormat) -> Cells:
         where = "line" if self.separator else "row"
         return Cells(cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers)
 
 
-def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Notice]]:
+def _time_columns(frame: pd.DataFrame, name: str, mapping: ColumnMapping, *, has_step: bool) -> list[int]:
+    """Return the positions of the time columns. Without a step, there must be exactly one."""
+    headings = list(frame.columns)
+    mapped = mapping.positions(headings, name)
+    timed = [at for at, heading in enumerate(headings) if _is_time_heading(heading) and at not in mapped.values()]
+    if "time" in mapping.columns:
+        timed = [mapped["time"]] if "time" in mapped else []
+    if has_step and not (timed or mapped) and holds_data(headings):
+        raise InputError(f"{name}: the first row holds numbers. {mapping_advice(['value'], headings)}")
+    if (len(timed) != 1 and not has_step) or not len(frame):
+        found = f"{counted(len(timed), 'time column')} and {counted(len(frame), 'row')}"
+        advice = mapping_advice(["time", "value"] if headings[1:] else ["value"], headings)
+        raise InputError(
+            f"{name}: it has {found}; expected one column named Time, and a row for each sample. {advice}. "
+            "For a load without times, give the time between rows, as in step='5m'"
+        )
+    return timed
+
+
+def _selected_rows(frame: pd.DataFrame, name: str, where: Mapping[str | int, Any]) -> tuple[pd.DataFrame, list[int]]:
+    """Return the rows that have the given value in each given column, and the positions of these columns."""
+    if not isinstance(where, Mapping):
+        raise InputError(f"where is {where!r}; expected a mapping of headings to values, such as {{'pod': 'web-0'}}")
+    positions = [find_column(heading, list(frame.columns), name) for heading in where]
+    for position, value in zip(positions, where.values(), strict=True):
+        texts = frame.iloc[:, position].astype(object).map(cell_text).fillna("")
+        frame = frame[texts.isin([cell_text(value) or "", str(value)])]
+        if not len(frame):
+            raise InputError(f"{name}: {UnknownName(f'value of {texts.name}', value, texts.unique())}")
+    return frame, positions
+
+
+def _value_columns(
+    frame: pd.DataFrame, others: pd.DataFrame, mapped: Mapping[str, int], label_fields: Collection[str]
+) -> pd.DataFrame:
+    """Return the series in a wide or a long table. `others` has the columns of `frame` that have no role yet."""
+    import pandas as pd
+
+    if not mapped.keys() - {"time"}:
+        return others
+    columns = {squash(str(heading)): cells for heading, cells in others.items()}
+    columns |= {field: frame.iloc[:, position] for field, position in mapped.items()}
+    if "value" not in columns:
+        raise InputError(f"the table has no column of values. {mapping_advice(['value'], list(frame.columns))}")
+    labels = {field: columns[field] for field in label_fields if field in columns}
+    return pd.DataFrame(labels | {"value": columns["value"]}) if labels else columns["value"].to_frame()
+
+
+def _read_frame(content: bytes, name: str, mapping: ColumnMapping) -> tuple[pd.DataFrame, str, list[Notice]]:
     """Return the cells under their headings and indexed by line, the separator, and notices of what was skipped."""
     import pandas as pd
 
     if content.startswith(b"PAR1"):
         frame = parquet_frame(content, name, "a time series")
-        return frame.reset_index(drop=frame.index.name is None).rename(columns=str), "", []
-    text, skipped = table_text(content, name, _is_time_heading, ("load", "series"))
+        return (
+            frame.reset_index(drop=frame.index.name is None and frame.index.dtype.kind not in "mM").rename(columns=str),
+            "",
+            [],
+        )
+
+    def is_heading(heading: str) -> bool:
+        return _is_time_heading(heading) or mapping.names(heading)
+
+    text, skipped = table_text(content, name, is_heading, ("load", "series"))
     lines = re.split(r"\r\n?|\n", text, maxsplit=_SEARCHED_LINES)
-    start = _header_position(lines[:_SEARCHED_LINES])
+    start = _header_position(lines[:_SEARCHED_LINES], is_heading)
     text = "\n" * start + "\n".join(lines[start:])  # Blank lines replace the titles, so that line numbers stay right.
     # No heading is needed to find the header, and no column is read as numbers yet.
-    header = find_header(text, name, lambda heading: False)
+    header = mapping.header(text, name, lambda heading: False)
     rows = read_rows(text, name, header, lambda heading: False).frame
     if len(rows.columns) > len(rows):
         # pandas keeps each column of text in an array of its own, and takes longer for an array than for many cells.
@@ -267,11 +407,11 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
     return frame.loc[:, has_heading | has_content], header.separator, notices
 
 
-def _header_position(lines: list[str]) -> int:
-    """Return the position of the first line with a time heading, or 0. The other headings are arbitrary."""
+def _header_position(lines: list[str], is_heading: Callable[[str], bool]) -> int:
+    """Return the position of the first line with a known heading, or 0. The other headings are arbitrary."""
     for position, line in enumerate(lines):
         cells = re.split("[,;\t|]", line)[:_SEARCHED_CELLS]
-        if any(map(_is_time_heading, cells)):
+        if any(map(is_heading, cells)):
             return position
     return 0
 
@@ -307,7 +447,7 @@ def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[No
             others = [other for other in names if other != column]
             notices += unused_columns(f"{name}:", others, "They hold no numbers.")
     if column is None and len(names) != 1:
-        shown = ", ".join(repr(series[:200]) for series in names[:8]) + (", ..." if names[8:] else "")
+        shown = ", ".join(repr(series[:200]) for series in names[:40]) + (", ..." if names[40:] else "")
         remedy = f": {shown}. Choose one with column=, or export their sum" if names else ". Add a column of values"
         raise InputError(f"{name}: it has {len(names):,} series{remedy}")
     column = names[0] if column is None else column
@@ -325,6 +465,8 @@ def _unit_of(times: pd.Series[Any]) -> str:
     match = _TIME_HEADING.fullmatch(squash(str(times.name)))
     if match and match[1]:
         return match[1]
+    if unit := heading_unit(str(times.name), TIME_UNITS):
+        return unit
     return "ms" if times.astype(str).str.fullmatch(r"[12][0-9]{12}").all() else ""
 
 
@@ -337,4 +479,5 @@ def _load(text: str, numbers: NumberFormat, heading_cores: float) -> float:
     value = float(numbers.number(number)) * _SCALES[scale] / (100 if unit == "%" else 1)
     # A cell such as "250m" or "2 cores" states cores, whatever the unit of the heading is.
     is_in_cores = _SCALES[scale] < 1 or unit.lstrip("v").startswith(("cpu", "core"))
+    is_in_cores |= unit == "%" and heading_cores == 0.01
     return value / heading_cores if is_in_cores else value

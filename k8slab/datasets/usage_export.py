@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers, unused_columns
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.time_series import SeriesTable, read_each_series, read_labeled_samples
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
@@ -65,7 +66,9 @@ class ExportedSeries(NamedTuple):
     values: Numbers
 
 
-def read_export(content: bytes, name: str, resource: str) -> tuple[list[ExportedSeries], list[Notice]]:
+def read_export(
+    content: bytes, name: str, resource: str, mapping: ColumnMapping = UNMAPPED
+) -> tuple[list[ExportedSeries], list[Notice]]:
     """Return the series in cores, bytes or GPUs, and what was skipped. Raises InputError if the table is invalid.
 
     A heading is a set of labels, or a legend of the form [NAMESPACE/]POD[/CONTAINER] with any usual separator. The
@@ -73,7 +76,7 @@ def read_export(content: bytes, name: str, resource: str) -> tuple[list[Exported
     """
     expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
     parse = partial(_amount, resource=resource)
-    table = SeriesTable.read(content, name, None)
+    table = SeriesTable.read(content, name, None, mapping, resource=resource, label_fields=_NAME_LABELS)
     rows = read_labeled_samples(table, _NAME_LABELS, parse, expected)
     if rows is None:
         columns = read_each_series(table, parse, expected)

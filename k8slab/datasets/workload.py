@@ -16,6 +16,7 @@ from k8slab._suggestions import SuggestsNames
 from k8slab.datasets import _parts
 from k8slab.datasets.changes import attached, taken
 from k8slab.datasets.tables import headings
+from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
 from k8slab.datasets.tables.files import read_table, save_table
 from k8slab.datasets.tables.frames import read_workload, workload_frame
 from k8slab.datasets.tables.reader import FrameReader
@@ -287,7 +288,14 @@ class Workload(SuggestsNames):
         return Workload.of(**synthetic_workload(pods, classes, seed, cluster))
 
     @classmethod
-    def from_frame(cls, frame: pd.DataFrame | Mapping[str, Any], *, source: str = "a frame") -> Workload:
+    def from_frame(
+        cls,
+        frame: pd.DataFrame | Mapping[str, Any],
+        *,
+        source: str = "a frame",
+        columns: Columns = None,
+        units: Units = None,
+    ) -> Workload:
         """Build a workload from a table with one row per pod, in arrival order.
 
         Parameters
@@ -310,6 +318,8 @@ class Workload(SuggestsNames):
             - `spec`, `terminating`, `started_ns`, `arrival_ns` and `duration_ns`, as written by `to_frame`.
         source : str, default "a frame"
             A description of the data, for error messages and manifests.
+        columns, units : mapping, optional
+            The heading and the unit of each field, as for `load`.
 
         Returns
         -------
@@ -332,10 +342,12 @@ class Workload(SuggestsNames):
         >>> Workload.from_frame({"pod": ["web", "db"], "cpu": ["500m", 2], "memory": ["1Gi", "8Gi"]})
         Workload(2 pods, 2 distinct requests, 2.5 cores, 9 GiB)
         """
-        return read_workload(Workload, FrameReader(Table(frame, headings.PODS, source)))
+        return read_workload(
+            Workload, FrameReader(Table(frame, headings.PODS, source, mapping=ColumnMapping.of(columns, units)))
+        )
 
     @classmethod
-    def load(cls, path: TextSource) -> Workload:
+    def load(cls, path: TextSource, *, columns: Columns = None, units: Units = None) -> Workload:
         """Read a workload from a CSV or Parquet table with the columns of `from_frame`.
 
         The separator, encoding and header row are detected, and headings such as "Memory (GiB)" are understood; see
@@ -346,6 +358,10 @@ class Workload(SuggestsNames):
         path : str, path or open file
             The table, which may be compressed with gzip. "-" is standard input. A JSON or YAML file is read as by
             `from_kubernetes`.
+        columns : mapping or list, optional
+            The heading of each field, as in ``{"cpu": "size"}``, or the fields in order; see docs/reference/tables.md.
+        units : mapping of str to str, optional
+            The unit of each field, such as ``{"memory": "GiB"}``, or the quantity that 1 stands for.
 
         Returns
         -------
@@ -357,10 +373,12 @@ class Workload(SuggestsNames):
         InputError
             If a cell is unreadable or ambiguous, or a saved workload is incomplete.
         """
+        mapping = ColumnMapping.of(columns, units)
         if is_manifest_file(path):
+            mapping.refuse(str(path))
             return cls.from_kubernetes(path)
         with advising_loader(path, Content.TABLE):
-            return read_workload(Workload, FrameReader(read_table(path, headings.PODS, "a workload")))
+            return read_workload(Workload, FrameReader(read_table(path, headings.PODS, "a workload", mapping)))
 
     @classmethod
     def from_kubernetes(

@@ -30,7 +30,7 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
     Raises QuantityError with the row of an unreadable cell, unless the column is in `Table.added`.
     """
     expected = 'a quantity of 0 or more, such as 2, "500m" or "1.5Gi"'
-    skip_unreadable(table, column, lambda cell: _check_cell(table, cell, resource, suffix), expected)
+    skip_unreadable(table, column, lambda cell: _check_cell(table, column, cell, resource, suffix), expected)
     # Each distinct cell is read once. `codes` has the position in `cells` for each row, or -1 for an empty cell.
     codes, cells = table.frame[column].factorize()
     heading = table.headings[column]
@@ -50,7 +50,7 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
             if cell == "<none>":  # kubectl prints this for a pod without a request.
                 cell = "0"
         try:
-            quantity = _quantity(table, cell, resource, suffix)
+            quantity = _quantity(table, column, cell, resource, suffix)
             value = float(parse_quantity(quantity))
         except InputError as error:
             where = table.locate(int(np.argmax(codes == code)))
@@ -75,17 +75,19 @@ def _report_doubtful_units(table: Table, codes: np.ndarray[Any, Any], warning_of
     table.notices.append(Notice("doubtful-unit", message, count))
 
 
-def _quantity(table: Table, cell: Any, resource: str, suffix: str | None) -> Quantity:
+def _quantity(table: Table, column: str, cell: Any, resource: str, suffix: str | None) -> Quantity:
+    if column in table.scales and not str(cell)[-1:].isalpha():
+        return parse_quantity(table.numbers.number(str(cell))) * table.scales[column]
     if isinstance(cell, str):
         return table.numbers.quantity(cell, resource, suffix or "")
     return parse_quantity(cell) * parse_quantity(f"1{suffix}") if suffix else cell
 
 
-def _check_cell(table: Table, cell: Any, resource: str, suffix: str | None) -> None:
+def _check_cell(table: Table, column: str, cell: Any, resource: str, suffix: str | None) -> None:
     """Raise ValueError unless a cell is empty or a possible amount."""
     if isinstance(cell, str) and cell.strip().lower() in NO_VALUE:
         return
-    quantity = _quantity(table, cell, resource, suffix)
+    quantity = _quantity(table, column, cell, resource, suffix)
     if parse_quantity(quantity) < 0 or amount(resource, quantity) >= LIMIT:
         raise ValueError(cell)
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.extra_rows import drop_total_rows, find_text_rows
 from k8slab.datasets.tables.headings import LABEL, Layout, resource_named_by
 from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
@@ -19,7 +20,7 @@ from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.extras import install_hint
-from k8slab.files.csv_reader import Header, check_extra_cells, find_header, read_rows, strip_cells
+from k8slab.files.csv_reader import Header, check_extra_cells, read_rows, strip_cells
 from k8slab.files.csv_writer import csv_bytes, unescape_cell
 from k8slab.files.kubectl_text import DUMP_COMMAND, USAGE_HEADINGS, reject_kubectl_text
 from k8slab.files.output import output_file
@@ -39,37 +40,39 @@ _SHEET_TITLES: Final = {
     "instance type": ("instance", "price", "catalog"),
     "node type": ("power", "energy"),
     "carbon intensity": ("carbon", "intensity"),
+    "failure": ("fail", "fault", "outage"),
     "flow": ("traffic", "flow"),
 }
 
 
-def read_table(source: TextSource, layout: Layout, what: str) -> Table:
+def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMapping = UNMAPPED) -> Table:
     """Read a CSV, Parquet or Excel table from a path, an open file or "-". `what` describes it in messages."""
     name = source_name(source)
     content = read_bytes(source, what)
     try:
         # "PAR1" is the magic number of a Parquet file.
         if name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15"):
-            return _parse_parquet(content, layout, name, what)
-        text, skipped = table_text(content, name, layout.knows, _SHEET_TITLES[layout.what])
+            return _parse_parquet(content, layout, name, what, mapping)
+        titles = _SHEET_TITLES[layout.what]
+        text, skipped = table_text(content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles)
         reject_kubectl_text(text, name, allow_usage=layout.what == "pod")
         # The output of kubectl top is saved under any name.
-        if isinstance(source, str | PathLike) and not (_TABLE_NAME.fullmatch(name) or layout.holds_usage):
+        if isinstance(source, str | PathLike) and not (_TABLE_NAME.fullmatch(name) or layout.holds_usage or mapping):
             raise InputError(f"{name!r}: expected a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt, .xlsx)")
-        table = parse_table(text, layout, name)
+        table = parse_table(text, layout, name, mapping)
         table.notices += [Notice("skipped-sheets", skipped)] if skipped else []
         return table
     except MemoryError:
         raise InputError(f"{name}: the table does not fit in memory") from None
 
 
-def parse_table(text: str, layout: Layout, name: str) -> Table:
+def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = UNMAPPED) -> Table:
     """Parse delimited text, and remove and report the rows that are not data.
 
     A file that k8slab saved has a `Stamp`: a heading that records the number of rows, above a column of row numbers.
     Until the `Table` is built, the columns of the frame are numbered from 0, and its index holds the line numbers.
     """
-    header = find_header(text, name, layout.knows)
+    header = mapping.header(text, name, layout.knows)
     # In a saved file every name is meant as written, even " a", "#1" or "Total".
     saved = _is_as_saved(text, header, layout)
     headings = header.cells if saved else [cell.strip() for cell in header.cells]
@@ -95,7 +98,7 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
         _unescape_cells(frame)
 
     # Build the table, check that it is complete, and report what was skipped.
-    table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator)
+    table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator, mapping)
     table.notices += usage
     if table.headings:  # otherwise the missing header is the cause to report
         check_extra_cells(with_extra_cells, name, header)
@@ -190,9 +193,9 @@ def parquet_frame(content: bytes, name: str, what: str) -> pd.DataFrame:
         raise InputError(f"cannot read {what} from {name!r}: the file is truncated, corrupt or not Parquet") from error
 
 
-def _parse_parquet(content: bytes, layout: Layout, name: str, what: str) -> Table:
+def _parse_parquet(content: bytes, layout: Layout, name: str, what: str, mapping: ColumnMapping) -> Table:
     frame = parquet_frame(content, name, what)
-    table = Table(frame, layout, name)
+    table = Table(frame, layout, name, mapping=mapping)
     table.stamp = Stamp.parse(frame.attrs.get(STAMP_KEY))
     return table
 

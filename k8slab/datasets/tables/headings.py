@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from k8slab.datasets.tables.cells import CURRENCY, units_of
 from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, GPU, MEMORY, is_known, resource_of
-from k8slab.errors import InputError
+from k8slab.errors import InputError, UnknownName
 
 # The prefixes of the columns for a label, for usage that belongs to no pod, and for a user's array.
 LABEL: Final = "label:"
@@ -106,6 +106,8 @@ class Layout:
     essential : tuple of str
         Columns of which a table needs one. A table that has them only under added headings was never accepted, so
         their faults are errors.
+    flag : str
+        The option with which the commands map the columns, for messages.
 
     Other headings are given in lowercase letters and digits only.
     """
@@ -120,6 +122,7 @@ class Layout:
     added: tuple[AddedColumn, ...] = ()
     first_headings: tuple[str, ...] = ()
     essential: tuple[str, ...] = ()
+    flag: str = ""
 
     def match(self, heading: str) -> Column | None:
         """Return the column that a heading stands for, or None.
@@ -160,6 +163,15 @@ class Layout:
             return Column(heading)
         is_qualified = "." in heading.partition("/")[0] and _RESOURCE_NAME.fullmatch(heading.lower())
         return Column(heading.lower()) if is_qualified else None
+
+    def column_for(self, name: str) -> Column:
+        """Return the column that a key of the arguments `columns` and `units` stands for."""
+        column = self.match(name) or self.match(f"{name}_s")
+        if column is None:
+            resources = () if self.what == "failure" else (CPU, MEMORY, GPU)
+            known = dict.fromkeys([self.key, *resources, *map(field_of, self.fields)])
+            raise UnknownName("field", name, known, "The keys of columns and units are fields, not headings.")
+        return column
 
     def knows(self, heading: str) -> bool:
         """Whether a heading stands for a column."""
@@ -260,6 +272,11 @@ def _tie_error(pair: Sequence[str], origin: str) -> InputError:
     return InputError(f"{origin}: it has both {first!r} and {second!r}; expected one of them")
 
 
+def field_of(column: str) -> str:
+    """Return the name of a column without its unit, such as cpu for cpu_milli, and arrival for arrival_s."""
+    return column if ":" in column else resource_of(column) or re.sub("_(?:n?s|fraction)$", "", column)
+
+
 def _group_of(column: Column) -> str:
     """Return the name that competing columns, such as cpu and cpu_milli, have in common."""
     return resource_of(column.name) or column.name
@@ -326,6 +343,7 @@ NODES: Final = Layout(
         LABEL + GPU_MODEL: "gpumodel|gputype",
     },
     ("state", "taints"),
+    flag="--cluster-column",
     added=(_ACCELERATORS,),
 )
 PODS: Final = Layout(
@@ -348,6 +366,7 @@ PODS: Final = Layout(
     },
     ("namespace", "priority", "tolerations"),
     added=(_ACCELERATORS, *_LIMITS),
+    flag="--workload-column",
 )
 INSTANCE_TYPES: Final = Layout(
     "instance type",
@@ -383,6 +402,7 @@ USAGE: Final = Layout(
     {"workload": "workloadname|deployment", "namespace": "ns", "container": "containername", "name": ""},
     PODS.saved_columns,
     holds_usage=True,
+    flag="--usage-column",
     added=(_ACCELERATORS,),
 )
 # The usage table of --requests is older than the other tables of usage.

@@ -9,7 +9,7 @@ from k8slab.datasets.dependencies import SEPARATOR, filled_cells, job_names, rea
 from k8slab.datasets.tables.cells import NO_VALUE
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.reader import FrameReader
-from k8slab.datasets.tables.times import check_seconds, read_durations, read_times
+from k8slab.datasets.tables.times import check_seconds
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.instants import SECOND_NS
@@ -30,10 +30,9 @@ def read_seconds(reader: FrameReader, column: str) -> npt.NDArray[np.float64]:
     """Return a column of times that are not negative, with NaN for empty cells. Dates count from the earliest."""
     cells = reader.cells(column)
     if column != "arrival_s":
-        return check_seconds(cells, read_durations(cells, option="load_trace with the unit {!r}"))
+        return reader.table.durations(column)
     unit = "s" if squash(cells.heading).endswith("s") else ""
-    (seconds,), are_dates, notices = read_times([cells], unit, "--format table --unit submit={}")
-    reader.table.notices += notices
+    (seconds,), are_dates, _ = reader.table.times([column], unit)
     return check_seconds(cells, seconds - np.fmin.reduce(seconds) if are_dates else seconds)
 
 

@@ -15,7 +15,8 @@ from k8slab.datasets.json_values import from_json
 from k8slab.datasets.tables.amounts import LIMIT, read_quantities
 from k8slab.datasets.tables.cells import NO_VALUE, NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells
-from k8slab.datasets.tables.headings import COUNT, LABEL, quantity_resource, resource_named_by
+from k8slab.datasets.tables.column_units import is_changed_by_rounding
+from k8slab.datasets.tables.headings import COUNT, LABEL, field_of, quantity_resource, resource_named_by
 from k8slab.datasets.tables.names import number_names, qualify_names
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.arrays import Ints
@@ -24,7 +25,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, column_of, unit_of
 from k8slab.errors import InputError
-from k8slab.units import amount, counted
+from k8slab.units import amount, counted, parse_quantity
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -70,6 +71,9 @@ class FrameReader:
             # A table with counts needs no names: `_repeat_rows` numbers the rows.
             self._names = [self.what] * len(self.table.frame)
             return
+        if key in self.table.omitted:
+            self._names = [f"{self.what}-{row}" for row in range(len(self.table.frame))]
+            return
         cells = self._column(key).to_numpy(dtype=object).tolist()
         names = [cell if type(cell) is str else cell_text(cell) or "" for cell in cells]
         distinct = set(names)
@@ -91,6 +95,7 @@ class FrameReader:
                 raise InputError(
                     f"{self.origin}, {self.table.locate(row)}: {self.what} {name!r} already appears in "
                     f"{self.table.locate(first_row[name])}. Give each {self.what} its own name, or add a count column."
+                    f" {self.table.advice([self.what])}. The heading '' numbers the rows."
                 )
             first_row[name] = row
 
@@ -118,10 +123,11 @@ class FrameReader:
         `max_pods` is the default of the pods column, or None if that column does not apply.
         """
         for required in (CPU, MEMORY):
-            if required not in self and column_of(required) not in self:
+            if required not in {*map(field_of, self.columns), *self.table.omitted}:
                 self._missing(column_of(required), f" (nor {required!r}, which may hold quantities)")
         defaults = {CPU: None, MEMORY: None, PODS: max_pods}
         amounts = {} if max_pods is None else {PODS: np.full(len(self.names), max_pods, dtype=np.int64)}
+        amounts |= {name: np.zeros(len(self.names), np.int64) for name in (CPU, MEMORY) if name in self.table.omitted}
         gpu_first = sorted(self.columns, key=lambda column: column != GPU)  # The other columns keep their order.
         for column in gpu_first:
             resource = quantity_resource(column) or resource_named_by(column)
@@ -151,6 +157,16 @@ class FrameReader:
             if not 0 <= value < LIMIT:
                 row = int(np.argmax(found.codes == code))
                 self.fail(row, column, cells.iloc[row], f"0 or more and below 2^53 {_unit_name(resource)}")
+        # Rounding changes 100 units or more by at most 1 %.
+        small = [code for code, value in enumerate(exact) if 0 < value <= 100]
+        written = np.array([float(parse_quantity(found.values[code]) * amount(resource, 1)) for code in small])
+        is_rounded = is_changed_by_rounding(written, np.ceil(written))
+        if is_rounded.any():
+            code = small[int(np.argmax(is_rounded))]
+            cell = self.cells(column).describe(int(np.argmax(found.codes == code)))
+            remedy = f"For a share of a machine, give the machine's size with units={{{column!r}: QUANTITY}}."
+            message = f"{cell}, which was rounded up by over 1 %, to whole {_unit_name(resource)}. {remedy}"
+            self.table.notices.append(Notice("rounded-amounts", message))
         # An empty cell has the code -1, which selects the appended default.
         by_row: Ints = np.array([*exact, default or 0], dtype=np.int64)[found.codes]
         return by_row
@@ -324,12 +340,14 @@ class FrameReader:
         written = [heading[:60] for heading in (*self.table.headings.values(), *self.table.unknown)][:40]
         near = nearest_heading(column, written)
         nearest = f"; the nearest is {near!r}" if near else ""
-        found = " ".join(", ".join(sorted(written)).split()) or "no columns at all"
-        hint = "" if self.columns else f". The table needs a header row such as {self.what},cpu,memory"
+        present = {*map(field_of, self.columns), *self.table.omitted}
+        required = (CPU, MEMORY) if COUNT in self else (self.table.layout.key, CPU, MEMORY)
+        missing = [name for name in dict.fromkeys([field_of(column), *required]) if name not in present]
+        hint = ". The heading '' numbers the rows, or sets an amount to 0"
         other, loader = _OTHER_TABLE.get(column, ("", ""))
         if other in written:
             hint = f". To read a table of {other}s, use k8slab.{loader}.load"
-        raise InputError(f"{self.origin}: no column {column!r}{also}{nearest}. Found: {found}{hint}")
+        raise InputError(f"{self.origin}: no column {column!r}{also}{nearest}. {self.table.advice(missing)}{hint}")
 
 
 def _unit_name(resource: str) -> str:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab.datasets.json_values import from_parsed_json, to_json
+from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.files import encode_table, read_table, save_table
 from k8slab.datasets.tables.frames import cluster_frame, read_cluster, read_workload, workload_frame
 from k8slab.datasets.tables.headings import NODES, PODS
@@ -75,9 +76,11 @@ def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
                 temporary.write_bytes(content)
 
 
-def load_cluster(cluster_type: type[Cluster], workload_type: type[Workload], source: TextSource) -> Cluster:
+def load_cluster(
+    cluster_type: type[Cluster], workload_type: type[Workload], source: TextSource, mapping: ColumnMapping
+) -> Cluster:
     """See `Cluster.load`."""
-    nodes = read_table(source, NODES, "a cluster")
+    nodes = read_table(source, NODES, "a cluster", mapping)
     file = Path(source) if isinstance(source, str | PathLike) and str(source) != STDIN else None
     parts = {} if file is None else _find_parts(file)
     for part, description in _PARTS.items():

@@ -3,20 +3,41 @@
 from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
+from fractions import Fraction
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.datasets.tables.cells import NumberFormat
+from k8slab.datasets.tables.cells import NumberFormat, units_of
 from k8slab.datasets.tables.cluster_spec import expand_cluster_spec, is_cluster_spec
-from k8slab.datasets.tables.column import Cells, skipped_rows, unused_columns
-from k8slab.datasets.tables.headings import PRICE, Layout, detect_layout, quantity_resource, resource_named_by
+from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_columns
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, mapping_advice
+from k8slab.datasets.tables.column_units import checked_unit, heading_unit, resource_units, unit_size, unknown_unit
+from k8slab.datasets.tables.headings import (
+    COUNT,
+    PRICE,
+    Column,
+    Layout,
+    detect_layout,
+    field_of,
+    quantity_resource,
+    resource_named_by,
+    squash,
+)
 from k8slab.datasets.tables.stamp import Stamp
+from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS, Times, check_seconds, read_durations, read_times
+from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.loaders import loader_advice
 
 if TYPE_CHECKING:
     import pandas as pd
+
+# The units that each column of times can have.
+_TIME_COLUMNS: Final = {
+    **dict.fromkeys(("arrival_s", "time", "at", "end"), INSTANT_UNITS),
+    **dict.fromkeys(("duration_s", "estimate_s", "age", "duration"), tuple(TIME_UNITS)),
+}
 
 
 def holds_names(index: pd.Index[Any]) -> bool:
@@ -54,11 +75,19 @@ class Table:
         The name of the input, for messages.
     separator : str, optional
         The separator, if the frame comes from a text file. Its index then holds line numbers.
+    mapping : ColumnMapping, optional
+        The columns and units that the user has stated.
 
     Attributes
     ----------
     headings, suffixes : dict
         The original heading of each column, and the suffix of the unit in it, if any.
+    scales, units : dict
+        The size of a resource's unit that has no suffix, and the unit of a column of times.
+    written : list of str
+        All headings.
+    omitted : set of str
+        The fields that the user has left without a column.
     unknown : list of str
         The headings that were not recognized.
     added : set of str
@@ -70,7 +99,12 @@ class Table:
     """
 
     def __init__(
-        self, frame: pd.DataFrame | Mapping[str, Any], layout: Layout, origin: str, separator: str = ""
+        self,
+        frame: pd.DataFrame | Mapping[str, Any],
+        layout: Layout,
+        origin: str,
+        separator: str = "",
+        mapping: ColumnMapping = UNMAPPED,
     ) -> None:
         import pandas as pd
 
@@ -81,27 +115,112 @@ class Table:
             cause = loader_advice(frame) or f": {error}"
             raise InputError(f"{origin}: not a table of {layout.what}s{cause}") from error
         self.notices: list[Notice] = []
-        if layout.what == "node" and is_cluster_spec(data):
+        if layout.what == "node" and not mapping and is_cluster_spec(data):
             data, self.notices = expand_cluster_spec(data, origin)
         written = [str(heading) for heading in data.columns]
+        stated = {field_of(layout.column_for(name).name) for name in mapping.columns}
+        if len(stated) < len(mapping.columns):
+            raise InputError(f"{origin}: columns names a field twice, among {', '.join(mapping.columns)}")
         # Without a column of names, the index of the frame names the rows.
         if holds_names(data.index) and not _has_name_column(detect_layout(layout, written), written):
-            data = data.reset_index(names=layout.key)
-            written.insert(0, layout.key)
+            is_mapped = mapping.names(str(data.index.name))
+            written.append(str(data.index.name) if is_mapped else layout.key)
+            data = data.assign(**{written[-1]: data.index})
         self.layout = detect_layout(layout, written)
         self.origin = origin
         self.separator = separator
-        columns = self.layout.resolve(written, origin, saved=layout.is_saved(written))
-        self.headings = {column.name: written[position] for position, column in columns.items()}
-        self.suffixes = {column.name: column.suffix for column in columns.values() if column.suffix is not None}
-        self.frame = data.iloc[:, list(columns)].set_axis(list(self.headings), axis="columns")
+        self.written = written
+        columns = self._find_columns(data, mapping, stated)
+        self.omitted = stated - {field_of(column.name) for column in columns}
+        self.scales: dict[str, Fraction] = {}
+        self.units: dict[str, str] = {}
+        self._stated_units = {field_of(layout.column_for(name).name): unit for name, unit in mapping.units.items()}
+        if absent := self._stated_units.keys() - {field_of(column.name) for column in columns}:
+            raise InputError(f"{origin}: units names a field without a column. {self.advice(sorted(absent))}")
+        columns = {self._with_unit(column, written[at], stated): at for column, at in columns.items()}
+        self.headings = {column.name: written[position] for column, position in columns.items()}
+        self.suffixes = {column.name: column.suffix for column in columns if column.suffix is not None}
+        self.frame = data.iloc[:, list(columns.values())].set_axis(list(self.headings), axis="columns")
         if not separator:  # The index of a text file is kept, because it holds the line numbers.
             self.frame = self.frame.reset_index(drop=True)
-        self.unknown = _unknown_headings(data, written, known=columns.keys())
+        self.unknown = _unknown_headings(data, written, known=set(columns.values()))
         self.stamp: Stamp | None = None
         added = self.layout.added_headings(written)
         self.added = {column for column, heading in self.headings.items() if heading in added}
         self._report_competing(added)
+
+    def _find_columns(self, data: pd.DataFrame, mapping: ColumnMapping, stated: Container[str]) -> dict[Column, int]:
+        """Return the position of each column: the user's, or else that of a known heading."""
+        layout = self.layout
+        mapped = {layout.column_for(name): at for name, at in mapping.positions(self.written, self.origin).items()}
+        free = list(self.written)
+        for position, column in enumerate(map(layout.match, free) if mapping else ()):
+            if position in mapped.values() or (column and field_of(column.name) in stated):
+                free[position] = ""
+        usual = layout.resolve(free, self.origin, saved=layout.is_saved(self.written))
+        columns = {column: position for position, column in usual.items()} | mapped
+        if layout.what not in ("node", "pod") or layout.holds_usage or layout.key in stated or Column(COUNT) in columns:
+            return columns
+        # If the rows have no names or repeated ones, a single unique identifier names them.
+        key = Column(layout.key)
+        others = [at for at, text in enumerate(free) if squash(text).endswith(("id", "name")) and ":" not in text]
+        naming = [columns[column] for column in (key, Column("namespace")) if column in columns]
+        if set(others) - set(naming) and (key not in columns or data.iloc[:, naming].astype(str).duplicated().any()):
+            filled = {at: data.iloc[:, at].dropna().astype(str) for at in others}
+            unique = [at for at, cells in filled.items() if len(cells) and cells.is_unique]
+            if len(unique) == 1:
+                columns[key] = unique[0]
+        return columns
+
+    def _with_unit(self, column: Column, heading: str, mapped: Container[str]) -> Column:
+        """Return a column in the user's unit, or else in the unit of its heading. This fills `scales` and `units`."""
+        field = field_of(column.name)
+        unit = self._stated_units.get(field)
+        resource = field.removesuffix("_limit")
+        is_time = column.name in _TIME_COLUMNS
+        is_amount = quantity_resource(resource) and not column.name.endswith("_fraction")
+        if unit is None and (is_time or (is_amount and field in mapped and column == Column(field))):
+            usual = self.layout.match(heading)
+            if usual and usual.name == column.name and usual.suffix is not None:
+                return usual
+            unit = heading_unit(heading, TIME_UNITS if is_time else resource_units(resource)) or None
+            self.notices += [] if unit else unknown_unit(self.origin, field, heading)
+        if unit is None:
+            return column
+        if is_time:
+            self.units[column.name] = checked_unit(field, unit, _TIME_COLUMNS[column.name])
+            return column
+        if not is_amount:
+            raise InputError(f"{self.origin}: the column {heading!r} takes no unit, but units gives it {unit!r}")
+        if unit.lower() not in units_of(resource):
+            self.scales[field] = unit_size(resource, unit)
+        return Column(field, units_of(resource).get(unit.lower(), ""))
+
+    def advice(self, missing: Sequence[str]) -> str:
+        """Return the headings, and how to map the missing fields."""
+        return mapping_advice(missing, self.written, self.layout.flag)
+
+    def times(self, columns: Sequence[str], default_unit: str = "", series: Ints | None = None) -> Times:
+        """Read columns of points in time, in the unit of the first. See `read_times`."""
+        field = field_of(columns[0])
+        cells = [self.cells(column) for column in columns]
+        unit = self.units.get(columns[0], default_unit)
+        times = read_times(
+            cells, unit, self._unit_option(field), is_guess=field not in self._stated_units, series=series
+        )
+        self.notices += times.notices
+        return times
+
+    def durations(self, column: str) -> Numbers:
+        """Read a column of durations in seconds, with NaN for empty cells."""
+        cells = self.cells(column)
+        return check_seconds(
+            cells, read_durations(cells, self.units.get(column, ""), self._unit_option(field_of(column)))
+        )
+
+    def _unit_option(self, field: str) -> str:
+        flag = f" ({self.layout.flag.replace('column', 'unit')} {field}={{0}})" if self.layout.flag else ""
+        return "units={{" + repr(field) + ": {0!r}}}" + flag
 
     def _report_competing(self, added: Mapping[str, str]) -> None:
         """Report the added headings that were left out because each of them could be the same column."""

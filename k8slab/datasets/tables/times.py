@@ -42,6 +42,11 @@ DATE_FORMS: Final = {
     "serial": "spreadsheet serial dates",
     "yyyymmdd": "dates without separators",
 }
+# The unit of times of day that are in order, and may pass midnight.
+CLOCK: Final = "clock"
+INSTANT_UNITS: Final = (*TIME_UNITS, *DATE_FORMS, CLOCK)
+# No run starts after 30 years, so times of at least this many seconds are Unix times.
+MIN_UNIX_SECONDS: Final = 1e9
 
 _WORDS: Final = TIME_UNITS | {
     "µs": 1e-6,
@@ -93,7 +98,14 @@ class Times(NamedTuple):
     notices: list[Notice]
 
 
-def read_times(columns: Sequence[Cells], unit: str = "", option: str = "the unit {}") -> Times:
+def read_times(
+    columns: Sequence[Cells],
+    unit: str = "",
+    option: str = "the unit {}",
+    *,
+    is_guess: bool = False,
+    series: Ints | None = None,
+) -> Times:
     """Read columns of points in time that are written in one form, such as submit, start and end.
 
     Dates count from 1970, in UTC unless they have a zone. Empty cells are NaN. The range is not checked.
@@ -103,9 +115,13 @@ def read_times(columns: Sequence[Cells], unit: str = "", option: str = "the unit
     columns : sequence of Cells
         The columns. The cells of one can settle the form of another.
     unit : str, optional
-        A key of `TIME_UNITS` or `DATE_FORMS`. By default, numbers are seconds unless they look like dates.
+        One of `INSTANT_UNITS`. By default, numbers are seconds unless they look like dates.
     option : str, optional
         How the user states a unit, for messages. "{}" stands for the unit.
+    is_guess : bool, default False
+        Whether the unit comes from a heading. It is then checked against the numbers.
+    series : int64[rows], optional
+        If the rows are samples, the code of each row's series. Clock times should not fall back within a series.
     """
     dated = [cells for cells in columns if _holds_dates(cells)]
     if dated:
@@ -113,10 +129,15 @@ def read_times(columns: Sequence[Cells], unit: str = "", option: str = "the unit
             if not _holds_dates(cells):
                 cells.reject(~np.isnan(cells.numbers(expected=_EXPECTED_DATE)), f"a date, as in {dated[0].heading}")
         return _read_dates(columns, unit, option)
+    if unit == CLOCK:
+        return Times(_past_midnight(columns, series), False, [])
     numbers = [read_durations(cells, unit if unit in TIME_UNITS else "", option) for cells in columns]
     known = np.concatenate(numbers)
     known = known[~np.isnan(known)]
-    form, notices = unit, []
+    form = unit
+    notices = _falling_clock(columns[0], numbers[0], option, series)
+    if is_guess and unit in TIME_UNITS and len(known):
+        notices += _other_unit(columns[0], known, unit, option)
     if not unit and len(known) and (form := _numeric_form(known)):
         cells, values = next(pair for pair in zip(columns, numbers, strict=True) if not np.isnan(pair[1]).all())
         row = int(np.argmin(np.isnan(values)))
@@ -134,6 +155,51 @@ def read_times(columns: Sequence[Cells], unit: str = "", option: str = "the unit
             numbers[at] = _compact_dates(values)
             cells.reject(np.isnan(numbers[at]) & ~np.isnan(values), "a date such as 20240131 or 20240131140500")
     return Times(numbers, form in DATE_FORMS, notices)
+
+
+def _other_unit(cells: Cells, seconds: Numbers, unit: str, option: str) -> list[Notice]:
+    """Return a notice if times lie early in 1970, but are recent dates in a longer unit."""
+    # The times of a trace can start minutes after 0, but then they do not all lie close together.
+    if seconds.min() < DAY_S and not 0 < np.ptp(seconds) < seconds.min() / 20:
+        return []
+    for other in ("s", "ms", "us"):
+        factor = TIME_UNITS[other] / TIME_UNITS[unit]
+        if factor > 1 and _numeric_form(seconds * factor / DAY_S + _SERIAL_1970) == "serial":
+            day = np.datetime64(int(seconds.min() * factor // DAY_S), "D")
+            found = f"{cells.describe(0)}. It was read in {unit}, as a time in 1970, but in {other} it is near {day}"
+            return [Notice("doubtful-time", f"{found}. Choose with {option.format(other)} or {option.format(unit)}.")]
+    return []
+
+
+def _falling_clock(cells: Cells, seconds: Numbers, option: str, series: Ints | None) -> list[Notice]:
+    """Return a notice if times of day fall back. Rows that are no samples may be in any order."""
+    import pandas as pd
+
+    if not len(seconds) or not _CLOCK.fullmatch(str(cells.values.iloc[0])) or (seconds >= DAY_S).any():
+        return []
+    steps = pd.Series(seconds).groupby(np.zeros(len(seconds)) if series is None else series).diff().to_numpy()
+    falls = np.flatnonzero(steps < 0)
+    passes_midnight = (steps[falls] <= -DAY_S / 2).all()
+    if not len(falls) or not (passes_midnight or (series is not None and (steps > 0).any())):
+        return []
+    remedy = f"If the times pass midnight, use {option.format(CLOCK)}. Otherwise, sort the rows or add the dates."
+    return [Notice("doubtful-time", f"{cells.describe(falls[0])}, which is earlier than the time before it. {remedy}")]
+
+
+def _past_midnight(columns: Sequence[Cells], series: Ints | None) -> list[Numbers]:
+    """Read times of day. A day starts where the first column falls back, and the other columns follow within a day."""
+    import pandas as pd
+
+    for cells in columns:
+        is_clock = cells.values.astype(str).str.contains(":", na=False) | cells.values.isna()
+        cells.reject(~is_clock.to_numpy(), "a time of day, such as 23:59:00")
+    first, *others = (read_durations(cells, "min").round(6) for cells in columns)
+    # Only series that are listed one after another count their days separately.
+    blocks = series if series is not None and (np.diff(series) >= 0).all() else np.zeros(len(first))
+    steps = pd.Series(first).ffill().groupby(blocks).diff()
+    columns[0].reject(((steps < 0) & (steps > -DAY_S / 2)).to_numpy(), "times in order, at most 12 hours apart")
+    first = first + (steps < 0).groupby(blocks).cumsum().to_numpy() * DAY_S
+    return [first, *(first + (other - first).round(6) % DAY_S for other in others)]
 
 
 def read_durations(cells: Cells, unit: str = "", option: str = "the unit {}") -> Numbers:

@@ -13,6 +13,7 @@ from k8slab.datasets.tables.added_cells import skip_cells
 from k8slab.datasets.tables.amounts import MAX_PLAUSIBLE_POD_CORES, read_quantities
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Mask, Numbers
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.files import read_table
 from k8slab.datasets.tables.headings import REQUESTS, Layout, squash
 from k8slab.datasets.tables.table import Table
@@ -93,8 +94,8 @@ def usage_rows(table: Table) -> Usage:
     key = first_column(table, *_KEYS)
     columns = _amount_columns(table)
     if not (key and columns):
-        found = ", ".join([*table.headings.values(), *table.unknown])[:400]
-        raise InputError(f"{table.origin} has the columns {found}; {_EXPECTED}")
+        missing = [name for name, found in (("pod", key), (CPU, columns)) if not found]
+        raise InputError(f"{table.origin}: {_EXPECTED}. {table.advice(missing)}. In Python, pass it to RecordedUsage")
     # `kubectl top pods --containers` has the headings POD and NAME.
     container = first_column(table, "container") if key == "name" else first_column(table, "container", "name")
     used = {"workload", "pod", "namespace", key, container, *columns.values()}
@@ -111,8 +112,14 @@ def usage_rows(table: Table) -> Usage:
     return Usage(rows, key != "workload", table.notices)
 
 
-def frame_table(frame: pd.DataFrame, layout: Layout) -> Table:
-    """Return a frame as a table of usage."""
+def frame_table(frame: pd.DataFrame, layout: Layout, mapping: ColumnMapping = UNMAPPED, what: str = WHAT) -> Table:
+    """Return a frame as a table, with the named levels of its index as columns."""
+    if frame.index.dtype.kind in "mM" and frame.index.name is None:
+        times = layout.match("time")
+        if times and {times, layout.match("age") or times}.isdisjoint(
+            layout.match(str(name)) for name in frame.columns
+        ):
+            frame = frame.rename_axis("time")
     # A frame from groupby has its names in the index.
     levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
     frame = frame.reset_index(levels) if levels else frame
@@ -120,7 +127,7 @@ def frame_table(frame: pd.DataFrame, layout: Layout) -> Table:
     # An empty string counts as a missing cell.
     for position in np.flatnonzero([dtype.kind == "O" for dtype in frame.dtypes]).tolist():
         frame.isetitem(position, frame.iloc[:, position].mask(frame.iloc[:, position].isin([""])))
-    return Table(frame, layout, WHAT)
+    return Table(frame, layout, what, mapping=mapping)
 
 
 def first_column(table: Table, *columns: str) -> str:
@@ -159,7 +166,7 @@ def read_amounts(table: Table, column: str, resource: str) -> Numbers:
         values = [float(parse_quantity(quantity)) for quantity in found.values]
         amounts: Numbers = np.array([*values, np.nan])[found.codes]  # The code -1 of an empty cell selects the NaN.
     else:
-        amounts = numbers * float(parse_quantity(f"1{suffix or ''}"))
+        amounts = numbers * float(parse_quantity(f"1{suffix or ''}") * table.scales.get(column, 1))
         if suffix is None and resource == CPU:
             _report_implausible_cores(table, amounts)
     is_credible = _is_credible(amounts, lacks_scale=numbers is not None and not suffix)

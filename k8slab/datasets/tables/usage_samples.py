@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.files import read_table
 from k8slab.datasets.tables.headings import USAGE, squash
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.times import MAX_SECONDS, check_seconds, read_durations, read_times
+from k8slab.datasets.tables.times import MAX_SECONDS, MIN_UNIX_SECONDS
 from k8slab.datasets.tables.usage import TIME_HEADINGS, WHAT, first_column, frame_table, read_amounts
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
@@ -37,8 +38,6 @@ _LAYOUT: Final = replace(
         **{f"{resource}_fraction": "" for resource in RESOURCES},
     },
 )
-# No run starts its samples after 30 years, so times of at least this many seconds are Unix times.
-_MIN_UNIX_SECONDS: Final = 1e9
 _EXPECTED: Final = (
     "expected rows with pod, job or workload, with cpu, memory or gpu, and optionally with time or age. For a column "
     "per pod, or one of values, name the resource, as in RecordedUsage({'cpu': FILE}) or --usage cpu=FILE"
@@ -91,23 +90,26 @@ class UsageSamples:
     cells: Cells | None = None
 
 
-def read_usage_table(source: TextSource | pd.DataFrame) -> UsageSamples:
+def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping = UNMAPPED) -> UsageSamples:
     """Read a file or a frame. Raises InputError for a missing column or an invalid cell."""
     import pandas as pd
 
-    table = frame_table(source, _LAYOUT) if isinstance(source, pd.DataFrame) else read_table(source, _LAYOUT, WHAT)
-    key = first_column(table, "pod", "job", "workload", "name")
+    is_frame = isinstance(source, pd.DataFrame)
+    table = frame_table(source, _LAYOUT, mapping) if is_frame else read_table(source, _LAYOUT, WHAT, mapping)
+    # Of several columns that can name the rows or give their times, a mapped one is preferred.
+    key = first_column(table, *sorted(("pod", "job", "workload", "name"), key=lambda name: name not in mapping.columns))
     columns = {
         resource: column
         for resource in RESOURCES
         if (column := first_column(table, resource, column_of(resource), f"{resource}_fraction"))
     }
     if not (key and columns and len(table.frame)):
-        found = ", ".join([*table.headings.values(), *table.unknown])[:400] or "(none)"
-        raise InputError(f"{table.origin} has {counted(len(table.frame), 'row')} and the columns {found}; {_EXPECTED}")
+        missing = [name for name, found in (("pod", key), (CPU, columns), (MEMORY, columns)) if not found]
+        advice = f". {table.advice(missing)}" if missing else ""
+        raise InputError(f"{table.origin} has {counted(len(table.frame), 'row')}; {_EXPECTED}{advice}")
     # `kubectl top pods --containers` has the headings POD and NAME.
     container = first_column(table, "container", "name") if key == "pod" else first_column(table, "container")
-    timed = first_column(table, "age", "time")
+    timed = "time" if mapping.columns.get("time", "") != "" else first_column(table, "age", "time")
     used = {key, "namespace", container, timed, *columns.values()}
     skipped = [heading for column, heading in table.headings.items() if column not in used]
     table.report_columns([*skipped, *table.unknown], "Usage is read from columns such as 'cpu (m)' and 'memory (MiB)'.")
@@ -117,7 +119,7 @@ def read_usage_table(source: TextSource | pd.DataFrame) -> UsageSamples:
         for resource, column in columns.items()
     }
     codes, names = _names(table, key)
-    seconds, clock = _times(table, timed)
+    seconds, clock = _times(table, timed, codes)
     if key == "job" and timed == "time":
         # The times of a job count from its first sample.
         seconds = since_first(seconds, codes)
@@ -190,21 +192,23 @@ def _names(table: Table, key: str) -> tuple[Ints, list[str]]:
     return code_of_pair[pair_of_row], distinct.tolist()
 
 
-def _times(table: Table, column: str) -> tuple[Numbers, Literal["run", "date", "age"]]:
+def _times(table: Table, column: str, names: Ints) -> tuple[Numbers, Literal["run", "date", "age"]]:
     """Return the seconds of each sample and their `UsageSamples.clock`. Without a column, all samples have age 0."""
     if not column:
         return np.zeros(len(table.frame)), "age"
     cells = table.cells(column)
     if column == "age":
-        seconds = read_durations(cells, option="a unit in the cell")
+        seconds = table.durations(column)
         cells.reject(np.isnan(seconds), "a duration")
-        return check_seconds(cells, seconds), "age"
-    times = read_times([cells], "ms" if squash(cells.heading).endswith("ms") else "", option="a date")
+        return seconds, "age"
+    series = names
+    if "container" in table.headings:
+        series = table.frame.groupby([names, "container"], sort=False, dropna=False, observed=True).ngroup().to_numpy()
+    times = table.times([column], "ms" if squash(cells.heading).endswith("ms") else "", series)
     (seconds,) = times.seconds
     # The negated comparison also rejects NaN, which stands for an empty cell.
-    cells.reject(~(np.abs(seconds) < MAX_SECONDS), "a date or seconds. Name a column of milliseconds time_ms")
-    table.notices += times.notices
-    return seconds, "date" if times.are_dates or seconds.min() >= _MIN_UNIX_SECONDS else "run"
+    cells.reject(~(np.abs(seconds) < MAX_SECONDS), "a date or seconds. For milliseconds, use units={'time': 'ms'}")
+    return seconds, "date" if times.are_dates or seconds.min() >= MIN_UNIX_SECONDS else "run"
 
 
 def _fractions(table: Table, column: str) -> Numbers:

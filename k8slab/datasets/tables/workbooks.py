@@ -150,15 +150,16 @@ def _merged_ranges(source: Any) -> list[Any]:
         return [CellRange(reference.decode()) for reference in _MERGED.findall(xml.read())]
 
 
-def _rank(sheet: _Sheet, is_heading: Callable[[str], bool], titles: Collection[str]) -> tuple[bool, int]:
-    """Return whether a sheet has a fitting title and any known heading, and the most known headings in one row."""
+def _rank(sheet: _Sheet, is_heading: Callable[[str], bool], titles: Collection[str]) -> tuple[bool, int, bool]:
+    """Return the sort key of a sheet: a fitting title with a known heading, the most headings in a row, the title."""
     rows = (
         {value for value in row.values() if isinstance(value, str)}
         for number, row in sheet.rows.items()
         if number <= _HEADER_SEARCH_ROWS
     )
     headings = max((sum(map(is_heading, texts)) for texts in rows), default=0)
-    return headings > 0 and any(word in sheet.title.lower() for word in titles), headings
+    has_title = any(word in sheet.title.lower() for word in titles)
+    return headings > 0 and has_title, headings, has_title
 
 
 def _with_results(sheet: _Sheet, content: bytes, name: str) -> _Sheet:

@@ -10,10 +10,11 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.datasets.tables.cells import units_of
 from k8slab.datasets.tables.column import Cells, Numbers
+from k8slab.datasets.tables.column_mapping import mapping_advice
+from k8slab.datasets.tables.column_units import checked_unit, heading_unit, resource_units, unit_size, unknown_unit
 from k8slab.datasets.tables.headings import squash
-from k8slab.datasets.tables.times import DATE_FORMS, TIME_UNITS
+from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError, UnknownName
@@ -63,16 +64,10 @@ FIELDS: Final[dict[str, tuple[str, ...]]] = {
 }  # fmt: skip
 
 
-def _resource_units(resource: str) -> dict[str, float]:
-    return {unit: float(parse_quantity(f"1{suffix}")) for unit, suffix in units_of(resource).items()}
-
-
 # The units of each field, in seconds, cores, bytes or GPUs.
 _UNITS: Final[dict[str, Mapping[str, float]]] = {
     **dict.fromkeys((*INSTANTS, "deadline", "due_in", "duration", "estimate"), TIME_UNITS),
-    CPU: _resource_units(CPU) | {"percent": 0.01},
-    MEMORY: _resource_units(MEMORY),
-    GPU: _resource_units(GPU) | {"percent": 0.01},
+    **{name: {unit: float(size) for unit, size in resource_units(name).items()} for name in RESOURCES},
 }
 
 
@@ -180,6 +175,8 @@ class Fields:
         The heading and the unit of each field. The unit is "" if nothing states it.
     mapped : dict of str to str
         The headings that the user has mapped to fields.
+    stated_units : set of str
+        The fields whose unit comes from the user or the format, and not from a heading.
     derived : dict
         The values of the fields that the format computes.
     per_pod : set of str
@@ -210,6 +207,7 @@ class Fields:
         self.per_pod = {name for name in words if f"{name}_per_pod" in columns or re.search(_PER_POD, words[name])}
         self.totals = {name for name in words if "total" in words[name]} - self.per_pod
         self.units = self._find_units(format, units, remapped=given.keys())
+        self.stated_units = units.keys() | (format.units.keys() - given.keys())
 
     def _find_headings(self, format: TraceFormat, without_column: Sequence[str]) -> dict[str, str]:
         """Return the heading of each field: the user's, else the format's, else a usual heading."""
@@ -232,6 +230,9 @@ class Fields:
             if name not in _UNITS or name not in self.headings:
                 raise UnknownName("field with a unit", name, _UNITS.keys() & self.headings.keys())
             units[name] = _check_unit(name, unit)
+        for name, heading in self.mapped.items():
+            if name in _UNITS and not units.get(name):
+                self.table.rows.notices += unknown_unit(self.table.rows.file, name, heading)
         return units
 
     def __contains__(self, name: str) -> bool:
@@ -240,9 +241,9 @@ class Fields:
     def require(self, name: str, what: str) -> None:
         """Raise InputError if the table lacks a field."""
         if name not in self:
-            found = ", ".join(heading[:40] for heading in self.table.headings[:40])
-            remedy = HOW_TO_MAP.format(name)
-            raise InputError(f"{self.table.rows.file}: no column of {what}. Name it {remedy}. Found: {found}")
+            missing = [name] if name == "duration" or "duration" in self or "end" in self else [name, "duration"]
+            advice = mapping_advice(missing, self.table.headings, "--column")
+            raise InputError(f"{self.table.rows.file}: no column of {what}. {advice}")
 
     def cells(self, name: str) -> Cells:
         """Return the column of a field."""
@@ -290,12 +291,9 @@ def _mapped_headings(table: TraceTable, given: Mapping[str, str]) -> dict[str, s
 
 def _check_unit(name: str, unit: str) -> str:
     """Return the name of a unit in lowercase, or the quantity that 1 stands for in a normalized column."""
-    names = [*_UNITS[name], *(DATE_FORMS if name in (*INSTANTS, "deadline") else ())]
-    if name in RESOURCES and unit[:1].isdigit() and parse_quantity(unit, f"the unit of {name}"):
-        return unit
-    if unit.lower() not in names:
-        raise UnknownName(f"unit of {name}", unit, names)
-    return unit.lower()
+    if name in RESOURCES and unit_size(name, unit):
+        return unit if unit[0].isdigit() else unit.lower()
+    return checked_unit(name, unit, INSTANT_UNITS if name in (*INSTANTS, "deadline") else TIME_UNITS)
 
 
 def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, str]:
@@ -333,5 +331,4 @@ def _heading_unit(name: str, heading: str) -> str:
     match = match_heading(heading)
     if match and match[0] == name:
         return match[2]
-    words = re.findall(r"[^\W_]+", heading.lower())
-    return words[-1] if len(words) > 1 and words[-1] in _UNITS.get(name, ()) else ""
+    return heading_unit(heading, _UNITS.get(name, ()))

@@ -29,6 +29,7 @@ from k8slab.errors import InputError
 # In a trace, times without a unit in their heading are seconds.
 TIMED_PODS: Final = replace(
     PODS,
+    flag="--column",
     fields={
         **PODS.fields,
         "arrival_s": "(?:submit|submission|arrival)(?:time)?s?",
@@ -42,7 +43,7 @@ def read_listed(table: Table) -> Trace:
     """Group the pods into jobs: each gang is one, and so is each other pod. A job's requests are its pods' means."""
     pods = read_workload(Workload, FrameReader(table))
     if pods.arrival_ns is None:
-        raise InputError(f"{table.origin}: no column of arrival times. Add submit_s or arrival_ns.")
+        raise InputError(f"{table.origin}: no column of arrival times. {table.advice(['submit'])}")
     for pod in np.flatnonzero(pods.arrival_ns == NEVER)[:1].tolist():
         raise InputError(f"{table.origin}, {table.locate(pod)}: the arrival time is missing")
     if pods.duration_ns is None:
@@ -81,7 +82,7 @@ def read_listed(table: Table) -> Trace:
     credit = (OPENB_SOURCE, OPENB_CITATION) if table.layout is OPENB_PODS else ("not stated in the file", "")
     trace = rows.finish(columns, "table of pods", *credit, _parents(pods, job, columns["job"]))
     pods = replace(pods, arrival_ns=pods.arrival_ns - pods.arrival_ns.min(), source=trace.card.credit)
-    return replace(trace, listed_pods=ListedPods(pods, first[job]))
+    return replace(trace, listed_pods=ListedPods(pods, first[job], tuple(table.written)))
 
 
 def _parents(pods: Workload, job: Ints, names: Any) -> dict[str, Any]:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab.datasets.opendc import looks_like_topology
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Columns, find_column, mapping_advice
 from k8slab.datasets.tables.files import parquet_frame, read_table
 from k8slab.datasets.tables.headings import PODS, Layout, squash
 from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
@@ -73,7 +74,7 @@ def load_trace(
     source: TextSource | pd.DataFrame,
     format: str | None = None,
     *,
-    columns: Mapping[str, str | None] | None = None,
+    columns: Columns = None,
     units: Mapping[str, str] | None = None,
     drop_negative_times: bool = False,
     repair_dependencies: bool = False,
@@ -90,11 +91,12 @@ def load_trace(
         acme, alibaba-pai, alibaba-2018, alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011,
         opendc, opendc-vm, wta, workload and table. By default, it is recognized from the content. "workload" is a table
         of pods for `Workload.load`, and "table" is any other table with one row per job.
-    columns : mapping of str to str, optional
+    columns : mapping or list, optional
         For a table, the heading of each field whose heading is not a usual one. The fields are job, submit, start, end,
         duration, estimate, pods, nodes, processors, cpu, memory, gpu, cpu_per_pod, memory_per_pod, gpu_per_pod,
         gpu_model, tenant, priority, min_count, topology_key, max_per_node, deadline, due_in and depends_on. A submit
         time and a duration or end time are required. The heading None leaves a field without a column.
+        A list has the fields in the order of the columns; see docs/reference/tables.md.
     units : mapping of str to str, optional
         For a table, the unit of each field whose heading has none, such as "ms", "milli", "percent" or "GiB". The
         defaults are seconds, cores, GPUs and bytes. For dates, it is "mdy", "dmy", "ymd", "serial" or "yyyymmdd". For a
@@ -150,12 +152,11 @@ def load_trace(
     """
     if format is not None and format not in TRACE_FORMATS:
         raise UnknownName("trace format", format, TRACE_FORMATS)
-    if (columns or units) and format not in (None, *FORMATS):
+    if (columns or units) and format not in (None, "workload", *FORMATS):
         raise InputError(f"the format {format!r} has fixed columns and units. To map them, use the format 'table'.")
-    headings = _checked_texts(columns, "columns")
-    field_units = _checked_texts(units, "units")
+    mapping = ColumnMapping.of(columns, units)
     with advising_loader(source, Content.TRACE, Content.TABLE):
-        trace = _Reader(format, headings, field_units, drop_negative_times, repair_dependencies).read(source)
+        trace = _Reader(format, mapping, drop_negative_times, repair_dependencies).read(source)
     # The reader of workload tables has issued its own notices.
     issued = trace.listed_pods.workload.notices if trace.listed_pods else ()
     emit_warnings(notice for notice in trace.card.notices if notice not in issued)
@@ -164,19 +165,9 @@ def load_trace(
 
 def sacct_table(source: TextSource) -> TraceTable:
     """Return the cells of sacct's output, with the rows of job steps."""
-    table = _Reader("sacct", {}, {}, drop_negative_times=False, repair_dependencies=False).from_file(source)
+    table = _Reader("sacct", UNMAPPED, drop_negative_times=False, repair_dependencies=False).from_file(source)
     assert isinstance(table, TraceTable)
     return table
-
-
-def _checked_texts(given: Mapping[str, str | None] | None, argument: str) -> dict[str, str]:
-    """Return the headings or the units by field, with "" for None."""
-    if not isinstance(given, Mapping | None):
-        raise InputError(f"{argument} has type {type(given).__name__}; expected a mapping of fields to texts")
-    for name, text in (given or {}).items():
-        if not isinstance(text, str | None):
-            raise InputError(f"{argument}[{name!r}] is {text!r}; expected a text")
-    return {name: text or "" for name, text in (given or {}).items()}
 
 
 class _Reader:
@@ -191,15 +182,15 @@ class _Reader:
     def __init__(
         self,
         format: str | None,
-        columns: Mapping[str, str],
-        units: Mapping[str, str],
+        mapping: ColumnMapping,
         drop_negative_times: bool,
         repair_dependencies: bool,
     ) -> None:
         self.repair_dependencies = repair_dependencies
         self.format = format
-        self.columns = columns
-        self.units = units
+        self.mapping = mapping
+        self.columns = {name: str(heading) for name, heading in mapping.columns.items()}
+        self.units = mapping.units
         self.drop_negative_times = drop_negative_times
         self.file = "a frame"
         self.sha256 = ""
@@ -223,7 +214,7 @@ class _Reader:
     def _from_frame(self, frame: pd.DataFrame) -> TraceTable | Trace:
         headings = [str(heading) for heading in frame.columns]
         if self._choose_format(headings) == "workload":
-            return read_listed(Table(frame, _pod_layout(headings), self.file))
+            return read_listed(Table(frame, _pod_layout(headings), self.file, mapping=self.mapping))
         return TraceTable(frame, JobRows(self.file, np.arange(len(frame)), "row"))
 
     def _from_folder(self, folder: Path) -> TraceTable | Trace:
@@ -277,7 +268,7 @@ class _Reader:
         if self._choose_format(header.cells) == "workload":
             stream = io.BytesIO(content)
             stream.name = file
-            return read_listed(read_table(stream, _pod_layout(header.cells), "a trace"))
+            return read_listed(read_table(stream, _pod_layout(header.cells), "a trace", self.mapping))
         del content  # Frees the memory before the text is parsed.
         format = FORMATS[self.format or ""]
         notices = [Notice("skipped-sheets", skipped)] if skipped else []
@@ -297,7 +288,9 @@ class _Reader:
         if self.format in (None, "sacct") and (header := sacct_text.sacct_header(text, self.file)):
             self.format = "sacct"
             return header
-        header = self._published_header(text) or find_header(text, self.file, self._is_heading)
+        has_positions = any(isinstance(column, int) for column in self.mapping.columns.values())
+        published = None if has_positions and self.format is None else self._published_header(text)
+        header = published or self.mapping.header(text, self.file, self._is_heading)
         if self.format is None and sacct_text.lists_steps(text, header):
             self.format = "sacct"
         return header
@@ -353,6 +346,9 @@ class _Reader:
 
     def _choose_format(self, headings: list[str]) -> str:
         """Check the headings against `self.format`, or set the format from the headings. Return the format."""
+        for name, column in self.mapping.columns.items():
+            if isinstance(column, int):
+                self.columns[name] = headings[find_column(column, headings, self.file)].strip()
         words = set(map(squash, headings))
         if self.format in FORMATS:
             format = FORMATS[self.format]
@@ -369,14 +365,17 @@ class _Reader:
         if not self.columns and sum(map(self._is_heading, headings)) < 2 and any(map(NUMBER.fullmatch, headings)):
             names = ", ".join(name for name, format in FORMATS.items() if format.header)
             remedy = f"Add one such as job,submit,duration,cpu, or name a published format with --format: {names}"
-            raise InputError(f"{self.file}: the table has no header row. {remedy}.")
+            advice = mapping_advice(["submit", "duration", "cpu"], headings, "--column")
+            raise InputError(f"{self.file}: the table has no header row. {remedy}. {advice}")
 
         # Take the first published format that matches, else a table of pods, else a plain table of jobs.
         published = [name for name, format in FORMATS.items() if format.matches(headings)]
         # A table that earlier releases could read as a plain table is not taken for a format that was added later.
         if self._has_times(headings):
             published = [name for name in published if not FORMATS[name].is_added]
-        is_listed = _lists_pods(headings) and not self.columns and not self.units
+        # A mapping makes each row a job, unless it has a field that only pods have.
+        needs_pods = self.columns.keys() & {"pod", "gang"} or "arrival" in {*self.columns, *self.units}
+        is_listed = needs_pods or (_lists_pods(headings) and not self.mapping)
         self.format = next(iter(published), "workload" if is_listed else "table")
         # An earlier release read such a file with a header row as a plain table, so its parents must cause no error.
         self.repair_dependencies |= self.format == "alibaba-2018"

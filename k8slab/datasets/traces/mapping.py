@@ -14,8 +14,9 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
+from k8slab.datasets.tables.column_units import is_changed_by_rounding
 from k8slab.datasets.tables.headings import squash
-from k8slab.datasets.tables.times import DATE_FORMS, TIME_UNITS, check_seconds, read_durations, read_times
+from k8slab.datasets.tables.times import CLOCK, DATE_FORMS, TIME_UNITS, check_seconds, read_durations, read_times
 from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIELDS, Fields, TraceFormat
 from k8slab.datasets.traces.parents import read_parents
 from k8slab.datasets.traces.table import TraceTable, as_labels, as_texts
@@ -114,11 +115,12 @@ def _read_instants(fields: Fields, columns: Mapping[str, Cells]) -> dict[str, Nu
     seconds = dict[str, Numbers]()
     # One unit of dates, or "s", applies to the fields without a unit of their own.
     stated = [fields.units.get(name, "") for name in INSTANTS]
-    shared = next((unit for unit in stated if unit in (*DATE_FORMS, "s")), "")
+    shared = next((unit for unit in stated if unit in (*DATE_FORMS, CLOCK, "s")), "")
     units = {name: fields.units[name] or shared for name in columns}
     for unit in dict.fromkeys(units.values()):
         names = [name for name in columns if units[name] == unit]
-        times = read_times([columns[name] for name in names], unit, _unit_option(names[0]))
+        is_guess = fields.stated_units.isdisjoint(names)
+        times = read_times([columns[name] for name in names], unit, _unit_option(names[0]), is_guess=is_guess)
         rows.notices += times.notices
         seconds |= dict(zip(names, times.seconds, strict=True))
     return seconds
@@ -274,6 +276,10 @@ def _read_requests(fields: Fields, format: TraceFormat, has_totals: bool) -> dic
         # Round up, but ignore floating-point error.
         exact = values.round(3) if resource == MEMORY else (np.nan_to_num(values) * 1000).round(6)
         requests[_REQUESTS[resource]] = np.ceil(exact)
+        if not format.citation:  # A published format has known units.
+            remedy = f"For shares of a machine, give its size with --unit {resource}=QUANTITY"
+            text = f"rounded up the {resource} of {{}} by over 1 %. {remedy}"
+            fields.table.rows.note(is_changed_by_rounding(exact, np.ceil(exact)), text, "rounded-amounts")
     return requests
 
 

@@ -46,10 +46,11 @@ _POOL_MEMORY_BYTES: Final = 2**40
 
 @dataclass(frozen=True, eq=False)
 class ListedPods:
-    """The pods of a workload table, with the `line` of each pod's job."""
+    """The pods of a workload table, with the `line` of each pod's job and the headings of the table."""
 
     workload: Workload
     lines: Ints
+    headings: tuple[str, ...] = ()
 
     def as_tasks(self) -> pd.DataFrame:
         """Return each pod as a task, with its CPU and GPU requests."""

@@ -11,13 +11,14 @@ import numpy as np
 
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells, Numbers
+from k8slab.datasets.tables.column_mapping import find_column
 from k8slab.datasets.tables.extra_rows import find_text_rows, is_total_label
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.table import holds_names
 from k8slab.datasets.tables.times import check_seconds, read_times
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.domain.notices import Notice
-from k8slab.errors import InputError, UnknownName
+from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, check_extra_cells, read_rows
 from k8slab.units import counted
 
@@ -103,13 +104,7 @@ class TraceTable:
 
     def cells(self, heading: str, *, keep: bool = False) -> Cells:
         """Return a column. Unless `keep` is set, it is no longer one of the `other_columns`."""
-        found = [index for index, written in enumerate(self.headings) if written == heading]
-        found = found or [index for index, written in enumerate(self.headings) if squash(written) == squash(heading)]
-        if not found:
-            raise InputError(f"{self.rows.file}: {UnknownName('column', heading, self.headings)}")
-        if len(found) > 1:
-            raise InputError(f"{self.rows.file}: column {heading!r} appears twice. Remove or rename one of them.")
-        index = found[0]
+        index = find_column(heading, self.headings, self.rows.file)
         if not keep:
             self._used.add(index)
         if index not in self._cells:  # Cached, so that a column finds its distinct cells only once.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
@@ -12,6 +12,9 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    import pandas as pd
 
 # The name of a Prometheus counter. The suffix _total alone is not enough, since a column cpu_total may be a sum.
 _COUNTER_NAME: Final = re.compile(r"\w+(?:_seconds_total|_total\{.*\})")
@@ -39,6 +42,18 @@ def as_cores(name: str, times_ns: Ints, values: Floats, given_cores: float) -> F
     if _looks_like_counter(cores[~np.isnan(cores)]):
         _warn(f"The series keeps rising, to {np.nanmax(cores):,.0f} cores. If it is a counter, query its rate(...).")
     return cores
+
+
+def named_as_cores(series: pd.Series[Any]) -> pd.Series[Any]:
+    """Return a series that is already in cores without its name, which may state another unit. A counter keeps it."""
+    return series if _COUNTER_NAME.fullmatch(str(series.name)) else series.rename(None)
+
+
+def warn_if_rounded(cores: Floats) -> None:
+    """Warn if rounding to whole mCPU changes the samples by over 1 % on average."""
+    milli = cores * 1000
+    if np.nansum(np.abs(np.rint(milli) - milli)) > np.nansum(milli) / 100:
+        _warn("rounding to whole mCPU changes it by over 1 %. For shares of a machine, give its CPU as cpu_per_unit.")
 
 
 def _rates(name: str, times_ns: Ints, totals: Floats) -> Floats:

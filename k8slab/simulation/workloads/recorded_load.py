@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 
 import numpy as np
 
+from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_documents
 from k8slab.files.text import TextSource, read_bytes, read_text, source_name
-from k8slab.simulation.workloads.load_units import as_cores
+from k8slab.simulation.workloads.load_units import as_cores, named_as_cores, warn_if_rounded
 from k8slab.units import Quantity, counted, format_cpu, format_duration, parse_quantity
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ Gaps = Literal["hold", "interpolate", "zero", "error"]
 _GAP_STEPS: Final = 1.5
 # A long gap is filled at a coarser step, so that it gets about this many points at most.
 _MAX_POINTS_PER_GAP: Final = 1000
+_OPTIONS: Final = "columns, units, where, step"
 _NAMES_SHOWN: Final = 10
 _MAX_CORES: Final = 1e9
 # As seconds, larger numbers are beyond int64 nanoseconds. They are probably milliseconds.
@@ -182,6 +184,10 @@ class RecordedLoad:
         time_unit: str | None = None,
         cpu_per_unit: Quantity = 1,
         gaps: Gaps | None = None,
+        columns: Columns = None,
+        units: Units = None,
+        where: Mapping[str | int, Any] | None = None,
+        step: str | float | None = None,
     ) -> RecordedLoad:
         """Create a load from a table, such as the CSV export of a Grafana panel, or from a file for `from_json`.
 
@@ -194,11 +200,18 @@ class RecordedLoad:
             The series to read, if the table has several.
         time_unit : str, optional
             The unit of numeric times, such as "ms", or the order of ambiguous dates, "mdy" or "dmy". By default,
-            numbers are seconds, or milliseconds if they are Unix times of 13 digits.
+            numbers are seconds, or milliseconds if they are Unix times of 13 digits. With "clock", times of day may
+            pass midnight.
         cpu_per_unit : str or float, default 1
             The CPU that one unit of the series needs.
         gaps : {"hold", "interpolate", "zero", "error"}, optional
             How to fill times without data. The default is "hold" with a warning.
+        columns, units : mapping, optional
+            The heading and the unit of the fields time, value and series, as for `Cluster.load`.
+        where : mapping, optional
+            Read only the rows that have these values, by heading, such as ``{"pod": "web-0"}``.
+        step : str or float, optional
+            The time between the rows of a series, such as "5m". It replaces any time column.
 
         Returns
         -------
@@ -216,14 +229,22 @@ class RecordedLoad:
         >>> RecordedLoad.from_file(export).cpu_milli.tolist()
         [1500, 250]
         """
-        from k8slab.datasets.time_series import read_series
+        from k8slab.datasets.time_series import cores_per_unit, read_series
 
         name = source_name(file)
         content = read_bytes(file, "a load")
+        options = _table_options(columns, units, where, step, cpu_per_unit)
         if not is_range_query(content, name):
-            return cls(read_series(content, name, column, time_unit), cpu_per_unit=cpu_per_unit, gaps=gaps)
-        if column is not None or time_unit is not None:
-            raise InputError(f"{name}: column and time_unit apply to tables, not to the result of a range query")
+            series = read_series(content, name, column, time_unit, **options)
+            series = named_as_cores(series) if "value" in (units or {}) else series
+            load = cls(series, cpu_per_unit=cpu_per_unit, gaps=gaps)
+            if cpu_per_unit == 1 and series.name is not None and cores_per_unit(str(series.name)) == 1:
+                warn_if_rounded(series.to_numpy())
+            return load
+        if column is not None or time_unit is not None or options:
+            raise InputError(
+                f"{name}: {_OPTIONS}, column and time_unit apply to tables, not to the result of a range query"
+            )
         stream = io.BytesIO(content)
         stream.name = name
         return cls.from_json(stream, cpu_per_unit=cpu_per_unit, gaps=gaps)
@@ -236,6 +257,10 @@ class RecordedLoad:
         time_unit: str | None = None,
         cpu_per_unit: Quantity = 1,
         gaps: Gaps | None = None,
+        columns: Columns = None,
+        units: Units = None,
+        where: Mapping[str | int, Any] | None = None,
+        step: str | float | None = None,
     ) -> dict[str, RecordedLoad]:
         """Create the loads of several workloads, for the argument `loads` of `Simulation`.
 
@@ -253,6 +278,8 @@ class RecordedLoad:
             The CPU that one unit of each series needs.
         gaps : {"hold", "interpolate", "zero", "error"}, optional
             How to fill times without data. The default is "hold" with a warning.
+        columns, units, where, step : optional
+            As for `from_file`. The field series names the workloads.
 
         Returns
         -------
@@ -270,7 +297,7 @@ class RecordedLoad:
         >>> RecordedLoad.by_workload(export)["shop/web"].cpu_milli.tolist()
         [1500, 2000]
         """
-        frame = _frame_of(source, time_unit)
+        frame = _frame_of(source, time_unit, _table_options(columns, units, where, step, cpu_per_unit))
         if frame.columns.has_duplicates or not len(frame.columns):
             raise InputError(f"loads: the columns are {frame.columns.tolist()}; expected one per workload")
         incomplete = [str(name) for name in frame.columns[frame.isna().any()]]
@@ -278,6 +305,7 @@ class RecordedLoad:
         for name, series in frame.items():
             # An explicit rule suppresses the warning of each series. One warning for all of them follows below.
             rule = "hold" if gaps is None and str(name) in incomplete else gaps
+            series = named_as_cores(series) if "value" in (units or {}) else series
             try:
                 loads[str(name)] = cls(series, cpu_per_unit=cpu_per_unit, gaps=rule)
             except InputError as error:
@@ -335,7 +363,20 @@ def is_range_query(content: bytes, name: str) -> bool:
     return is_json or name.lower().endswith((".json", ".yaml", ".yml"))
 
 
-def _frame_of(source: pd.DataFrame | TextSource | Mapping[str, Any], time_unit: str | None) -> pd.DataFrame:
+def _table_options(
+    columns: Columns, units: Units, where: object, step: object, cpu_per_unit: Quantity
+) -> dict[str, Any]:
+    """Return the given arguments for `SeriesTable.read`."""
+    mapping = ColumnMapping.of(columns, units)
+    if "value" in mapping.units and cpu_per_unit != 1:
+        raise InputError("load: units['value'] and cpu_per_unit both give the unit; expected one of them")
+    options = {"mapping": mapping or None, "where": where, "step": step}
+    return {name: value for name, value in options.items() if value is not None}
+
+
+def _frame_of(
+    source: pd.DataFrame | TextSource | Mapping[str, Any], time_unit: str | None, options: Mapping[str, Any]
+) -> pd.DataFrame:
     """Return the series of a source as columns with a common index."""
     import pandas as pd
 
@@ -350,10 +391,10 @@ def _frame_of(source: pd.DataFrame | TextSource | Mapping[str, Any], time_unit: 
         name = source_name(source)
         content = read_bytes(source, "loads")
         if not is_range_query(content, name):
-            return read_all_series(content, name, time_unit)
+            return read_all_series(content, name, time_unit, **options)
         frame = workloads_of(parse_documents(read_text(io.BytesIO(content), "a range query"), name), name)
-    if time_unit is not None:
-        raise InputError("loads: time_unit applies to table files, not to a frame or the result of a range query")
+    if time_unit is not None or options:
+        raise InputError(f"loads: each of {_OPTIONS} and time_unit applies to table files, not to a frame or a query")
     return frame
 
 

@@ -22,6 +22,8 @@ from k8slab.units import counted, joined
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.datasets.tables.column_mapping import Columns, Units
+
 
 UsageSource: TypeAlias = "str | PathLike[str] | pd.DataFrame | Mapping[str, Any]"
 
@@ -58,6 +60,8 @@ class RecordedUsage:
         The format of the source. By default it is detected.
     start : str or datetime, optional
         The date at which the run starts, in UTC unless it has a time zone. The default is the source's first date.
+    columns, units : mapping, optional
+        The heading and the unit of each field of a table, as for `Cluster.load`.
 
     Attributes
     ----------
@@ -85,11 +89,20 @@ class RecordedUsage:
     _is_dated = False
     _asked_samples = 0
 
-    def __init__(self, source: UsageSource, *, format: str | None = None, start: str | datetime | None = None) -> None:
+    def __init__(
+        self,
+        source: UsageSource,
+        *,
+        format: str | None = None,
+        start: str | datetime | None = None,
+        columns: Columns = None,
+        units: Units = None,
+    ) -> None:
+        from k8slab.datasets.tables.column_mapping import ColumnMapping
         from k8slab.simulation.node_autoscaling.spot_prices import seconds_since_1970
         from k8slab.simulation.workloads.usage_sources import read_usage_samples
 
-        sources = read_usage_samples(source, format)
+        sources = read_usage_samples(source, format, ColumnMapping.of(columns, units))
         common = sources[0]  # The sources differ in their resource, but have the same subject, names and clock.
         # The private attributes are also read by `RecordedSeries`. `_tracks` has the series of each resource, in the
         # order of `names`, and `_follows_age` tells whether their times count from the start of a pod.

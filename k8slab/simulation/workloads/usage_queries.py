@@ -12,6 +12,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.amounts import MAX_PLAUSIBLE_POD_CORES
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.usage_samples import RESOURCES, UsageSamples
 from k8slab.datasets.usage_export import read_export
 from k8slab.domain.arrays import Floats
@@ -48,7 +49,7 @@ _MOST_CPU_SECONDS_PER_SAMPLE: Final = 100_000
 _TOLERATED_OFFSET_S: Final = 3600
 
 
-def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
+def read_range_queries(answers: Mapping[str, Any], mapping: ColumnMapping = UNMAPPED) -> list[UsageSamples]:
     """Read the answer of one query for each resource: a file, or the parsed JSON."""
     results = {}
     origins = {}
@@ -56,7 +57,10 @@ def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
         if resource not in RESOURCES:
             raise UnknownName("resource", str(resource), RESOURCES, "In usage, give one range query by resource.")
         origins[resource] = source_name(answer) if isinstance(answer, str | PathLike) else f"the query of {resource}"
-        results[resource] = _read_answer(answer, origins[resource], resource)
+        # The unit of a resource applies to the values of its own file.
+        units = {"value" if name == resource else name: unit for name, unit in mapping.units.items()}
+        own = ColumnMapping(mapping.columns, {name: unit for name, unit in units.items() if name not in answers})
+        results[resource] = _read_answer(answer, origins[resource], resource, own)
     if len({result.subject for result in results.values()}) != 1:
         raise InputError("usage: expected range queries that are all by pod, or all by workload")
     # A notice about all queries is attached to the first one.
@@ -66,13 +70,14 @@ def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
     return [_as_samples(results.pop(resource), resource, names, origin) for resource, origin in origins.items()]
 
 
-def _read_answer(answer: Any, origin: str, resource: str) -> QueriedUsage:
+def _read_answer(answer: Any, origin: str, resource: str, mapping: ColumnMapping) -> QueriedUsage:
     """Read the file or the parsed JSON of one query. The warnings of the reader become notices of the result."""
     skipped: list[Notice] = []
     with collected_warnings() as warned:
         if isinstance(answer, str | PathLike):
-            found, skipped = _read_file(answer, origin, resource)
+            found, skipped = _read_file(answer, origin, resource, mapping)
         else:
+            mapping.refuse(origin)
             found = labeled_series([answer], origin)
     skipped += [Notice("prometheus-warning", message) for message in warned]
     result = container_series(_in_units(found, resource, origin), origin)
@@ -97,13 +102,16 @@ def _minute(seconds: float) -> str:
     return f"{_date(seconds):%Y-%m-%d %H:%M}"
 
 
-def _read_file(path: str | PathLike[str], origin: str, resource: str) -> tuple[list[LabeledSeries], list[Notice]]:
+def _read_file(
+    path: str | PathLike[str], origin: str, resource: str, mapping: ColumnMapping
+) -> tuple[list[LabeledSeries], list[Notice]]:
     content = read_bytes(path, "a range query")
     if not is_range_query(content, origin):
         with collected_warnings() as warned:
-            exported, notices = read_export(content, origin, resource)
+            exported, notices = read_export(content, origin, resource, mapping)
         notices += [Notice("table-warning", message) for message in warned]
         return [LabeledSeries(*series) for series in exported], notices
+    mapping.refuse(origin)
     try:
         responses = [parse_compactly(content)]
     except (ValueError, RecursionError):

@@ -8,6 +8,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Final
 
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.usage import WHAT
 from k8slab.datasets.tables.usage_samples import UsageSamples, read_usage_table
 from k8slab.datasets.traces import usage_formats
@@ -19,7 +20,7 @@ from k8slab.simulation.workloads.usage_queries import read_range_queries
 FORMATS: Final = ("table", "opendc", "prometheus", "google-2011", "sacct", "swf")
 
 
-def read_usage_samples(source: Any, format: str | None) -> list[UsageSamples]:
+def read_usage_samples(source: Any, format: str | None, mapping: ColumnMapping = UNMAPPED) -> list[UsageSamples]:
     """Read any source of `RecordedUsage`. Raises InputError if it is invalid.
 
     The results have different resources, and the same subject, names and clock.
@@ -27,15 +28,17 @@ def read_usage_samples(source: Any, format: str | None) -> list[UsageSamples]:
     if format not in (None, *FORMATS):
         raise UnknownName("usage format", str(format), FORMATS)
     if isinstance(source, Mapping) and format in (None, "prometheus"):
-        return read_range_queries(source)
-    return [_read_one_source(source, format)]
+        return read_range_queries(source, mapping)
+    if format not in (None, "table"):
+        mapping.refuse(f"the format {format!r}")
+    return [_read_one_source(source, "table" if mapping else format, mapping)]
 
 
-def _read_one_source(source: Any, format: str | None) -> UsageSamples:
+def _read_one_source(source: Any, format: str | None, mapping: ColumnMapping) -> UsageSamples:
     import pandas as pd
 
     if isinstance(source, pd.DataFrame) and format in (None, "table"):
-        return read_usage_table(source)
+        return read_usage_table(source, mapping)
     if not isinstance(source, str | PathLike):
         raise InputError(f"usage is {describe_type(source)}; expected a path{'' if format else ' or a data frame'}")
     path, name = Path(source), source_name(source)
@@ -54,7 +57,7 @@ def _read_one_source(source: Any, format: str | None) -> UsageSamples:
         case "prometheus":
             remedy = "Name it, as in RecordedUsage({'cpu': FILE}) or --usage cpu=FILE"
             raise InputError(f"{name}: a range query does not say which resource it measures. {remedy}")
-    return read_usage_table(_stream(content, name))
+    return read_usage_table(_stream(content, name), mapping)
 
 
 def _stream(content: bytes, name: str) -> io.BytesIO:

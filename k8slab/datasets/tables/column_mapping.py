@@ -1,0 +1,111 @@
+"""The arguments `columns` and `units` of the table readers, and the advice that errors give about them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+from k8slab.datasets.tables.headings import squash
+from k8slab.errors import InputError, UnknownName
+from k8slab.files.csv_reader import Header, find_header
+
+Columns: TypeAlias = Mapping[str, str | int | None] | Sequence[str | None] | None
+Units: TypeAlias = Mapping[str, str] | None
+
+# A number, a quantity, a time or a date.
+_DATA: Final = re.compile(r"[-+.]?\d|.*(?:\d:\d\d|\d, \d{4})")
+
+
+@dataclass(frozen=True)
+class ColumnMapping:
+    """What the user has stated about a table.
+
+    columns : by field, the heading of its column, or its position from 0, or "" for no column
+    units   : by field, the unit of the cells that have none
+    """
+
+    columns: Mapping[str, str | int]
+    units: Mapping[str, str]
+
+    @classmethod
+    def of(cls, columns: Columns, units: Units) -> ColumnMapping:
+        """Check the arguments of a reader. A list has the field of each column, in order."""
+        if isinstance(columns, list | tuple):
+            if repeated := [name for name in columns if name and columns.count(name) > 1]:
+                raise InputError(f"columns lists {repeated[0]!r} twice; expected each field once")
+            columns = {str(name): position for position, name in enumerate(columns) if name}
+        for argument, given, kinds in (("columns", columns, str | int | None), ("units", units, str | None)):
+            if not isinstance(given, Mapping | None):
+                raise InputError(f"{argument} has type {type(given).__name__}; expected a mapping of fields to texts")
+            for name, text in (given or {}).items():
+                if not isinstance(text, kinds) or isinstance(text, bool):
+                    raise InputError(f"{argument}[{name!r}] is {text!r}; expected a text")
+        assert isinstance(columns, Mapping | None)
+        headings = {str(name): "" if heading is None else heading for name, heading in (columns or {}).items()}
+        return cls(headings, {str(name): unit or "" for name, unit in (units or {}).items()})
+
+    def __bool__(self) -> bool:
+        return bool(self.columns or self.units)
+
+    def refuse(self, origin: str) -> None:
+        """Raise InputError if anything is stated about an input whose format is fixed."""
+        if self:
+            raise InputError(f"{origin}: columns and units apply only to plain tables")
+
+    def names(self, heading: str) -> bool:
+        """Return whether the user has named this heading."""
+        return any(isinstance(text, str) and squash(text) == squash(heading) != "" for text in self.columns.values())
+
+    def header(self, text: str, origin: str, is_heading: Callable[[str], bool]) -> Header:
+        """Find the header of delimited text. If a mapped position holds data there, the headings are "0", "1", ..."""
+        header = find_header(text, origin, lambda heading: self.names(heading) or is_heading(heading))
+        mapped = [cell for position, cell in enumerate(header.cells) if position in self.columns.values()]
+        is_from_pandas = header.cells[:2] == ["", "0"]  # pandas numbers the columns that have no name.
+        if holds_data(mapped) and not is_from_pandas and not any(map(self.names, header.cells)):
+            return Header([str(position) for position in range(len(header.cells))], header.separator, 0, 0)
+        return header
+
+    def positions(self, headings: Sequence[str], origin: str) -> dict[str, int]:
+        """Return the position of each field that is mapped to a column."""
+        return {name: find_column(given, headings, origin) for name, given in self.columns.items() if given != ""}
+
+
+UNMAPPED: Final = ColumnMapping({}, {})
+
+
+def holds_data(cells: Sequence[str]) -> bool:
+    """Return whether any of the cells is a number or a date, and so is probably no heading."""
+    return any(_DATA.match(cell.strip()[:100]) for cell in cells)
+
+
+def find_column(given: str | int, headings: Sequence[str], origin: str) -> int:
+    """Return the position of a column. Case and punctuation matter only if they tell two headings apart."""
+    if isinstance(given, int):
+        if not 0 <= given < len(headings):
+            raise InputError(f"{origin}: no column at position {given}; expected 0 to {len(headings) - 1}")
+        return given
+    found = [position for position, heading in enumerate(headings) if heading == given]
+    found = found or [position for position, heading in enumerate(headings) if squash(heading) == squash(given)]
+    if not found:
+        raise InputError(f"{origin}: {UnknownName('column', given, headings)}")
+    if len(found) > 1:
+        raise InputError(f"{origin}: column {given!r} appears twice. Remove or rename one of them.")
+    return found[0]
+
+
+def mapping_advice(missing: Sequence[str], headings: Sequence[str], flag: str = "") -> str:
+    """Return the headings of a table, and how to map the missing fields. `flag` is the option of the commands."""
+    found = " ".join(", ".join(heading[:60] for heading in headings[:40]).split()) or "no columns at all"
+    if holds_data(headings):
+        option = f" or {flag} {','.join(missing)}" if flag else ""
+        advice = f"columns={list(missing)}{option}, with '' for a column to skip"
+        found += f". If the table has no header row, list the fields in the order of its columns, as in {advice}"
+    example = {}
+    for name in missing:
+        similar = [heading for heading in headings if re.search(rf"(?<![a-z]){name[:3]}", heading.lower())]
+        example[name] = similar[0] if len(similar) == 1 else "HEADING"
+    options = " ".join(f"{flag} {shlex.quote(f'{name}={heading}')}" for name, heading in example.items())
+    return f"Found: {found}. Name headings as in columns={example}" + (f", or with {options}" if flag else "")

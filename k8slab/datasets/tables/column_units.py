@@ -1,0 +1,80 @@
+"""The units of columns, as users and headings state them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from fractions import Fraction
+from typing import Final
+
+import numpy as np
+
+from k8slab.datasets.tables.cells import units_of
+from k8slab.datasets.tables.column import Mask, Numbers
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import unit_of
+from k8slab.errors import UnknownName
+from k8slab.units import parse_quantity
+
+# The end of a heading that is a unit: a word in square brackets, or a frequency, size, power, rate, share or period.
+# Other words in parentheses are often labels, as in "web (prod)".
+_ANY_UNIT: Final = re.compile(
+    r"\[([^\W\d][^][]*)\]$|(?:^|[\s_(\[]|(?<=cpu))([kmgt]?(?:hz|flops|watts?|bits?|bps)|[kmgt](?:i?b|i|w|ips)|(?<=\()w"
+    r"|[a-z]+(?:/|[ _]per[ _])(?:s|sec|second|min|minute|h|hour)|[rqt]p[sm]|%|percent|pct|ticks|jiffies|cycles|pages"
+    r"|[mnuµ]s|(?:milli|micro|nano)?seconds|weeks|months|years)[)\]]?$",
+    re.IGNORECASE,
+)
+
+
+def resource_units(resource: str) -> dict[str, Fraction]:
+    """Return the cores, bytes or GPUs that each name of a unit stands for."""
+    units = {unit: parse_quantity(f"1{suffix}") for unit, suffix in units_of(resource).items()}
+    return units if unit_of(resource) == "bytes" else units | {"percent": Fraction(1, 100)}
+
+
+def unit_size(resource: str, unit: str) -> Fraction:
+    """Return the cores, bytes or GPUs of a unit, which is a name such as "GiB" or a quantity such as "256Gi"."""
+    if unit[:1].isdigit() and (size := parse_quantity(unit, f"the unit of {resource}")):
+        return size
+    units = resource_units(resource)
+    return units[checked_unit(resource, unit, units, "Or give the quantity that 1 stands for, such as '64'.")]
+
+
+def checked_unit(field: str, unit: str, known: Collection[str], hint: str = "") -> str:
+    """Return the name of a unit in lowercase. Raises UnknownName if it is not known."""
+    if unit.lower() not in known:
+        raise UnknownName(f"unit of {field}", unit, known, hint)
+    return unit.lower()
+
+
+def heading_unit(heading: str, known: Collection[str]) -> str:
+    """Return the known unit that a heading ends in, or "".
+
+    >>> [heading_unit(heading, ("ms", "hours")) for heading in ("t0_ms", "waitMs", "Hour", "items")]
+    ['ms', 'ms', 'hours', '']
+    """
+    words: list[str] = re.findall(r"[^\W_]+", re.sub("(?<=[a-z]{2})(?=[A-Z])", " ", heading).lower()) or [""]
+    if words[-1] in known and len(heading) > 1:
+        return words[-1]
+    # A singular must stand alone, because "time_of_day" is not in days.
+    stands_alone = (len(words) == 1 or heading.endswith((")", "]"))) and len(words[-1]) > 2
+    return f"{words[-1]}s" if stands_alone and f"{words[-1]}s" in known else ""
+
+
+def any_unit(heading: str) -> str:
+    """Return the unit of any kind that a heading ends in, or ""."""
+    match = _ANY_UNIT.search(heading[-100:])
+    return match[1] or match[2] if match and "utc" not in match[0].lower() else ""
+
+
+def unknown_unit(origin: str, field: str, heading: str) -> list[Notice]:
+    """Return a notice if a column that is read without a unit has one in its heading."""
+    unit = any_unit(heading)
+    remedy = f"Give a unit, or the amount that 1 stands for, with units={{{field!r}: UNIT}}."
+    message = f"{origin}: {heading!r} was read without its unit, because {unit!r} is no unit of {field}. {remedy}"
+    return [Notice("doubtful-unit", message)] if unit else []
+
+
+def is_changed_by_rounding(exact: Numbers, rounded: Numbers) -> Mask:
+    """Return which amounts differ from their rounded values by over 1 %."""
+    return np.asarray(np.abs(rounded - exact) > exact / 100)

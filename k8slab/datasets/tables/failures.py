@@ -1,0 +1,113 @@
+"""Read a log of node failures as the events of `ListedFailures`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import date
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from k8slab.datasets.tables.cells import cell_text
+from k8slab.datasets.tables.column import Cells, Numbers
+from k8slab.datasets.tables.column_mapping import ColumnMapping
+from k8slab.datasets.tables.files import read_table
+from k8slab.datasets.tables.headings import Layout
+from k8slab.datasets.tables.table import Table
+from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, check_seconds, read_durations, read_times
+from k8slab.datasets.tables.usage import TIME_HEADINGS, frame_table
+from k8slab.domain.notices import emit_warnings, warn_of_input
+from k8slab.errors import InputError
+from k8slab.files.text import TextSource
+from k8slab.units import counted, duration_ns, is_permanent
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_WHAT: Final = "the failure log"
+_TEXTS: Final = ("node", "label", "value", "effect", "amount", "taint")
+_LAYOUT: Final = Layout(
+    "failure",
+    "node",
+    tuple(thing + ending for thing in ("node", "host", "server", "machine") for ending in ("", "name", "id")),
+    {"at": f"start(?:time)?|{TIME_HEADINGS}", "end": "endtime", "duration": "", **dict.fromkeys(_TEXTS[1:], "")},
+    ("saved",),
+)
+
+
+def read_failures(
+    source: TextSource | pd.DataFrame, mapping: ColumnMapping, start: str | date | None
+) -> list[dict[str, Any]]:
+    """See `ListedFailures.from_file`."""
+    import pandas as pd
+
+    if isinstance(source, pd.DataFrame):
+        table = frame_table(source, _LAYOUT, mapping, _WHAT)
+    else:
+        table = read_table(source, _LAYOUT, _WHAT, mapping)
+    found = table.headings.keys()
+    has_label = found >= {"label", "value"}
+    length = "end" if "end" in found and ("duration" not in found or "end" in mapping.columns) else "duration"
+    used = found & {"at", length, *_TEXTS} - (set() if has_label else {"label", "value"})
+    unused = [heading for column, heading in table.headings.items() if column not in used] + table.unknown
+    # Any unused column could hold the durations.
+    is_needed = {"at": True, "node": not has_label, length: unused and "duration" not in mapping.columns}
+    if missing := [name for name in is_needed if is_needed[name] and name not in found]:
+        ending = ". Map 'end' for end times, or 'duration' to '' if no node returns" if length in missing else ""
+        raise InputError(f"{table.origin}: no column of {', '.join(missing)}. {table.advice(missing)}{ending}")
+    if not len(table.frame):
+        raise InputError(f"{table.origin}: it has no rows; expected at least one failure")
+    at_s, duration_s, are_dates = _times(table, length)
+    table.report_columns(unused, f"To use one, map it to a field: at, end, duration, {', '.join(_TEXTS)}.")
+    table.report_skipped("zero-duration", [(line, "0s") for line in table.frame.index[duration_s == 0]])
+    emit_warnings(table.notices)
+    columns: dict[str, list[Any]] = {"at": at_s.tolist(), "duration": duration_s.tolist()}
+    columns |= {name: list(map(cell_text, table.frame[name])) for name in _TEXTS if name in used}
+    if "amount" in used:
+        columns["amount"] = read_durations(table.cells("amount")).tolist()
+    rows = np.flatnonzero(duration_s != 0)
+    events = [{name: cells[row] for name, cells in columns.items() if pd.notna(cells[row])} for row in rows]
+    is_dated = are_dates or at_s.min() >= MIN_UNIX_SECONDS
+    return from_start(events, start, table.origin, is_unix=is_dated) if events and (is_dated or start) else events
+
+
+def _times(table: Table, length: str) -> tuple[Numbers, Numbers, bool]:
+    """Return the start and the duration of each row, with NaN for a permanent failure, and whether they are dates."""
+    if length in table.headings:
+        table.frame[length] = table.frame[length].mask(np.array([*map(is_permanent, table.frame[length])]))
+    shares_unit = length == "end" and table.units.get("end") in (None, table.units.get("at"))
+    times = table.times(["at", "end"] if shares_unit else ["at"])
+    at_s = check_seconds(table.cells("at"), times.seconds[0])
+    table.cells("at").reject(np.isnan(at_s), "a time")
+    if length == "end":
+        duration_s = ((times if shares_unit else table.times(["end"])).seconds[-1] - at_s).round(6)
+        table.cells("end").reject(duration_s < 0, "a time that is not before the start")
+    else:
+        duration_s = table.durations(length) if length in table.headings else np.full(len(at_s), np.nan)
+    return at_s, duration_s, times.are_dates
+
+
+def from_start(
+    events: Sequence[Mapping[str, Any]], start: str | date | None, where: str, *, is_unix: bool = False
+) -> list[dict[str, Any]]:
+    """Return events whose `at` is a date or a Unix time, with the seconds since `start` or since the first event."""
+    import pandas as pd
+
+    cells = Cells(pd.Series([event.get("at") for event in events]), "at", lambda row: f"{where}, events[{row}]")
+    times = read_times([cells], option="ListedFailures.from_file with units={{'at': {!r}}}")
+    (seconds,) = times.seconds
+    cells.reject(np.isnan(seconds), "a date")
+    if not (times.are_dates or is_unix):
+        cells.reject(seconds < MIN_UNIX_SECONDS, "a date or a Unix time, because start is given")
+    start_s = seconds.min()
+    if start is not None:
+        start_s = read_times([Cells(pd.Series([start]), "start", lambda row: where)], "s").seconds[0][0]
+    kept = []
+    for event, at_s in zip(events, (seconds - start_s).round(6).tolist(), strict=True):
+        if at_s >= 0 or is_permanent(event.get("duration")):
+            kept.append({**event, "at": max(at_s, 0.0)})
+        elif (remaining_s := duration_ns(event["duration"], where) / 1e9 + at_s) > 0:
+            kept.append({**event, "at": 0.0, "duration": remaining_s})
+    if len(kept) < len(events):
+        warn_of_input(f"{where}: skipped {counted(len(events) - len(kept), 'failure')} that ended before start={start}")
+    return kept

@@ -1,0 +1,46 @@
+"""Find a column that tells several series apart, so that their samples are never read as one series."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from k8slab.datasets.tables.column import Numbers
+from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.times import DAY_S
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_OBJECT: Final = re.compile(
+    "name|.*(?<!val)id|(?:pod|container|namespace|workload|deployment|service|app|node|host|instance|machine|server|vm"
+    "|series|metric)(?:name)?"
+)
+# Series take turns if the label changes in this share of the steps, and this share of each label's steps is regular.
+_CHANGING_SHARE: Final = 0.4
+_REGULAR_SHARE: Final = 0.8
+
+
+def separates_series(cells: pd.Series[Any], seconds: Numbers) -> bool:
+    """Return whether the values of a column label series that overlap in time. `seconds` has the time of each row.
+
+    A column that only describes the samples of one series, such as a status or a weekday, does not.
+    """
+    import pandas as pd
+
+    codes, labels = cells.astype(str).factorize(use_na_sentinel=False)
+    order = np.lexsort((codes, seconds))
+    changes = np.count_nonzero(np.diff(codes[order]))
+    if changes < len(labels):  # Each label has one period to itself.
+        return False
+    is_listed_by_label = (np.diff(codes) >= 0).all() and np.bincount(codes).min() > 1
+    if is_listed_by_label or _OBJECT.fullmatch(squash(str(cells.name))):
+        return True
+    if changes < _CHANGING_SHARE * len(codes) or labels.str.fullmatch(r"[-+.,\d]+ ?[^\d\s]*", na=False).any():
+        return False
+    steps = pd.Series(seconds[order]).groupby(codes[order]).diff().dropna()
+    is_regular = np.isclose(steps, steps.median(), rtol=0.25).mean() >= _REGULAR_SHARE
+    # A label that returns only after a day or more is a time of day or a weekday.
+    return bool(is_regular and len(steps) >= len(labels) and steps.median() < DAY_S)
