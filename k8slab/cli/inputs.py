@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -31,23 +31,32 @@ WorkloadFile = Annotated[list[Path] | None, typer.Option("--workload", metavar="
 
 
 def load_inputs(
-    cluster: list[Path] | None, workload: list[Path] | None, schedulers: Collection[str] = ()
+    cluster: list[Path] | None,
+    workload: list[Path] | None,
+    schedulers: Collection[str],
+    node_mapping: Mapping[str, Any],
+    pod_mapping: Mapping[str, Any],
 ) -> tuple[Cluster, Workload, str]:
     """Return the cluster, the workload, and Python code that loads them.
 
-    `schedulers` names the schedulers whose pods are placed; by default, the default scheduler.
+    `schedulers` names the schedulers whose pods are placed; by default, the default scheduler. The mappings have
+    the arguments `columns` and `units` of the tables.
     """
-    from k8slab.datasets import openb
-    from k8slab.datasets.inputs import read_inputs
+    from k8slab.datasets import Cluster, Workload, openb
+    from k8slab.datasets.inputs import read_inputs, with_mapped_tables
     from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER
 
+    node_sources = with_mapped_tables(Cluster, cluster or [], **node_mapping)
+    pod_sources = with_mapped_tables(Workload, workload or [], **pod_mapping)
     if not cluster and not workload:
         return *openb(), "cluster, workload = k8slab.datasets.openb()"
     if not cluster:
         raise InputError("--workload requires --cluster. Pass both, or neither to use the embedded openb data set")
     names = sorted(set(schedulers)) or [DEFAULT_SCHEDULER]
-    nodes, pods = read_inputs(cluster, workload or None, schedulers=names)
-    arguments = [_literal(paths) for paths in (cluster, workload) if paths]
+    nodes, pods = read_inputs(node_sources, pod_sources or None, schedulers=names)
+    arguments = [_code(cluster, node_sources, node_mapping)]
+    if workload:
+        arguments.append(_code(workload, pod_sources, pod_mapping))
     if names != [DEFAULT_SCHEDULER]:
         arguments.append(f"schedulers={names!r}")
     piped = Path("-") in (*cluster, *(workload or ()))
@@ -64,5 +73,11 @@ def report_version(cluster: Cluster, policies: Iterable[Policy]) -> None:
             print_message(f"{policy.name} follows {reason}.")
 
 
-def _literal(paths: list[Path]) -> str:
-    return repr(str(paths[0]) if len(paths) == 1 else [str(path) for path in paths])
+def _code(paths: list[Path], sources: list[Any], mapping: Mapping[str, Any]) -> str:
+    """Return an argument of `read_inputs` as Python code. `sources` is the result of `with_mapped_tables`."""
+    keywords = "".join(f", {name}={value!r}" for name, value in mapping.items())
+    items = [
+        f"k8slab.{type(source).__name__}.load({str(path)!r}{keywords})" if hasattr(source, "load") else repr(str(path))
+        for path, source in zip(dict.fromkeys(paths), sources, strict=False)
+    ]
+    return items[0] if len(items) == 1 else f"[{', '.join(items)}]"

@@ -8,6 +8,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from k8slab.cli.column_options import (
+    ClusterColumns,
+    ClusterUnits,
+    WorkloadColumns,
+    WorkloadUnits,
+    read_mapping,
+)
 from k8slab.cli.console import print_file
 from k8slab.cli.options import JsonOption, out_option, seed_option
 from k8slab.errors import InputError
@@ -46,6 +53,10 @@ def pack_command(
         Path | None, typer.Option("--plot", metavar="FILE", help="Draw the fill of the bins (.png, .pdf or .svg).")
     ] = None,
     as_json: JsonOption = False,
+    cluster_column: ClusterColumns = None,
+    cluster_unit: ClusterUnits = None,
+    workload_column: WorkloadColumns = None,
+    workload_unit: WorkloadUnits = None,
 ) -> None:
     """Pack items or pods into as few identical bins as possible.
 
@@ -61,7 +72,9 @@ def pack_command(
 
     if plot is not None and plot.suffix.lower() not in _PLOT_SUFFIXES:
         raise InputError(f"--plot {str(plot)!r}: expected a name that ends in .png, .pdf or .svg")
-    sizes, capacity = _read([*([file] if file else []), *(workload or [])], node, cluster)
+    node_mapping = read_mapping("--cluster-", cluster_column, cluster_unit)
+    pod_mapping = read_mapping("--workload-", workload_column, workload_unit)
+    sizes, capacity = _read([*([file] if file else []), *(workload or [])], node, cluster, node_mapping, pod_mapping)
     for path in filter(None, (out, plot)):
         check_output_file(path)
     result = pack(sizes, capacity, algorithm, time_limit=time_limit, iterations=iterations, seed=seed)
@@ -73,43 +86,49 @@ def pack_command(
     print_file(_json_text(result) if as_json else _summary(result))
 
 
-def _read(files: list[Path], node: str | None, cluster: Path | None) -> tuple[Any, Any]:
+def _read(
+    files: list[Path], node: str | None, cluster: Path | None, node_mapping: dict[str, Any], pod_mapping: dict[str, Any]
+) -> tuple[Any, Any]:
     """Return the first two arguments of `pack`."""
     from k8slab.datasets import Cluster, Workload
-    from k8slab.datasets.inputs import classify
+    from k8slab.datasets.inputs import classify, load_table, with_mapped_tables
     from k8slab.datasets.kubernetes.sources import has_manifest_suffix
     from k8slab.datasets.vbp import read_vbp
 
     if node is not None and cluster is not None:
         raise InputError("--node and --cluster both give the node shape. Use one of them.")
+    nodes = with_mapped_tables(Cluster, [cluster] if cluster else [], **node_mapping)
+    pods = with_mapped_tables(Workload, files, **pod_mapping)
     has_shape = node is not None or cluster is not None
     if not files:
         if cluster is None:
             return Workload.synthetic(500), node or "cpu=16,memory=64Gi"
-        files = [cluster]
+        files = pods = [cluster]
     if not has_shape:
         is_pods = files[0].is_dir() or has_manifest_suffix(files[0]) or {".csv", ".parquet"} & set(files[0].suffixes)
-        if len(files) > 1 or is_pods:
+        if len(files) > 1 or is_pods or pod_mapping:
             raise InputError("pods need a node shape. Add --node cpu=16,memory=64Gi, or --cluster FILE.")
         return read_vbp(files[0])
     if any(".vbp" in path.suffixes for path in files):
         raise InputError("a .vbp file states its own capacity. Remove --node or --cluster.")
     if cluster is None:
-        return _read_pods(files), node
-    is_table, source = classify(cluster)
-    return _read_pods(files), (Cluster.load(source) if is_table else Cluster.from_kubernetes(source)).without_pods()
+        return _read_pods(pods), node
+    is_table, source = classify(nodes[0])
+    return _read_pods(pods), (
+        load_table(Cluster, source) if is_table else Cluster.from_kubernetes(source)
+    ).without_pods()
 
 
-def _read_pods(files: list[Path]) -> Workload:
+def _read_pods(files: list[Any]) -> Workload:
     """Read pending and running pods alike, because packing starts from empty nodes."""
     from k8slab.datasets import Workload
-    from k8slab.datasets.inputs import classify
+    from k8slab.datasets.inputs import classify, load_table
     from k8slab.datasets.joining import join_workloads
 
     sources = list(map(classify, files))
     manifests = [source for is_table, source in sources if not is_table]
     parts = [Workload.from_kubernetes(manifests, "all")] if manifests else []
-    return join_workloads(parts + [Workload.load(source) for is_table, source in sources if is_table])
+    return join_workloads(parts + [load_table(Workload, source) for is_table, source in sources if is_table])
 
 
 def _summary(result: Packing) -> str:

@@ -14,6 +14,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from k8slab.cli.column_options import (
+    read_mapping,
+)
 from k8slab.cli.usage_option import read_usage_option
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
@@ -30,13 +33,16 @@ _SIZING: Final = ("percentile", "margin", "floor", "exclude")
 _SERVER: Final = ("history", "selector", "header", "token_file", "query_timeout")
 _TOKEN: Final = "K8SLAB_PROMETHEUS_TOKEN"
 _RESERVES: Final = ("headroom", "survive", "accept")
+# The options that describe a table of usage.
+_MAPPING: Final = ("usage_column", "usage_unit")
+_USAGE: Final = (*_SIZING, *_SERVER, *_MAPPING)
 # How far back usage is read from Prometheus.
 _HISTORY: Final = "7d"
 _RESOURCES: Final = ("cpu", "memory")
 # By question: the options that it takes.
 _SETTINGS: Final = {
-    "consolidate": ("catalogue", "requests", "move_local_data", "effort", *_RESERVES, "allow", *_SIZING, *_SERVER),
-    "cheapest_nodes": (*_RESERVES, "requests", "effort", "allow", "max_types", *_SIZING, *_SERVER),
+    "consolidate": ("catalogue", "requests", "move_local_data", "effort", *_RESERVES, "allow", *_USAGE),
+    "cheapest_nodes": (*_RESERVES, "requests", "effort", "allow", "max_types", *_USAGE),
     "make_room": ("namespace", "move_local_data", "effort", "allow"),
 }
 
@@ -129,6 +135,8 @@ class PlanOptions:
     header: list[str] | None = None
     token_file: Path | None = None
     query_timeout: str | None = None
+    usage_column: list[str] | None = None
+    usage_unit: list[str] | None = None
 
     @property
     def question(self) -> str | None:
@@ -157,18 +165,24 @@ class PlanOptions:
         for name in given:
             if name in _SIZING and self.requests is None:
                 raise InputError(f"{_flag(name)} requires --requests, the usage that it applies to")
+            if name in _MAPPING and (self.requests is None or _is_url(self.requests)):
+                raise InputError(f"{_flag(name)} requires --requests with a table")
             if name in _SERVER and not _is_url(self.requests or []):
                 raise InputError(f"{_flag(name)} requires --requests with the URL of Prometheus")
         self._sizing()
 
     def ask(self, cluster: ClusterWhatIf) -> Plan:
         """Return the plan."""
-        settings = {name: value for name, value in self._given().items() if name not in (self.question, *_SERVER)}
+        settings = {
+            name: value for name, value in self._given().items() if name not in (self.question, *_SERVER, *_MAPPING)
+        }
         if self.make_room is not None:
             return cluster.make_room(self.make_room, **settings)
         settings["headroom"] = _share(self.headroom or "0")
         settings |= self._sizing()
-        if self.requests:
+        if mapping := read_mapping("--usage-", self.usage_column, self.usage_unit):
+            settings["requests"] = read_usage_option(self.requests, option="--requests", **mapping)
+        elif self.requests:
             settings["requests"] = (
                 self._fetch(*self.requests) if _is_url(self.requests) else _read_requests(self.requests)
             )

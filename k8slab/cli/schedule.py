@@ -5,6 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
+from k8slab.cli.column_options import (
+    ClusterColumns,
+    ClusterUnits,
+    WorkloadColumns,
+    WorkloadUnits,
+    read_mapping,
+)
 from k8slab.cli.console import print_file, print_json, print_message
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs, report_version
 from k8slab.cli.options import (
@@ -37,6 +44,10 @@ def schedule_command(
     gpu_model: GpuModelOption = GpuModelChoice.devices,
     out: Annotated[Path | None, out_option("FILE", "The CSV file. Default: stdout.")] = None,
     as_json: JsonOption = False,
+    cluster_column: ClusterColumns = None,
+    cluster_unit: ClusterUnits = None,
+    workload_column: WorkloadColumns = None,
+    workload_unit: WorkloadUnits = None,
 ) -> None:
     """Place the pods with one policy, and write the placement as CSV.
 
@@ -55,7 +66,9 @@ def schedule_command(
     from k8slab.policies.routing import scheduler_names
 
     chosen = load_policy(policy)
-    nodes, pods, _ = load_inputs(cluster, workload, scheduler_names([chosen]))
+    node_mapping = read_mapping("--cluster-", cluster_column, cluster_unit)
+    pod_mapping = read_mapping("--workload-", workload_column, workload_unit)
+    nodes, pods, _ = load_inputs(cluster, workload, scheduler_names([chosen]), node_mapping, pod_mapping)
     report_version(nodes, [chosen])
     if out is not None:
         check_output_file(out)

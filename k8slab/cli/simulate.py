@@ -8,6 +8,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 from rich.console import Console
 
+from k8slab.cli.column_options import (
+    UsageColumns,
+    UsageUnits,
+    read_mapping,
+)
 from k8slab.cli.console import plain, print_file, print_json, print_message, print_table, report_spinner, show_answer
 from k8slab.cli.inputs import report_version
 from k8slab.cli.options import (
@@ -89,6 +94,8 @@ def simulate_command(
     max_runs: MaxRunsOption = None,
     no_report: NoReportOption = False,
     usage: UsageOption = None,
+    usage_column: UsageColumns = None,
+    usage_unit: UsageUnits = None,
 ) -> None:
     """Simulate a cluster over time, with autoscalers and failures.
 
@@ -164,7 +171,7 @@ def simulate_command(
         raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")
     optional_files = remedy_files(remedies, max_runs)
     changes: dict[str, Any] = {"until": parse_time(until), "policy": policy, "seed": seed}
-    changes["usage"] = read_usage_option(usage)
+    changes["usage"] = read_usage_option(usage, **read_mapping("--usage-", usage_column, usage_unit))
     second = None if against is None else load_policy(against)
     if second is not None:
         changes["schedulers"] = scheduler_names([second])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -25,10 +25,17 @@ UsageOption = Annotated[
 ]
 
 
-def read_usage_option(texts: list[str] | None, trace: Path | None = None, option: str = "--usage") -> GivenUsage | None:
-    """Return the argument `usage` of a simulation. `trace` is the file that the word "trace" stands for."""
+def read_usage_option(
+    texts: list[str] | None, trace: Path | None = None, option: str = "--usage", **mapping: Any
+) -> GivenUsage | None:
+    """Return the argument `usage` of a simulation. `trace` is the file that the word "trace" stands for.
+
+    `mapping` has the arguments `columns` and `units` of a table.
+    """
     from k8slab.simulation import RandomUsage, RecordedUsage, Usage
 
+    if mapping and texts in (None, [], ["workloads"], ["random"]):
+        raise InputError(f"--usage-column and --usage-unit require {option} with a table")
     match texts:
         case None | []:
             return None
@@ -39,14 +46,16 @@ def read_usage_option(texts: list[str] | None, trace: Path | None = None, option
         case ["trace"]:
             if trace is None or str(trace) == "-":
                 raise InputError("--usage trace needs the file of a trace in k8slab replay. Name the file instead")
-            return RecordedUsage(trace)
+            return RecordedUsage(trace, **mapping)
         case [text] if text.partition("=")[0] not in _RESOURCES:
-            return RecordedUsage(text)
+            return RecordedUsage(text, **mapping)
     values = {name: value for name, _, value in (text.partition("=") for text in texts)}
     if len(values) < len(texts) or not all(name in _RESOURCES and value for name, value in values.items()):
         raise InputError(f"{option}: expected one source, or cpu=VALUE, memory=VALUE and gpu=VALUE at most once each")
     try:
         fractions = {name: float(value) for name, value in values.items()}
     except ValueError:
-        return RecordedUsage(values)
+        return RecordedUsage(values, **mapping)
+    if mapping:
+        raise InputError("--usage-column and --usage-unit apply to a table, not to fractions")
     return Usage(**fractions)

@@ -18,6 +18,10 @@ from rich.console import Console
 from rich.text import Text
 
 from k8slab.cli import plan_options as plans
+from k8slab.cli.column_options import (
+    UsageColumns,
+    UsageUnits,
+)
 from k8slab.cli.console import plain, report_spinner, warn
 from k8slab.cli.inputs import report_version
 from k8slab.cli.loading import importing
@@ -217,6 +221,8 @@ def what_if_command(
     token_file: plans.TokenOption = None,
     query_timeout: plans.QueryTimeoutOption = None,
     script: plans.ScriptOption = None,
+    usage_column: UsageColumns = None,
+    usage_unit: UsageUnits = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
@@ -300,6 +306,8 @@ def what_if_command(
         header=header,
         token_file=token_file,
         query_timeout=query_timeout,
+        usage_column=usage_column,
+        usage_unit=usage_unit,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])

@@ -67,15 +67,19 @@ def cores_per_unit(heading: str) -> float:
     return 1e-3 if is_milli else 1.0
 
 
-def other_unit(heading: str) -> str:
-    """Return what a heading says that its series holds instead of CPU, such as "memory" or "MHz", or else ""."""
+def other_unit(heading: str, *, is_large: bool = False) -> str:
+    """Return what a heading says that its series holds instead of CPU, such as "memory" or "MHz", or else "".
+
+    `is_large` says that the values are high for cores. An unknown word in parentheses then counts as a unit.
+    """
     column = USAGE.match(heading)
     word = squash(heading.partition("{")[0])
     if word.endswith("bytes") or (column is not None and column.name in (MEMORY, column_of(MEMORY))):
         return "memory"
     if word.endswith(("%", "percent", "percentage", "pct")):
         return "percentages"
-    return "" if cores_per_unit(heading) != 1 or heading_unit(heading, resource_units(CPU)) else any_unit(heading)
+    is_known = cores_per_unit(heading) != 1 or heading_unit(heading, resource_units(CPU))
+    return "" if is_known else any_unit(heading, in_parentheses=is_large and " " in heading)
 
 
 def read_series(
@@ -220,15 +224,18 @@ class SeriesTable(NamedTuple):
 
     def reject_mixed(self, series: pd.Series[Any], cells: pd.Series[Any]) -> None:
         """Raise InputError if another column shows that the samples of these cells belong to several series."""
+        if self.labels.empty:
+            return
         has_value = series.notna().to_numpy()
         seconds = series.index.to_numpy()[has_value]
+        has_step = self.times.name is None
         for heading, labels in self.labels.loc[cells.index[has_value]].items():
-            if heading != cells.name and len(labels) and separates_series(labels, seconds):
+            if heading != cells.name and len(labels) and separates_series(labels, seconds, has_step=has_step):
                 first = {heading: cell_text(labels.iloc[0]) or ""}
                 each = {"series": heading, "value": "HEADING" if _is_long(self.values) else cells.name}
                 raise InputError(
-                    f"{self.name}: the column {heading!r} separates {labels.nunique(dropna=False):,} series. Select one "
-                    f"with where={first}, or read each with RecordedLoad.by_workload and columns={each}. "
+                    f"{self.name}: the column {heading!r} separates {labels.nunique(dropna=False):,} series. "
+                    f"Select one with where={first}, or read each with RecordedLoad.by_workload and columns={each}. "
                     "If the rows are one series, pass columns={'series': ''}."
                 )
 
@@ -285,7 +292,7 @@ class SeriesTable(NamedTuple):
         differs = series.notna().to_numpy() & ~np.isclose(series, by_time.transform("first"))
         expected = f"a new time, because {series.name!r} has different values at the same time. Sum or average them."
         expected += "".join(f" {notice}" for notice in self.notices if notice.code == "doubtful-time")
-        expected += " A load can also select rows with where={HEADING: VALUE}, or take its times from step=."
+        expected += " For a load, where={HEADING: VALUE} selects one series, and step= replaces a faulty clock."
         self._cells(self.times.loc[cells.index], NumberFormat()).reject(differs, expected)
         return by_time.first()
 

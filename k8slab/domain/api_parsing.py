@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
-from dataclasses import fields
+from dataclasses import fields, is_dataclass
 from numbers import Number
 from typing import Any, Final, Never, TypeVar
 
@@ -229,14 +229,16 @@ def expect_integer(value: object, path: str, minimum: int, maximum: int) -> int:
 def expect_list(value: Any, where: str, what: str, kind: Any = object) -> tuple[Any, ...]:
     """Return the items of an iterable as a tuple, checking that each is an instance of `kind`.
 
-    A data frame gives a mapping for each row, without its empty cells. Raises InputError for a single item, a string or
-    a mapping.
+    A data frame gives a mapping for each row, without its empty cells, or an instance if `kind` is a dataclass. Raises
+    InputError for a single item, a string or a mapping.
     """
     if hasattr(value, "itertuples") and kind is not str:
         # An empty cell turns a column of integers into floats, which convert_dtypes undoes.
         frame = value.reset_index(drop=not any(value.index.names)).convert_dtypes()
         rows = zip(frame.to_dict("records"), frame.notna().to_dict("records"), strict=True)
         value = [{key: cell for key, cell in row.items() if is_given[key]} for row, is_given in rows]
+        if isinstance(kind, type) and is_dataclass(kind):
+            value = [as_instance(kind, row, where) for row in value]
     if isinstance(value, str | Mapping) or not isinstance(value, Iterable):
         raise InputError(f"{where}: {_describe_item(value, 'a single')}; expected a list of {what}")
     items = tuple(value)

@@ -311,9 +311,9 @@ def test_invalid_workload_frame_error_gives_location_and_cause(change, message):
 def test_missing_column_error_lists_columns_and_suggests_one():
     with pytest.raises(InputError) as caught:
         Cluster.from_frame({"node": ["a"], "cpu_milli": [1], "memory_max": [1]})
-    assert str(caught.value) == (
+    assert str(caught.value).startswith(
         "a frame: no column 'memory_bytes' (nor 'memory', which may hold quantities); the nearest is 'memory_max'. "
-        "Found: cpu_milli, memory_max, node"
+        "Found: node, cpu_milli, memory_max. Name headings as in columns={'memory': 'memory_max'}"
     )
     with pytest.raises(InputError, match=r"no column 'pod'\. Found: cpu"):
         Workload.from_frame({"cpu": [1]})

@@ -42,7 +42,7 @@ class Controller(Protocol):
         of these workloads in `backtest` and `Simulation.from_kubernetes`.
     node_groups : sequence of NodeGroup, optional
         The groups to which it can add nodes.
-    metric_sources : mapping of str to callable, optional
+    metric_sources : mapping of str to callable or pandas.Series, optional
         The custom metrics of a simulation, as functions of the time in nanoseconds. An orchestrator serves reported
         metrics instead.
 
@@ -138,7 +138,9 @@ def read_settings(controller: object) -> ControllerSettings:
         raise InputError(f'{where} would never run. Set period = "30s", watches = ["node_not_ready"], or both.')
     period_ns = None if period is None else duration_ns(period, f"{where}: period", least_ns=1)
     sources = getattr(controller, "metric_sources", {})
-    if not isinstance(sources, Mapping) or not all(map(callable, sources.values())):
+    if not isinstance(sources, Mapping) or not all(
+        callable(item) or hasattr(item, "iloc") for item in sources.values()
+    ):
         raise InputError(f"{where}: metric_sources={sources!r}; expected a mapping of names to functions of the time")
     return ControllerSettings(name, period_ns, tuple(sorted(set(watches))), _node_groups(controller, where), sources)
 

@@ -13,7 +13,7 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY, unit_of
 from k8slab.errors import InputError, QuantityError
-from k8slab.units import Quantity, amount, counted, parse_quantity
+from k8slab.units import Quantity, amount, counted, format_amount, parse_quantity
 
 LIMIT: Final = 2**53  # float64 counts exactly up to here, and no cluster has 8 PiB in one node
 _MIN_PLAUSIBLE_BYTES: Final = 4 * 2**20
@@ -65,6 +65,21 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
     return Codes(quantity_of_cell[codes], tuple(quantities))
 
 
+def report_rounding(table: Table, column: str, resource: str, found: Codes[Quantity], rounded: list[int]) -> None:
+    """Add a notice if rounding changes a quantity by over 1 %. `rounded` has the amount of each of `found.values`."""
+    for code, (quantity, whole) in enumerate(zip(found.values, rounded, strict=True)):
+        # Memory such as "512m" has its own notice.
+        if whole > 100 or (resource == MEMORY and str(quantity).endswith("m")):
+            continue
+        if whole * 100 > parse_quantity(quantity) * amount(resource, 1) * 101:
+            row = int(np.argmax(found.codes == code))
+            cell = f"{table.headings[column]} {cell_text(table.frame[column].iloc[row])!r}"
+            remedy = f"For a share of a machine, give the machine's size with units={{{column!r}: QUANTITY}}."
+            message = f"{table.origin}, {table.locate(row)}: {cell} was rounded up to {format_amount(resource, whole)}."
+            table.notices.append(Notice("rounded-amounts", f"{message} {remedy}"))
+            return
+
+
 def _report_doubtful_units(table: Table, codes: np.ndarray[Any, Any], warning_of_cell: dict[int, str]) -> None:
     """Add one notice, with the warning of the first row that has one. `codes` has the cell of each row."""
     rows = np.flatnonzero(np.isin(codes, list(warning_of_cell)))
@@ -100,8 +115,10 @@ def _unit_warning(table: Table, resource: str, quantity: str, value: float) -> s
             return f"{value:,.10g} bytes, because the unit m is milli. Did you mean '{quantity[:-1]}Mi'?"
         if is_bare:
             unit = "Gi" if value < 100 else "Mi"
-            return f"{value:,.10g} bytes. Add a unit to the cell or the heading, as in '{quantity}{unit}'."
+            remedy = f"Add a unit to the cell or the heading, as in '{quantity}{unit}'"
+            return f"{value:,.10g} bytes. {remedy}, or pass units={{{resource!r}: {unit!r}}}."
     max_cores = MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
     if resource == CPU and value > max_cores and not quantity.endswith("m"):
-        return f"{value:,.0f} cores. For millicores, use the unit m. Otherwise, name the column 'cpu (cores)'."
+        remedy = "Otherwise, name the column 'cpu (cores)', or pass units={'cpu': UNIT}."
+        return f"{value:,.0f} cores. For millicores, use the unit m. {remedy}"
     return ""

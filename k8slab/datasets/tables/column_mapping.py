@@ -105,7 +105,9 @@ def mapping_advice(missing: Sequence[str], headings: Sequence[str], flag: str = 
         found += f". If the table has no header row, list the fields in the order of its columns, as in {advice}"
     example = {}
     for name in missing:
-        similar = [heading for heading in headings if re.search(rf"(?<![a-z]){name[:3]}", heading.lower())]
+        stem = "mem" if name == "memory" else re.escape(name)
+        similar = [heading for heading in headings if re.search(rf"(?<![a-z]){stem}", heading.lower())]
         example[name] = similar[0] if len(similar) == 1 else "HEADING"
     options = " ".join(f"{flag} {shlex.quote(f'{name}={heading}')}" for name, heading in example.items())
-    return f"Found: {found}. Name headings as in columns={example}" + (f", or with {options}" if flag else "")
+    options = f", or with {options}" if flag else ""
+    return f"Found: {found}. Name headings as in columns={example}{options}. Give units= in the same way"

@@ -7,10 +7,7 @@ from collections.abc import Collection
 from fractions import Fraction
 from typing import Final
 
-import numpy as np
-
 from k8slab.datasets.tables.cells import units_of
-from k8slab.datasets.tables.column import Mask, Numbers
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import unit_of
 from k8slab.errors import UnknownName
@@ -24,6 +21,7 @@ _ANY_UNIT: Final = re.compile(
     r"|[mnuµ]s|(?:milli|micro|nano)?seconds|weeks|months|years)[)\]]?$",
     re.IGNORECASE,
 )
+_NO_UNIT: Final = re.compile(r"\[(?:utc|local|unix|epoch|total|sum|avg|mean|max|p\d|per |requested)")
 
 
 def resource_units(resource: str) -> dict[str, Fraction]:
@@ -61,20 +59,16 @@ def heading_unit(heading: str, known: Collection[str]) -> str:
     return f"{words[-1]}s" if stands_alone and f"{words[-1]}s" in known else ""
 
 
-def any_unit(heading: str) -> str:
-    """Return the unit of any kind that a heading ends in, or ""."""
-    match = _ANY_UNIT.search(heading[-100:])
-    return match[1] or match[2] if match and "utc" not in match[0].lower() else ""
+def any_unit(heading: str, *, in_parentheses: bool = False) -> str:
+    """Return the unit of any kind that a heading ends in, or "". Optionally, any word in parentheses counts."""
+    ending = heading[-100:].replace("(", "[").replace(")", "]") if in_parentheses else heading[-100:]
+    match = _ANY_UNIT.search(ending)
+    return match[1] or match[2] if match and not _NO_UNIT.match(match[0].lower()) else ""
 
 
 def unknown_unit(origin: str, field: str, heading: str) -> list[Notice]:
     """Return a notice if a column that is read without a unit has one in its heading."""
-    unit = any_unit(heading)
+    unit = any_unit(heading, in_parentheses=True)
     remedy = f"Give a unit, or the amount that 1 stands for, with units={{{field!r}: UNIT}}."
     message = f"{origin}: {heading!r} was read without its unit, because {unit!r} is no unit of {field}. {remedy}"
     return [Notice("doubtful-unit", message)] if unit else []
-
-
-def is_changed_by_rounding(exact: Numbers, rounded: Numbers) -> Mask:
-    """Return which amounts differ from their rounded values by over 1 %."""
-    return np.asarray(np.abs(rounded - exact) > exact / 100)

@@ -125,6 +125,10 @@ def read_carbon_intensity(source: TableSource) -> CheckedTable:
     """Return `zone` ("" for all), `time_s`, `is_date` and `grams_per_kwh`, sorted by zone and time."""
     import pandas as pd
 
+    if isinstance(source, pd.Series):
+        if isinstance(source.index, pd.RangeIndex) and source.index.step == 1:
+            raise InputError("the carbon intensity is indexed by row number; expected datetimes, timedeltas or seconds")
+        source = {"time": source.index, "carbon_intensity": source.to_numpy()}
     table = _open(source, _CARBON, "the carbon intensity", ("time",))
     column = first_column(table, "carbon_intensity", "direct_intensity") or "carbon_intensity"
     _require(table, ("time", column))

@@ -12,10 +12,9 @@ import numpy.typing as npt
 from k8slab import limits
 from k8slab._suggestions import nearest_heading
 from k8slab.datasets.json_values import from_json
-from k8slab.datasets.tables.amounts import LIMIT, read_quantities
+from k8slab.datasets.tables.amounts import LIMIT, read_quantities, report_rounding
 from k8slab.datasets.tables.cells import NO_VALUE, NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells
-from k8slab.datasets.tables.column_units import is_changed_by_rounding
 from k8slab.datasets.tables.headings import COUNT, LABEL, field_of, quantity_resource, resource_named_by
 from k8slab.datasets.tables.names import number_names, qualify_names
 from k8slab.datasets.tables.table import Table
@@ -25,7 +24,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, column_of, unit_of
 from k8slab.errors import InputError
-from k8slab.units import amount, counted, parse_quantity
+from k8slab.units import amount, counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -157,16 +156,7 @@ class FrameReader:
             if not 0 <= value < LIMIT:
                 row = int(np.argmax(found.codes == code))
                 self.fail(row, column, cells.iloc[row], f"0 or more and below 2^53 {_unit_name(resource)}")
-        # Rounding changes 100 units or more by at most 1 %.
-        small = [code for code, value in enumerate(exact) if 0 < value <= 100]
-        written = np.array([float(parse_quantity(found.values[code]) * amount(resource, 1)) for code in small])
-        is_rounded = is_changed_by_rounding(written, np.ceil(written))
-        if is_rounded.any():
-            code = small[int(np.argmax(is_rounded))]
-            cell = self.cells(column).describe(int(np.argmax(found.codes == code)))
-            remedy = f"For a share of a machine, give the machine's size with units={{{column!r}: QUANTITY}}."
-            message = f"{cell}, which was rounded up by over 1 %, to whole {_unit_name(resource)}. {remedy}"
-            self.table.notices.append(Notice("rounded-amounts", message))
+        report_rounding(self.table, column, resource, found, exact)
         # An empty cell has the code -1, which selects the appended default.
         by_row: Ints = np.array([*exact, default or 0], dtype=np.int64)[found.codes]
         return by_row

@@ -128,7 +128,8 @@ def read_times(
         for cells in columns:
             if not _holds_dates(cells):
                 cells.reject(~np.isnan(cells.numbers(expected=_EXPECTED_DATE)), f"a date, as in {dated[0].heading}")
-        return _read_dates(columns, unit, option)
+        dates = _read_dates(columns, unit, option)
+        return dates if series is None else dates._replace(notices=_repeated_hour(columns[0], dates.seconds[0], series))
     if unit == CLOCK:
         return Times(_past_midnight(columns, series), False, [])
     numbers = [read_durations(cells, unit if unit in TIME_UNITS else "", option) for cells in columns]
@@ -184,6 +185,16 @@ def _falling_clock(cells: Cells, seconds: Numbers, option: str, series: Ints | N
         return []
     remedy = f"If the times pass midnight, use {option.format(CLOCK)}. Otherwise, sort the rows or add the dates."
     return [Notice("doubtful-time", f"{cells.describe(falls[0])}, which is earlier than the time before it. {remedy}")]
+
+
+def _repeated_hour(cells: Cells, seconds: Numbers, series: Ints) -> list[Notice]:
+    """Return a notice if samples are in order but for one step back of almost an hour at night."""
+    steps = np.where(np.diff(series) == 0, np.diff(seconds), 0)
+    falls = np.flatnonzero(steps < 0)
+    if len(falls) != 1 or not (-3600 < steps[falls[0]] < -1800 and 3600 <= seconds[falls[0]] % DAY_S < 4 * 3600):
+        return []
+    remedy = "If daylight saving time ended, export the times in UTC, or give a load its step."
+    return [Notice("doubtful-time", f"{cells.describe(falls[0] + 1)}, so the clock falls back. {remedy}")]
 
 
 def _past_midnight(columns: Sequence[Cells], series: Ints | None) -> list[Numbers]:

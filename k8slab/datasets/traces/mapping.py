@@ -14,7 +14,6 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
-from k8slab.datasets.tables.column_units import is_changed_by_rounding
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import CLOCK, DATE_FORMS, TIME_UNITS, check_seconds, read_durations, read_times
 from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIELDS, Fields, TraceFormat
@@ -279,7 +278,7 @@ def _read_requests(fields: Fields, format: TraceFormat, has_totals: bool) -> dic
         if not format.citation:  # A published format has known units.
             remedy = f"For shares of a machine, give its size with --unit {resource}=QUANTITY"
             text = f"rounded up the {resource} of {{}} by over 1 %. {remedy}"
-            fields.table.rows.note(is_changed_by_rounding(exact, np.ceil(exact)), text, "rounded-amounts")
+            fields.table.rows.note(np.ceil(exact) > exact * 1.01, text, "rounded-amounts")
     return requests
 
 

@@ -20,7 +20,7 @@ from k8slab.application.admission.namespaces import LimitRange, Namespace, Quota
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import load_queue
 from k8slab.datasets import Cluster, Workload
-from k8slab.datasets.inputs import classify, read_pending, read_workload
+from k8slab.datasets.inputs import classify, read_pending, read_workload, with_mapped_tables
 from k8slab.datasets.taints import parse_tolerations
 from k8slab.domain.api_parsing import describe
 from k8slab.domain.columns import Codes
@@ -40,6 +40,7 @@ from k8slab.policies.python_file import load_policy
 from k8slab.policies.routing import scheduler_names
 from k8slab.simulation.adoption.inputs import Adoption, read_adoption
 from k8slab.simulation.distributions import DISTRIBUTIONS
+from k8slab.simulation.health.faults import ListedFailures
 from k8slab.simulation.jobs.speed_file import load_speed
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
@@ -72,6 +73,8 @@ _ARGUMENT_KEYS: Final = (
     "queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue", "loads", "startups", "spot_prices",
     "usage", "start_ready",
 )  # fmt: skip
+_MAPPING_KEYS: Final = ("columns", "units")
+_LOAD_KEYS: Final = ("file", "time_unit", "cpu_per_unit", "gaps", *_MAPPING_KEYS, "where", "step")
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
               *_ARGUMENT_KEYS, "update", "reporter")  # fmt: skip
@@ -282,7 +285,7 @@ class _Reader:
                 return paths
         return []
 
-    def cluster(self, settings: Table) -> Cluster | list[Path]:
+    def cluster(self, settings: Table) -> Cluster | list[Any]:
         """Read [cluster], which has `nodes` and `zones`, `file`, `groups` or `node_pools`.
 
         Without [cluster], the cluster consists of the initial nodes of the node autoscalers.
@@ -291,8 +294,8 @@ class _Reader:
             return self.initial_cluster(settings)
         table = self.table(settings["cluster"], "[cluster]")
         if "file" in table:
-            self.check_keys(table, ("file", "adopt"), "[cluster]")
-            return self.paths(table["file"], "[cluster] file")
+            self.check_keys(table, ("file", "adopt", *_MAPPING_KEYS), "[cluster]")
+            return self.mapped_files(Cluster, table, "[cluster] file")
         if "groups" in table:
             self.check_keys(table, ("groups", "catalogue"), "[cluster]")
             return self.group_cluster(table)
@@ -354,12 +357,11 @@ class _Reader:
 
     def trace(self, table: Table, where: str) -> Workload:
         """Read a [[trace]]: file = "pods.csv" with arrival_ns and duration_ns, or swf = "log.swf"."""
-        self.check_keys(table, ("file", "swf", "cores_per_pod"), where)
+        self.check_keys(table, ("file", "swf", "cores_per_pod", *(_MAPPING_KEYS if "file" in table else ())), where)
         if ("file" in table) == ("swf" in table):
             raise InputError(f"{self.source}, {where}: expected exactly one of the keys file and swf")
         if "file" in table:
-            self.check_keys(table, ("file",), where)
-            return self.workload_file(table["file"], f"{where} file")
+            return self.workload_file(table, where)
         from k8slab.datasets.swf import swf
 
         options = {key: value for key, value in table.items() if key != "swf"}
@@ -412,8 +414,7 @@ class _Reader:
         """Read the pod templates that a stream draws from."""
         table = self.table(value, where)
         if "file" in table:
-            self.check_keys(table, ("file",), where)
-            return self.workload_file(table["file"], f"{where} file")
+            return self.workload_file(table, where)
         if "requests" in table:
             self.check_keys(table, ("requests", "priority", "tolerations", "namespace", "labels", "spec"), where)
             # A temporary Deployment validates the keys, so that streams and workloads follow the same rules.
@@ -460,6 +461,10 @@ class _Reader:
             if name == "cluster" and "flags" in arguments:
                 self.check_keys(table, ("kind", "flags", *(item.name for item in fields(cls))), where)
                 results.append(self.checked(where, cls.from_flags, **arguments))
+            elif cls is ListedFailures and "file" in arguments:
+                self.check_keys(arguments, ("file", *_MAPPING_KEYS, "start", "name", "enabled"), where)
+                (path,) = self.paths([arguments.pop("file")], where)
+                results.append(self.checked(where, cls.from_file, path, **arguments))
             else:
                 results.append(self.build(cls, arguments, where, extra=("kind",)))
         return results
@@ -531,7 +536,7 @@ class _Reader:
         table = self.table(value, where)
         if "file" not in table:
             return self.build(Load, table, where, extra=("file",))
-        self.check_keys(table, ("file", "column", "time_unit", "cpu_per_unit", "gaps"), where)
+        self.check_keys(table, (*_LOAD_KEYS, "column"), where)
         (path,) = self.paths([table["file"]], where)
         options = {key: raw for key, raw in table.items() if key != "file"}
         return self.checked(where, RecordedLoad.from_file, path, **options)
@@ -548,7 +553,10 @@ class _Reader:
         table = {"file": value} if isinstance(value, str) else self.table(value, "[loads]")
         # A nested table is the load of one workload. The other keys describe the file.
         options = {key: raw for key, raw in table.items() if not isinstance(raw, dict)}
-        self.check_keys(options, ("file", "time_unit", "cpu_per_unit", "gaps"), "[loads]")
+        for key in table.keys() & {*_MAPPING_KEYS, "where"} - options.keys():
+            if table[key].keys().isdisjoint(["file", *(item.name for item in fields(Load))]):
+                options[key] = table[key]  # Otherwise, a workload has this name.
+        self.check_keys(options, _LOAD_KEYS, "[loads]")
         loads = {}
         if "file" in options:
             (path,) = self.paths([options.pop("file")], "[loads]")
@@ -556,7 +564,7 @@ class _Reader:
         elif options:
             raise InputError(f"{self.source}, [loads]: {', '.join(options)} applies to a file, but file is missing")
         for name, raw in table.items():
-            if isinstance(raw, dict):
+            if isinstance(raw, dict) and name not in options:
                 loads[name] = self.load(raw, f"[loads] {name!r}")
         return loads
 
@@ -575,9 +583,18 @@ class _Reader:
             raise InputError(f"{self.source}, {where}: {describe(names)} is not a file name")
         return [self.folder / name for name in listed]
 
-    def workload_file(self, names: Any, where: str) -> Workload:
+    def mapped_files(self, kind: type[Cluster | Workload], table: Table, where: str) -> list[Any]:
+        """Return the inputs of a `file` key. If `columns` or `units` is given, the tables among them are loaded."""
+        mapping = {key: table.get(key) for key in _MAPPING_KEYS}
+        return list(self.checked(where, with_mapped_tables, kind, self.paths(table["file"], where), **mapping))
+
+    def workload_file(self, table: Table, where: str) -> Workload:
         """Read pods from files, independently of the cluster."""
-        workload: Workload = self.checked(where, read_workload, self.paths(names, where), self.schedulers)
+        self.check_keys(table, ("file", *_MAPPING_KEYS), where)
+        where = f"{where} file"
+        workload: Workload = self.checked(
+            where, read_workload, self.mapped_files(Workload, table, where), self.schedulers
+        )
         return workload
 
     def table(self, value: Any, where: str) -> Table:

@@ -547,8 +547,12 @@ def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
     parts = (workload,) if isinstance(workload, kinds) or not isinstance(workload, Iterable) else tuple(workload)
     for part in parts:
         if not isinstance(part, kinds):
+            from k8slab.datasets import Trace
+
             names = ", ".join(kind.__name__ for kind in kinds)
             ending = ". For a manifest, use Simulation.from_kubernetes" if isinstance(part, str | dict) else ""
+            if isinstance(part, Trace):
+                ending = ". Use Simulation(cluster, trace.workload(cluster)), or k8slab.replay(trace, cluster)"
             raise InputError(
                 f"workload contains an item of type {type(part).__name__}; expected one of {names}{ending}"
             )

@@ -8,9 +8,11 @@ All parameters are keyword-only, and invalid values raise InputError.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, ClassVar, Final, NamedTuple, TypeAlias
+from dataclasses import dataclass, field
+from datetime import date
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, TypeAlias
 
 import numpy as np
 
@@ -43,6 +45,13 @@ from k8slab.simulation.health.fault_times import (
 from k8slab.simulation.reprs import repr_without_default
 from k8slab.units import duration_ns, is_permanent
 
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.datasets.tables.column_mapping import Columns, Units
+    from k8slab.files.text import TextSource
+
+_DATE: Final = re.compile(r"\d+[-/.]\d+[-/.]\d")
 Range: TypeAlias = Duration | Sequence[Duration]
 
 
@@ -289,7 +298,7 @@ class ListedFailures(Fault):
         One mapping or row per fault, with these keys. An empty cell omits its key.
 
         - ``at``, ``duration``: start time and length, as durations such as "10m" or in seconds. Without a duration,
-          the fault lasts for good.
+          the fault lasts for good. The start times may instead all be dates, also in the index of a frame.
         - ``node``, or ``label`` and ``value``: the affected node, or all nodes with that label value. A node
           that joins during the event is affected too, except by a deletion or a permanent taint.
         - ``effect``: one of these; by default "down".
@@ -302,6 +311,8 @@ class ListedFailures(Fault):
           - "delete": its Node object is deleted, as by `ClusterActions.delete_node`. This takes no duration.
 
         - ``amount``: the heartbeat delay for "late", or the slowdown factor for "slow".
+    start : str or datetime, optional
+        The date at which the run starts, if events have dates or Unix times. By default, dates count from the first.
     name : str, default "list"
         Name of the fault in frames; unique within a run.
     enabled : bool, default True
@@ -321,12 +332,56 @@ class ListedFailures(Fault):
 
     kind: ClassVar[str] = "list"
     events: Sequence[Mapping[str, Any]]
+    start: str | date | None = field(default=None, repr=False, compare=False)
     _KEYS: ClassVar = ("at", "duration", "node", "label", "value", "effect", "amount", "taint")
 
+    @classmethod
+    def from_file(
+        cls,
+        file: TextSource | pd.DataFrame,
+        *,
+        columns: Columns = None,
+        units: Units = None,
+        start: str | date | None = None,
+        **settings: Any,
+    ) -> ListedFailures:
+        """Read a log with one row per failure.
+
+        Parameters
+        ----------
+        file : str, Path, open file or DataFrame
+            A table whose fields are the keys of `events`. The field end may replace duration.
+        columns, units : mapping, optional
+            The heading and the unit of each field, as for `Cluster.load`.
+        start : str or datetime, optional
+            The date at which the run starts. By default, dates and Unix times count from the first failure.
+        **settings
+            `name` and `enabled`.
+
+        Returns
+        -------
+        ListedFailures
+            The failures. One that is in progress at `start` begins at time 0.
+        """
+        from k8slab.datasets.tables.column_mapping import ColumnMapping
+        from k8slab.datasets.tables.failures import read_failures
+
+        return cls(events=read_failures(file, ColumnMapping.of(columns, units), start), **settings)
+
     def check(self) -> None:
-        events = expect_list(self.events, self.where("events"), 'mappings such as {"at": "1h", "node": "a"}', Mapping)
+        given: Any = self.events
+        if hasattr(given, "itertuples") and given.index.dtype.kind in "mM" and "at" not in given:
+            given = given.rename_axis("at")
+        events = expect_list(given, self.where("events"), 'mappings such as {"at": "1h", "node": "a"}', Mapping)
         if not isinstance(self.events, Sequence):
             object.__setattr__(self, "events", list(events))
+        # A user's subclass may have its own field named start.
+        has_start = self.start is not None and type(self) is ListedFailures
+        if events and (has_start or any(_DATE.match(str(event.get("at"))) for event in events)):
+            from k8slab.datasets.tables.failures import from_start
+
+            object.__setattr__(self, "events", from_start(events, self.start, f"fault {self.name!r}"))
+            object.__setattr__(self, "start", None)  # A copy must not shift the events again.
         for number in range(len(self.events)):
             self.event(number)
 
@@ -349,6 +404,9 @@ class ListedFailures(Fault):
                 hint = f"in {where}."
                 if key == "zone":
                     hint += f" For a zone, write 'label': {ZONE!r}, 'value': {event[key]!r}."
+                else:
+                    hint += f" Found: {', '.join(map(str, event))}. To map the headings of a table, use"
+                    hint += " ListedFailures.from_file(table, columns={'at': 'HEADING', 'node': 'HEADING', ...})."
                 raise UnknownName("key", key, self._KEYS, hint, likely="label" if key == "zone" else None)
         if "at" not in event:
             raise InputError(f"{where}: missing 'at'; expected a time such as '10m'")

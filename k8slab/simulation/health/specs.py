@@ -219,6 +219,8 @@ class Health:
             raise InputError(f"health, unhealthy_zone_threshold={self.unhealthy_zone_threshold!r}; expected 0 to 1")
         for kind, key in ((DisruptionBudget, "budgets"), (Drain, "drains")):
             given = getattr(self, key)
+            if hasattr(given, "itertuples"):
+                given = iter(expect_list(given, f"health, {key}", f"{kind.__name__}s", kind))
             if not isinstance(given, Collection):
                 # This also keeps the items of a generator, which the check below would use up.
                 given = expect_list(given or (), f"health, {key}", f"{kind.__name__}s")

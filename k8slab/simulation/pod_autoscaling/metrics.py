@@ -19,6 +19,7 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
 from k8slab.simulation.distributions import Duration
+from k8slab.simulation.pod_autoscaling.recorded_metric import as_metric_source
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.imported_templates import imported_workloads, templates_of
 from k8slab.simulation.workloads.kubelets import Kubelets
@@ -102,7 +103,7 @@ class SimulatedMetrics:
         self._usage = usage
         self._delivered = delivered
         self._kubelets = kubelets
-        self._sources = dict(sources)
+        self._sources = {name: as_metric_source(source, name) for name, source in sources.items()}
         self._workloads = workloads
         self._has_node_faults = has_node_faults
 

@@ -186,12 +186,19 @@ class Replay:
     ----------
     at_ns : array_like of int
         Nanoseconds since the start of the run, in any order. Times at or after the end of the run are ignored.
+        Timedeltas are accepted too, and so are datetimes, which count from the earliest.
     """
 
     at_ns: npt.ArrayLike
     _sorted: Ints = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
+        kind = getattr(getattr(self.at_ns, "dtype", None), "kind", "")
+        if kind in ("m", "M"):
+            typed = np.asarray(self.at_ns, dtype=f"{kind}8[ns]")
+            object.__setattr__(
+                self, "at_ns", (typed - typed.min() if kind == "M" and len(typed) else typed).astype(np.int64)
+            )
         times = np.sort(np.asarray(self.at_ns, dtype=np.int64))
         if len(times) and times[0] < 0:
             raise InputError(f"Replay: at_ns contains {times[0]:,}; expected 0 (the start of the run) or more")

@@ -91,7 +91,7 @@ class RecordedLoad:
             raise InputError(f"load: cpu_per_unit={cpu_per_unit!r}; expected more than 0")
         if gaps is not None and gaps not in get_args(Gaps):
             raise UnknownName("rule for gaps", gaps, get_args(Gaps))
-        times_ns, values = _samples(series)
+        times_ns, values = samples_of_series(series)
         values = as_cores(str(series.name), times_ns, values, cores_per_unit)
         step_ns = _median_step(times_ns)
         times_ns, values = _with_missing_samples(times_ns, values, step_ns)
@@ -408,7 +408,7 @@ def warn_if_too_short(load: RecordedLoad, workload: str, until_ns: int) -> None:
         emit_warnings([Notice("short-load", message)])
 
 
-def _samples(series: pd.Series[Any]) -> tuple[Ints, Floats]:
+def samples_of_series(series: pd.Series[Any]) -> tuple[Ints, Floats]:
     """Return the distinct times from 0, in order, and their values, with NaN for every invalid one."""
     import pandas as pd
 

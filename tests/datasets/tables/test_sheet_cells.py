@@ -31,6 +31,6 @@ def test_sheet_has_at_most_twenty_million_cells():
         _csv_text(sheet({row: {1: "a", 16_000: "b"} for row in range(1, 1252)}), "f")
 
 
-@pytest.mark.parametrize(("row", "rank"), [(100, (True, 2)), (101, (False, 0))])
+@pytest.mark.parametrize(("row", "rank"), [(100, (True, 2, True)), (101, (False, 0, True))])
 def test_headings_count_in_the_first_hundred_rows(row, rank):
     assert _rank(sheet({1: {1: "Title"}, row: {1: "cpu", 2: "gpu"}}), str.islower, ["job"]) == rank

@@ -59,7 +59,7 @@ def test_names_may_be_in_the_index():
 
 @pytest.mark.parametrize(
     ("columns", "message"),
-    [(["pod"], "has the columns"), (["cpu"], "has the columns"), (["pod", "vCPU", "cores"], "both")],
+    [(["pod"], "Found: .*columns="), (["cpu"], "Found: .*columns="), (["pod", "vCPU", "cores"], "both")],
 )
 def test_table_needs_one_name_and_one_amount(columns, message):
     with pytest.raises(InputError, match=message):

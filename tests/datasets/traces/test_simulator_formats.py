@@ -121,7 +121,7 @@ def test_column_that_is_recognized_by_mistake_can_be_switched_off():
     assert load_trace(table, columns={"memory": None}).jobs["memory_bytes"].isna().all()
     with pytest.raises(InputError, match="no column of submit times"):
         load_trace(table, columns={"submit": None})
-    for options in {"columns": {"memory": 3}}, {"units": {"memory": 3}}, {"columns": ["memory"]}:
+    for options in {"columns": {"memory": 3.5}}, {"units": {"memory": 3}}, {"columns": "memory"}:
         with pytest.raises(InputError, match="expected a"):
             load_trace(table, **options)
 

@@ -74,7 +74,7 @@ def test_processors_are_split_into_pods_and_share_the_memory():
         ("submit,duration,memory\n0,1,16", {}, "line 2: memory is 16; expected a unit"),
         ("submit,duration,pods,min_count\n0,1,2,3", {}, "line 2: min_count is 3"),
         ("submit,duration,runtime\n0,1,1", {}, "both 'duration' and 'runtime'"),
-        ("t0,duration\n0,1", {}, "no column of submit times.*--column submit=HEADING.*Found: t0, duration"),
+        ("t0,duration\n0,1", {}, "no column of submit times.*Found: t0, duration.*--column submit=HEADING"),
         ("t0,duration\n0,1", {"columns": {"submit": "t1"}}, "unknown column 't1'; did you mean 't0'"),
         ("t0,duration\n0,1", {"columns": {"sumbit": "t0"}}, "did you mean 'submit'"),
         ("submit,duration\n0,1", {"units": {"submit": "GiB"}}, "unknown unit of submit"),

@@ -1,0 +1,44 @@
+"""The options that give the columns and units of a table."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from k8slab.errors import InputError
+
+
+def _option(flag: str, value: str, text: str) -> Any:
+    return typer.Option(flag, metavar=f"FIELD={value}", rich_help_panel="Reading tables", help=f"{text}. Repeatable.")
+
+
+Texts = list[str] | None
+ClusterColumns = Annotated[Texts, _option("--cluster-column", "HEADING", "A column of the nodes, as in cpu=size")]
+ClusterUnits = Annotated[Texts, _option("--cluster-unit", "UNIT", "Its unit, as in memory=GiB")]
+WorkloadColumns = Annotated[Texts, _option("--workload-column", "HEADING", "A column of the pods, as in pod=vm")]
+WorkloadUnits = Annotated[Texts, _option("--workload-unit", "UNIT", "Its unit, as in cpu=milli")]
+UsageColumns = Annotated[Texts, _option("--usage-column", "HEADING", "A column of the usage, as in time=t")]
+UsageUnits = Annotated[Texts, _option("--usage-unit", "UNIT", "Its unit, as in time=ms")]
+
+
+def read_mapping(prefix: str, columns: Texts, units: Texts) -> dict[str, Any]:
+    """Return the given arguments `columns` and `units`. `prefix` starts the options, as "--cluster-" does."""
+    mapping: dict[str, Any] = {}
+    if columns:
+        lists_fields = len(columns) == 1 and "," in columns[0] and "=" not in columns[0]
+        mapping["columns"] = columns[0].split(",") if lists_fields else read_pairs(columns, f"{prefix}column")
+    if units:
+        mapping["units"] = read_pairs(units, f"{prefix}unit")
+    return mapping
+
+
+def read_pairs(texts: Texts, option: str) -> dict[str, str]:
+    """Parse the NAME=VALUE arguments of an option. Only a column may be empty, which means no column."""
+    pairs: dict[str, str] = {}
+    for text in texts or ():
+        name, separator, value = text.partition("=")
+        if not (name and separator and (value or option.endswith("column"))) or name in pairs:
+            raise InputError(f"{option} {text}: expected NAME=VALUE, and each name once")
+        pairs[name] = value
+    return pairs

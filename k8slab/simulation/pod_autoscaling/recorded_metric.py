@@ -1,0 +1,37 @@
+"""A pandas Series as the source of a custom metric."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.errors import InputError
+from k8slab.simulation.workloads.recorded_load import samples_of_series
+
+
+@dataclass(frozen=True)
+class RecordedMetric:
+    """Samples from time 0 on, each of which holds until the next. `sha256` identifies them in manifests."""
+
+    times_ns: Ints = field(repr=False, compare=False)
+    values: Floats = field(repr=False, compare=False)
+    sha256: str
+
+    def __call__(self, now_ns: int) -> float | None:
+        value = self.values[max(int(np.searchsorted(self.times_ns, now_ns, side="right")) - 1, 0)]
+        return None if np.isnan(value) else float(value)
+
+
+def as_metric_source(source: Any, name: str) -> Any:
+    """Convert a pandas object to a function of the time, and return any other source unchanged."""
+    if callable(source) or not hasattr(source, "iloc"):
+        return source
+    try:
+        times_ns, values = samples_of_series(source)
+    except InputError as error:
+        raise InputError(f"metric {name!r} is read like a {error}") from None
+    return RecordedMetric(times_ns, values, hashlib.sha256(times_ns.tobytes() + values.tobytes()).hexdigest()[:12])

@@ -1,0 +1,94 @@
+"""A guess that the data contradicts is reported, with the argument that settles it."""
+
+from io import StringIO
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab.datasets import load_trace
+from k8slab.errors import InputError, InputWarning
+from k8slab.simulation import RecordedLoad, RecordedUsage
+
+
+def load(columns, **options):
+    return RecordedLoad.from_file(StringIO(pd.DataFrame(columns).to_csv(index=False)), gaps="hold", **options)
+
+
+def test_unix_seconds_under_a_heading_in_milliseconds():
+    table = pd.DataFrame({"Timestamp [ms]": [1_400_000_000, 1_400_000_300], "cpu": 1})
+    with pytest.warns(InputWarning, match="2014-05-13.*time_unit='s'"):
+        load(table)
+    with pytest.warns(InputWarning, match="--usage-unit time=s"):
+        RecordedUsage(table.assign(pod="a"))
+    with pytest.warns(InputWarning, match="--unit submit=s"):
+        load_trace(table.assign(duration=1))
+    assert load(table, time_unit="s").duration_ns == 600e9
+    assert load(table, time_unit="ms").duration_ns == 600e6
+
+
+def test_clock_times_that_pass_midnight():
+    table = {"time": ["23:58:00", "23:59:00", "00:00:00", "00:01:00"], "cpu": [1, 2, 3, 4]}
+    with pytest.warns(InputWarning, match="line 4.*time_unit='clock'"):
+        load(table)
+    assert load(table, time_unit="clock") == load(table | {"time": [0, 60, 120, 180]})
+    jobs = pd.DataFrame({"submit": ["23:58", "00:01"], "start": ["23:59", "00:01"], "end": "00:02", "cpu": 1})
+    times = load_trace(jobs, units={"submit": "clock"}).jobs[["submit_s", "duration_s"]]
+    assert times.values.tolist() == [[0, 180], [180, 60]]
+
+
+def test_end_of_daylight_saving_time():
+    with pytest.warns(InputWarning, match="line 4.*falls back"):
+        load({"time": ["2025-10-26 02:51", "2025-10-26 02:58", "2025-10-26 02:05"], "cpu": 1})
+
+
+@pytest.mark.parametrize("heading", ["CPU usage [MHZ]", "cpu_mhz", "load (req/s)", "CPU (ECU)"])
+def test_unknown_unit_in_a_heading(heading):
+    with pytest.warns(InputWarning, match="cpu_per_unit"):
+        load({"time": [0], heading: 5200})
+    assert load({"time": [0], heading: 5200}, cpu_per_unit="1m").cpu_milli[0] == 5200
+    with pytest.warns(InputWarning, match="is no unit of cpu.*units="):
+        k8slab.Cluster.from_frame({"node": ["a"], heading: 4, "memory": "1Gi"}, columns={"cpu": heading})
+
+
+@pytest.mark.parametrize("heading", ["web (prod)", "CPU [cores]", "sum(rate(x[5m]))", "shop/web-ms"])
+def test_label_in_a_heading_is_no_unit(heading):
+    assert load({"time": [0], heading: 2}).cpu_milli[0] == 2000
+
+
+@pytest.mark.parametrize(("heading", "labels"), [("pod", "ab"), ("Dienst", "ab"), ("vm_id", (7, 8))])
+@pytest.mark.parametrize("order", ["time", "value"])
+def test_series_are_never_interleaved(heading, labels, order):
+    table = pd.DataFrame({"time": range(0, 120, 15), heading: [*labels] * 4, "value": [1, 3] * 4}).sort_values(order)
+    with pytest.raises(InputError, match=f"'{heading}' separates 2 series.*where="):
+        load(table, column="value")
+    assert load(table, where={heading: labels[1]}).cpu_milli.tolist() == [3000] * 4
+
+
+def test_columns_that_describe_one_series_are_accepted():
+    days = pd.date_range("2026-01-01", periods=16)
+    table = {"time": days, "day_name": days.day_name(), "pod": [*"aaaaaaaabbbbbbbb"], "server": [1, 1, 2, 3] * 4}
+    assert len(load(table | {"cpu": 1}, column="cpu").cpu_milli) == 16
+
+
+def test_amounts_that_rounding_changes():
+    table = {"pod": ["a"], "cpu": 0.1005, "memory": 0.125}
+    with pytest.warns(InputWarning) as caught:
+        k8slab.Workload.from_frame(table)
+    assert "memory '0.125' was rounded up to 1" in str(caught[-1].message)
+    assert k8slab.Workload.from_frame(table, units={"memory": "8Gi"}).to_frame()["memory_bytes"][0] == 2**30
+    with pytest.warns(InputWarning, match="rounded up the cpu"):
+        load_trace(pd.DataFrame({"submit": [0], "duration": 1, "cpu": 0.0004}))
+    with pytest.warns(InputWarning, match="rounding.*cpu_per_unit"):
+        load({"time": [0], "cpu": 0.0004})
+
+
+def test_replay_needs_run_times():
+    table = pd.DataFrame({"podName": ["a", "b"], "arrivalTime": [0, 10], "work": 100, "cpu": 4, "memory": "1Gi"})
+    with (
+        pytest.warns(InputWarning, match="work"),
+        pytest.raises(InputError, match=r"run time.*work.*--column duration"),
+    ):
+        k8slab.replay(load_trace(table))
+    trace = load_trace(table, "workload", columns={"duration": "work"})
+    assert trace.jobs[["job", "duration_s"]].values.tolist() == [["a", 100], ["b", 100]]
