@@ -9,6 +9,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from k8slab.cli.column_options import (
+    ClusterColumns,
+    ClusterUnits,
+    WorkloadColumns,
+    WorkloadUnits,
+    read_mapping,
+)
 from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs, report_version
 from k8slab.cli.options import (
@@ -77,6 +84,10 @@ def compare_command(
     metric: MetricOption = None,
     better: BetterOption = None,
     no_report: NoReportOption = False,
+    cluster_column: ClusterColumns = None,
+    cluster_unit: ClusterUnits = None,
+    workload_column: WorkloadColumns = None,
+    workload_unit: WorkloadUnits = None,
 ) -> None:
     """Compare policies on a cluster and a workload, and write the report.
 
@@ -131,7 +142,9 @@ def compare_command(
         spellings = {loaded_policy.name: text for loaded_policy, text in zip(policies, policy or (), strict=True)}
         run = partial(compare, policies=policies or None, baseline=baseline, workers=workers)
         return suite_command(context, ["policy", "baseline"], spellings, run)
-    nodes, pods, recipe = load_inputs(cluster, workload, scheduler_names(policies))
+    node_mapping = read_mapping("--cluster-", cluster_column, cluster_unit)
+    pod_mapping = read_mapping("--workload-", workload_column, workload_unit)
+    nodes, pods, recipe = load_inputs(cluster, workload, scheduler_names(policies), node_mapping, pod_mapping)
     with result_folder(out, COMPARISON_FILES) as output:
         runs = RunLog(output)
         try:

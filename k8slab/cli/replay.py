@@ -10,6 +10,14 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from k8slab.cli.column_options import (
+    ClusterColumns,
+    ClusterUnits,
+    UsageColumns,
+    UsageUnits,
+    read_mapping,
+    read_pairs,
+)
 from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.loading import importing
 from k8slab.cli.options import (
@@ -319,6 +327,10 @@ def replay_command(
     baseline: Annotated[
         str | None, typer.Option("--baseline", metavar="NAME", help="The reference queue. Default: the first.")
     ] = None,
+    cluster_column: ClusterColumns = None,
+    cluster_unit: ClusterUnits = None,
+    usage_column: UsageColumns = None,
+    usage_unit: UsageUnits = None,
 ) -> None:
     """Replay a job trace, and compare queue policies by wait and completion time.
 
@@ -361,7 +373,8 @@ def replay_command(
         return _replay_suite(context, queue or [], baseline, workers)
     with importing():
         from k8slab.analysis.kueue.reporter import KUEUE_FRAMES
-        from k8slab.datasets.inputs import read_cluster
+        from k8slab.datasets import Cluster
+        from k8slab.datasets.inputs import read_cluster, with_mapped_tables
         from k8slab.experiments.jobs.replay import replay
         from k8slab.policies.python_file import load_policy
         from k8slab.simulation.jobs.speed_file import load_speed
@@ -373,20 +386,22 @@ def replay_command(
     placer = load_policy(policy)
     queues = _read_queues(queue, has_kueue=bool(kueue))
     configurations = _read_kueue(kueue, local_queue, eviction_delay, fair_sharing)
-    weights = {tenant: _weight(text) for tenant, text in _pairs(weight, "--weight").items()}
+    weights = {tenant: _weight(text) for tenant, text in read_pairs(weight, "--weight").items()}
     checkpoints = _read_checkpoints(checkpoint_interval, restart_cost, checkpoint_cost)
     speeds = [load_speed(text) for text in speed or ()]
     jobs = _read_trace(
         trace,
         seed,
         format=trace_format,
-        columns=_pairs(column, "--column"),
-        units=_pairs(unit, "--unit"),
+        **read_mapping("--", column, unit),
         drop_negative_times=drop_negative_times,
         repair_dependencies=repair_dependencies,
     )
-    given_usage = read_usage_option(usage, trace)
-    nodes = read_cluster(cluster) if cluster else None
+    given_usage = read_usage_option(usage, trace, **read_mapping("--usage-", usage_column, usage_unit))
+    node_sources = with_mapped_tables(
+        Cluster, cluster or [], **read_mapping("--cluster-", cluster_column, cluster_unit)
+    )
+    nodes = read_cluster(node_sources) if cluster else None
     kueue_files = [f"{name}.csv" for name in KUEUE_FRAMES] if kueue else []
     optional_files += explorer_files(explore)
     with result_folder(out, [*REPLAY_FILES, *kueue_files, *optional_files]) as output:
@@ -491,7 +506,7 @@ def _read_kueue(
 ) -> list[Kueue]:
     from k8slab.simulation.kueue.settings import Kueue
 
-    queue_of_tenant = _pairs(local_queues, "--local-queue")
+    queue_of_tenant = read_pairs(local_queues, "--local-queue")
     delay_time = parse_time(delay or "0") or 0
     if not paths and (local_queues or delay or fair_sharing is not None):
         raise InputError("--local-queue, --eviction-delay and --fair-sharing require --kueue FILE")
@@ -510,17 +525,6 @@ def _read_trace(path: Path | None, seed: int, **options: Any) -> Trace:
         flags = "--format, --column, --unit, --drop-negative-times and --repair-dependencies"
         raise InputError(f"{flags} describe a trace. Pass its file too")
     return example_trace(seed=seed)
-
-
-def _pairs(texts: list[str] | None, option: str) -> dict[str, str]:
-    """Parse the NAME=VALUE arguments of an option. Only --column allows an empty value, which means no column."""
-    pairs: dict[str, str] = {}
-    for text in texts or ():
-        name, separator, value = text.partition("=")
-        if not (name and separator and (value or option == "--column")) or name in pairs:
-            raise InputError(f"{option} {text}: expected NAME=VALUE, and each name once")
-        pairs[name] = value
-    return pairs
 
 
 def _weight(text: str) -> float:

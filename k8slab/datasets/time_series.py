@@ -20,7 +20,7 @@ from k8slab.datasets.tables.column_units import any_unit, heading_unit, resource
 from k8slab.datasets.tables.extra_rows import find_text_rows, is_total_label
 from k8slab.datasets.tables.files import parquet_frame
 from k8slab.datasets.tables.headings import USAGE, squash
-from k8slab.datasets.tables.series_labels import separates_series
+from k8slab.datasets.tables.series_labels import IDENTIFIER, separates_series
 from k8slab.datasets.tables.times import INSTANT_UNITS, MAX_SECONDS, TIME_UNITS, read_times
 from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.arrays import Ints
@@ -119,18 +119,18 @@ def read_each_series(
     columns = table.columns()
     if not columns:
         raise InputError(f"{table.name}: it has no series. Add a column of values")
-    if _is_long(table.values):
+    try:
         found = table.series(columns, parse, expected)
-        for column, series in found.items():
-            table.reject_mixed(series, columns[column])
-    else:
-        try:
-            found = table.series(columns, parse, expected)
-        except InputError as error:
-            if all(holds_data(cells.dropna().astype(str).tolist() or ["0"]) for cells in columns.values()):
-                raise
-            advice = mapping_advice(["pod" if parse else "series", "value"], list(columns))
-            raise InputError(f"{error}. A column of text may name the series. {advice}") from None
+    except InputError as error:
+        if all(holds_data(cells.dropna().astype(str).tolist() or ["0"]) for cells in columns.values()):
+            raise
+        advice = mapping_advice(["pod" if parse else "series", "value"], list(columns))
+        raise InputError(f"{error}. A column of text may name the series. {advice}") from None
+    # In a wide table, the other series are no labels.
+    is_label = [heading not in columns or bool(IDENTIFIER.search(heading)) for heading in table.labels.columns]
+    table = table._replace(labels=table.labels.loc[:, is_label])
+    for column, series in found.items():
+        table.reject_mixed(series, columns[column])
     found = {column: table.without_repeats(series, columns[column]) for column, series in found.items()}
     emit_warnings(table.notices)
     return found
@@ -186,6 +186,7 @@ class SeriesTable(NamedTuple):
         *,
         where: Mapping[str | int, Any] | None = None,
         step: str | float | None = None,
+        has_cpu_per_unit: bool = False,
         resource: str = CPU,
         label_fields: Collection[str] = ("series",),
     ) -> SeriesTable:
@@ -206,7 +207,8 @@ class SeriesTable(NamedTuple):
         others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
         values = _value_columns(frame, others, mapped, label_fields)
         scale = float(unit_size(resource, mapping.units["value"])) if "value" in mapping.units else None
-        if scale is None and "value" in mapped and values.shape[1] > 1:  # The series are not named after this heading.
+        # The series of a long table are not named after the heading of the values, so its unit is applied here.
+        if scale is None and not has_cpu_per_unit and "value" in mapped and values.shape[1] > 1:
             heading = frame.columns[mapped["value"]]
             unit = heading_unit(heading, resource_units(resource))
             scale = float(unit_size(resource, unit)) if unit else None

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import csv
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, TypeAlias
 
 from k8slab.datasets.tables.headings import squash
@@ -62,6 +63,14 @@ class ColumnMapping:
     def header(self, text: str, origin: str, is_heading: Callable[[str], bool]) -> Header:
         """Find the header of delimited text. If a mapped position holds data there, the headings are "0", "1", ..."""
         header = find_header(text, origin, lambda heading: self.names(heading) or is_heading(heading))
+        last = max((column for column in self.columns.values() if isinstance(column, int)), default=0)
+        if last and holds_data(header.cells):
+            # A comma in a row of data may be a decimal mark, and a space may be part of a date.
+            line = text[: header.end].splitlines()[-1]
+            separator = next((mark for mark in "\t;|, " if line.count(mark) >= last), header.separator)
+            header = replace(
+                header, cells=next(csv.reader([line], delimiter=separator, skipinitialspace=True)), separator=separator
+            )
         mapped = [cell for position, cell in enumerate(header.cells) if position in self.columns.values()]
         is_from_pandas = header.cells[:2] == ["", "0"]  # pandas numbers the columns that have no name.
         if holds_data(mapped) and not is_from_pandas and not any(map(self.names, header.cells)):
@@ -90,7 +99,8 @@ def find_column(given: str | int, headings: Sequence[str], origin: str) -> int:
     found = [position for position, heading in enumerate(headings) if heading == given]
     found = found or [position for position, heading in enumerate(headings) if squash(heading) == squash(given)]
     if not found:
-        raise InputError(f"{origin}: {UnknownName('column', given, headings)}")
+        hint = "For a table without a header, list its fields in order." if holds_data(headings) else ""
+        raise InputError(f"{origin}: {UnknownName('column', given, headings, hint)}")
     if len(found) > 1:
         raise InputError(f"{origin}: column {given!r} appears twice. Remove or rename one of them.")
     return found[0]

@@ -16,7 +16,7 @@ from k8slab.units import parse_quantity
 # The end of a heading that is a unit: a word in square brackets, or a frequency, size, power, rate, share or period.
 # Other words in parentheses are often labels, as in "web (prod)".
 _ANY_UNIT: Final = re.compile(
-    r"\[([^\W\d][^][]*)\]$|(?:^|[\s_(\[]|(?<=cpu))([kmgt]?(?:hz|flops|watts?|bits?|bps)|[kmgt](?:i?b|i|w|ips)|(?<=\()w"
+    r"\[([^\W\d][^][]*)\]$|(?:^|[\s_(\[]|(?<=cpu))([kmgt]?(?:hz|flops|watts?|bits?|bytes|bps)|[kmgt](?:i?b|i|w|ips)|(?<=\()w"
     r"|[a-z]+(?:/|[ _]per[ _])(?:s|sec|second|min|minute|h|hour)|[rqt]p[sm]|%|percent|pct|ticks|jiffies|cycles|pages"
     r"|[mnuµ]s|(?:milli|micro|nano)?seconds|weeks|months|years)[)\]]?$",
     re.IGNORECASE,

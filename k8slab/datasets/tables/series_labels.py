@@ -18,7 +18,7 @@ _OBJECT: Final = re.compile(
     "name|(?:pod|container|namespace|workload|deployment|service|app|node|host|instance|machine|server|vm"
     "|series|metric)(?:name|id)?"
 )
-_IDENTIFIER: Final = re.compile(r"(?:\b|_)id$|I[dD]$")
+IDENTIFIER: Final = re.compile(r"(?:\b|_)id$|I[dD]$")
 # Series take turns if the label changes in this share of the steps, and this share of each label's steps is regular.
 _CHANGING_SHARE: Final = 0.4
 _REGULAR_SHARE: Final = 0.8
@@ -27,8 +27,8 @@ _REGULAR_SHARE: Final = 0.8
 def separates_series(cells: pd.Series[Any], seconds: Numbers, *, has_step: bool) -> bool:
     """Return whether the values of a column label series that overlap in time. `seconds` has the time of each row.
 
-    A column that only describes the samples of one series, such as a status or a weekday, does not. With `has_step`, the
-    times are only row numbers, so series that follow each other count too.
+    A column that only describes the samples of one series, such as a status or a weekday, does not. With `has_step`,
+    the times are only row numbers, so series that follow each other count too.
     """
     import pandas as pd
 
@@ -38,7 +38,7 @@ def separates_series(cells: pd.Series[Any], seconds: Numbers, *, has_step: bool)
     # A column of numbers under a heading such as "server" may be a series itself.
     has_numbers = labels[:10].str.fullmatch(r"[-+]?[\d,]*\.?[\d,]+(?:e-?\d+)? ?[^\d\s]*", na=False).any()
     is_object = _OBJECT.fullmatch(squash(str(cells.name))) is not None
-    names_objects = bool(_IDENTIFIER.search(str(cells.name)) or (is_object and not has_numbers))
+    names_objects = bool(IDENTIFIER.search(str(cells.name)) or (is_object and not has_numbers))
     if changes < len(labels):  # Each label has one period to itself.
         return has_step and names_objects and 1 < len(labels) < len(codes)
     is_listed_by_label = (np.diff(codes) >= 0).all() and np.bincount(codes).min() > 1

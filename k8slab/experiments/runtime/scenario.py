@@ -619,7 +619,7 @@ class _Reader:
             if key not in known:
                 self.fail(where if where != self.source else "", UnknownName("key", key, known))
 
-    def checked(self, where: str, function: Callable[..., Any], *arguments: Any, **keywords: Any) -> Any:
+    def checked(self, where: str, function: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
         """Call a function, and add the location to its errors."""
         try:
             return function(*arguments, **keywords)

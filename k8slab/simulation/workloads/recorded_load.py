@@ -371,6 +371,8 @@ def _table_options(
     if "value" in mapping.units and cpu_per_unit != 1:
         raise InputError("load: units['value'] and cpu_per_unit both give the unit; expected one of them")
     options = {"mapping": mapping or None, "where": where, "step": step}
+    if mapping:
+        options["has_cpu_per_unit"] = cpu_per_unit != 1
     return {name: value for name, value in options.items() if value is not None}
 
 

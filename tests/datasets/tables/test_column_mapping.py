@@ -110,6 +110,20 @@ def test_load_selects_rows_and_counts_steps():
         RecordedLoad.from_file(StringIO("1\n2\n"), step=60)
 
 
+@pytest.mark.parametrize("text", ["0;4,5\n30;5\n", "0  4.5\n30 5\n", ",0\n0,4.5\n30,5\n"])
+def test_separator_is_found_without_headings(text):
+    assert RecordedLoad.from_file(StringIO(text), columns=["time", "value"]).cpu_milli.tolist() == [4500, 5000]
+
+
+def test_loads_of_a_long_table_apply_one_unit():
+    table = "time,vm_id,cpu_percent\n0,1,50\n0,2,10\n30,1,50\n30,2,10\n"
+    with pytest.raises(InputError, match="'vm_id' separates 2 series"):
+        RecordedLoad.by_workload(StringIO(table))
+    columns = {"series": "vm_id", "value": "cpu_percent"}
+    assert RecordedLoad.by_workload(StringIO(table), columns=columns)["1"].cpu_milli[0] == 500
+    assert RecordedLoad.by_workload(StringIO(table), columns=columns, cpu_per_unit="40m")["1"].cpu_milli[0] == 2000
+
+
 def test_mapped_time_has_the_unit_of_its_heading():
     load = RecordedLoad.from_file(StringIO("Time (h),cpu\n0,2\n1,3\n"), columns={"time": "Time (h)"})
     assert load.duration_ns == 7200e9

@@ -1,0 +1,67 @@
+"""The options that map the columns and units of tables."""
+
+import json
+from pathlib import Path
+
+import pandas as pd
+import pytest
+from typer.testing import CliRunner
+
+import k8slab
+from k8slab.cli import app
+from k8slab.cli.inputs import load_inputs
+
+pytestmark = pytest.mark.long
+NODES = "--cluster n.csv --cluster-column node,cpu,memory --cluster-unit memory=GiB"
+PODS = "--workload p.csv --workload-column pod=vm --workload-column cpu=size --workload-unit cpu=8"
+USAGE = "--usage-column workload,cpu --usage-unit cpu=m"
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("n.csv").write_text("a,4,8\n")
+    Path("p.csv").write_text("vm,size,memory\nx,0.5,1Gi\ny,0.5,1Gi\n")
+    Path("u.csv").write_text("web,250\n")
+
+    def run(command, status=0):
+        result = CliRunner().invoke(app, command.split())
+        assert result.exit_code == status, result.output
+        return " ".join(result.output.split())
+
+    return run
+
+
+def test_nodes_and_pods_are_mapped(run):
+    assert "placed 1 of 2 pods" in run(f"schedule {NODES} {PODS}")
+    assert "into 2 " in run(f"pack {NODES} {PODS} -a ff")
+    assert "50" in run(f"compare {NODES} {PODS} -p first-fit --seeds 1 --workers 1 --no-report")
+
+
+def test_code_in_the_report_repeats_the_mapping(run):
+    nodes = {"columns": ["node", "cpu", "memory"], "units": {"memory": "GiB"}}
+    cluster, _, code = load_inputs([Path("n.csv")], [Path("p.csv")], (), nodes, {"columns": ["pod", "cpu", "memory"]})
+    names = {"k8slab": k8slab}
+    exec(code, names)
+    assert names["cluster"].content_hash() == cluster.content_hash()
+
+
+def test_replay_maps_jobs_and_nodes(run):
+    Path("j.csv").write_text("0,100,4\n10,100,4\n")
+    run(f"replay j.csv --column submit,duration,cpu {NODES} -q fcfs --workers 1 --no-report")
+    assert pd.read_csv("replay/jobs.csv")["wait_s"].tolist() == pytest.approx([0, 90], abs=3)
+
+
+def test_usage_is_mapped(run):
+    status = {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "10"}}
+    template = {"spec": {"containers": [{"name": "web", "resources": {"requests": {"cpu": "3"}}}]}}
+    items = [{"kind": "Node", "metadata": {"name": name}, "status": status} for name in "ab"]
+    items.append({"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"replicas": 2, "template": template}})
+    Path("d.json").write_text(json.dumps({"kind": "List", "items": items}))
+    assert "cpu of 1 workload" in run(f"simulate d.json --until 1m --usage u.csv {USAGE} --json --no-report")
+    assert "250m" in run(f"what-if d.json --consolidate --requests u.csv {USAGE} --no-report -v")
+
+
+@pytest.mark.parametrize("command", ["schedule --cluster-unit cpu=m", "pack --workload-unit cpu=m", f"replay {USAGE}"])
+def test_mapping_without_a_table_is_an_error(run, command):
+    assert "table" in run(command, status=2)
