@@ -35,7 +35,7 @@ def run(tmp_path, monkeypatch):
 def test_nodes_and_pods_are_mapped(run):
     assert "placed 1 of 2 pods" in run(f"schedule {NODES} {PODS}")
     assert "into 2 " in run(f"pack {NODES} {PODS} -a ff")
-    assert "50" in run(f"compare {NODES} {PODS} -p first-fit --seeds 1 --workers 1 --no-report")
+    assert "1 of 2 pods" in run(f"compare {NODES} {PODS} -p first-fit --seeds 1 --workers 1 --no-report")
 
 
 def test_code_in_the_report_repeats_the_mapping(run):
@@ -56,7 +56,18 @@ def test_usage_is_mapped(run):
     status = {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "10"}}
     template = {"spec": {"containers": [{"name": "web", "resources": {"requests": {"cpu": "3"}}}]}}
     items = [{"kind": "Node", "metadata": {"name": name}, "status": status} for name in "ab"]
-    items.append({"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"replicas": 2, "template": template}})
+    items.append({"kind": "StatefulSet", "metadata": {"name": "web"}, "spec": {"replicas": 2, "template": template}})
+    owners = [{"kind": "StatefulSet", "name": "web", "controller": True}]
+    for number, node in enumerate("ab"):
+        metadata = {"name": f"web-{number}", "ownerReferences": owners}
+        items.append(
+            {
+                "kind": "Pod",
+                "metadata": metadata,
+                "spec": template["spec"] | {"nodeName": node},
+                "status": {"phase": "Running"},
+            }
+        )
     Path("d.json").write_text(json.dumps({"kind": "List", "items": items}))
     assert "cpu of 1 workload" in run(f"simulate d.json --until 1m --usage u.csv {USAGE} --json --no-report")
     assert "250m" in run(f"what-if d.json --consolidate --requests u.csv {USAGE} --no-report -v")

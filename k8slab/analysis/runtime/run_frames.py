@@ -26,9 +26,10 @@ from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import PODS
 from k8slab.domain.run_tables import TABLES
 from k8slab.kernels.runtime.node_usage import node_integrals
+from k8slab.simulation.health.faults import ListedFailures
 from k8slab.simulation.health.node_timelines import removed_ns
 from k8slab.simulation.runtime.container_runs import pod_stops, restart_counts
-from k8slab.units import counted
+from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -130,6 +131,20 @@ class EventReporter(Reporter):
 
     def frames(self, run: RunRecord) -> Frames:
         return {table: partial(table_frame, run.world, table) for table in TABLES}
+
+    def notices(self, run: RunRecord) -> list[Notice]:
+        notices = []
+        for fault in run.simulation.faults:
+            if not isinstance(fault, ListedFailures) or not fault.enabled or run.interrupted:
+                continue
+            first_ns = min((fault.event(number).at_ns for number in range(len(fault.events))), default=-1)
+            if first_ns >= run.until_ns:
+                message = (
+                    f"All failures of {fault.name!r} lie after the end of the run, from {format_duration(first_ns)}. "
+                    "Run for longer. For Unix times, give the date of time 0 as start=."
+                )
+                notices.append(Notice("late-failures", message, len(fault.events)))
+        return notices
 
     def metrics(self, run: RunRecord) -> Metrics:
         counts: Metrics = {f"{table}_told": (run.world.sink.count(table), "count") for table in TABLES}

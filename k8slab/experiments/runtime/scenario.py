@@ -554,7 +554,7 @@ class _Reader:
         # A nested table is the load of one workload. The other keys describe the file.
         options = {key: raw for key, raw in table.items() if not isinstance(raw, dict)}
         for key in table.keys() & {*_MAPPING_KEYS, "where"} - options.keys():
-            if table[key].keys().isdisjoint(["file", *(item.name for item in fields(Load))]):
+            if set(table[key]).isdisjoint(["file", *(item.name for item in fields(Load))]):
                 options[key] = table[key]  # Otherwise, a workload has this name.
         self.check_keys(options, _LOAD_KEYS, "[loads]")
         loads = {}

@@ -103,7 +103,9 @@ class SimulatedMetrics:
         self._usage = usage
         self._delivered = delivered
         self._kubelets = kubelets
-        self._sources = {name: as_metric_source(source, name) for name, source in sources.items()}
+        self._sources: dict[str, MetricSource] = {
+            name: as_metric_source(source, name) for name, source in sources.items()
+        }
         self._workloads = workloads
         self._has_node_faults = has_node_faults
 

@@ -33,7 +33,7 @@ def as_cores(name: str, times_ns: Ints, values: Floats, given_cores: float) -> F
     named_cores = cores_per_unit(name)
     # The default of 1 means that the caller gave no unit, so the unit in the name applies.
     if given_cores == 1:
-        if unit := other_unit(name, is_large=np.nanmax(values) > MAX_PLAUSIBLE_POD_CORES):
+        if unit := other_unit(name, is_large=float(np.nanmax(values)) > MAX_PLAUSIBLE_POD_CORES):
             _warn(f"{name!r} seems to hold {unit}, but was read as cores. Give the CPU for one unit as cpu_per_unit.")
         cores = values * named_cores
     else:
