@@ -57,7 +57,7 @@ def test_usage_is_mapped(run):
     template = {"spec": {"containers": [{"name": "web", "resources": {"requests": {"cpu": "3"}}}]}}
     items = [{"kind": "Node", "metadata": {"name": name}, "status": status} for name in "ab"]
     items.append({"kind": "StatefulSet", "metadata": {"name": "web"}, "spec": {"replicas": 2, "template": template}})
-    owners = [{"kind": "StatefulSet", "name": "web", "controller": True}]
+    owners = [{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "controller": True}]
     for number, node in enumerate("ab"):
         metadata = {"name": f"web-{number}", "ownerReferences": owners}
         items.append(

@@ -36,7 +36,7 @@ IMPORTS = {
     ),
     "explorer": "explain runtime saved scheduling",
     "fgd": "saved scheduling sweeps",
-    "health": "disruption runtime scheduling storage workloads",
+    "health": "disruption readers runtime scheduling storage workloads",
     "jobs": (
         "explain explorer health kueue node_autoscaling overcommit readers runtime saved scheduling suites sweeps "
         "topology workloads"
