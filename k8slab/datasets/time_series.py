@@ -202,6 +202,9 @@ class SeriesTable(NamedTuple):
         frame, separator, notices = _read_frame(content, name, mapping)
         mapped = mapping.positions(list(frame.columns), name)
         timed = _time_columns(frame, name, mapping, has_step=step is not None)
+        if step is not None and len(np.unique(np.diff(frame.index))) > 1:
+            message = f"{name}: empty and skipped lines take no step. Write NaN for a missing sample."
+            notices.append(Notice("skipped-rows", message))
         frame, selecting = _selected_rows(frame, name, where or {})
         taken = {*timed, *mapped.values(), *selecting}
         others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
@@ -384,7 +387,7 @@ def _read_frame(content: bytes, name: str, mapping: ColumnMapping) -> tuple[pd.D
     if content.startswith(b"PAR1"):
         frame = parquet_frame(content, name, "a time series")
         return (
-            frame.reset_index(drop=frame.index.name is None and frame.index.dtype.kind not in "mM").rename(columns=str),
+            frame.reset_index(drop=frame.index.name is None).rename(columns=str),
             "",
             [],
         )

@@ -115,10 +115,10 @@ def _unit_warning(table: Table, resource: str, quantity: str, value: float) -> s
             return f"{value:,.10g} bytes, because the unit m is milli. Did you mean '{quantity[:-1]}Mi'?"
         if is_bare:
             unit = "Gi" if value < 100 else "Mi"
-            remedy = f"Add a unit to the cell or the heading, as in '{quantity}{unit}'"
-            return f"{value:,.10g} bytes. {remedy}, or pass units={{{resource!r}: {unit!r}}}."
+            argument = f", or pass units={{{resource!r}: {unit!r}}}" if table.layout.flag else ""
+            return f"{value:,.10g} bytes. Add a unit to the cell or the heading, as in '{quantity}{unit}'{argument}."
     max_cores = MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
     if resource == CPU and value > max_cores and not quantity.endswith("m"):
-        remedy = "Otherwise, name the column 'cpu (cores)', or pass units={'cpu': UNIT}."
-        return f"{value:,.0f} cores. For millicores, use the unit m. {remedy}"
+        remedy = "name the column 'cpu (cores)'" + (", or pass units={'cpu': UNIT}" if table.layout.flag else "")
+        return f"{value:,.0f} cores. For millicores, use the unit m. Otherwise, {remedy}."
     return ""

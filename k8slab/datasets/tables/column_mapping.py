@@ -17,7 +17,7 @@ Columns: TypeAlias = Mapping[str, str | int | None] | Sequence[str | None] | Non
 Units: TypeAlias = Mapping[str, str] | None
 
 # A number, a quantity, a time or a date.
-_DATA: Final = re.compile(r"[-+.]?\d|.*(?:\d:\d\d|\d, \d{4})")
+_DATA: Final = re.compile(r"[-+.]?\d|(?i:nan$)|.*(?:\d:\d\d|\d, \d{4})")
 
 
 @dataclass(frozen=True)

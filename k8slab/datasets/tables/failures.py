@@ -61,6 +61,9 @@ def read_failures(
     table.report_columns(unused, f"To use one, map it to a field: at, end, duration, {', '.join(_TEXTS)}.")
     table.report_skipped("zero-duration", [(line, "0s") for line in table.frame.index[duration_s == 0]])
     emit_warnings(table.notices)
+    if length in found and np.isnan(duration_s).any():
+        permanent = counted(int(np.isnan(duration_s).sum()), "failure")
+        warn_of_input(f"{table.origin}: read {permanent} without a time in {table.headings[length]!r} as permanent")
     columns: dict[str, list[Any]] = {"at": at_s.tolist(), "duration": duration_s.tolist()}
     columns |= {name: list(map(cell_text, table.frame[name])) for name in _TEXTS if name in used}
     if "amount" in used:

@@ -124,6 +124,13 @@ def test_loads_of_a_long_table_apply_one_unit():
     assert RecordedLoad.by_workload(StringIO(table), columns=columns, cpu_per_unit="40m")["1"].cpu_milli[0] == 2000
 
 
+def test_empty_cells_that_change_the_times_are_reported():
+    with pytest.warns(InputWarning, match="take no step"):
+        RecordedLoad.from_file(StringIO("1\n2\n\n4\n"), columns=["value"], step=60)
+    with pytest.warns(InputWarning, match="1 failure .* as permanent"):
+        assert ListedFailures.from_file(StringIO("node,start,end\na,5,\n")).events == [{"at": 5, "node": "a"}]
+
+
 def test_mapped_time_has_the_unit_of_its_heading():
     load = RecordedLoad.from_file(StringIO("Time (h),cpu\n0,2\n1,3\n"), columns={"time": "Time (h)"})
     assert load.duration_ns == 7200e9
