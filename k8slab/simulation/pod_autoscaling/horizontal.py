@@ -40,6 +40,7 @@ from k8slab.simulation.pod_autoscaling.metrics import (
     metrics_of,
     missing_request_finder,
 )
+from k8slab.simulation.pod_autoscaling.recorded_metric import as_metric_source
 from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
 from k8slab.simulation.reprs import repr_without_default
 from k8slab.simulation.runtime.world import World
@@ -82,10 +83,11 @@ class Metric:
         The target per pod. An Object or External metric is divided by the number of replicas.
     value : str or float, optional
         The target for the value of an Object or External metric.
-    source : str, float, Series, mapping or callable, optional
+    source : str, float, Series, pandas.Series, mapping or callable, optional
         The metric's values: a constant, a `Series` or its arguments, or a function that takes the time in ns and
         returns a number, or None if there is no value. Required for Pods, Object and External metrics. For a Pods
-        metric, this is a total that the ready pods share equally.
+        metric, this is a total that the ready pods share equally. A pandas Series has a time index as for
+        `RecordedLoad`: its first sample is at time 0, and each holds until the next. NaN means no value.
 
     Raises
     ------
@@ -117,6 +119,7 @@ class Metric:
         custom = self.kind not in ("Resource", "ContainerResource")
         if custom and (not self.name or self.source is None):
             raise InputError(f"{self.kind} metric: name={self.name!r}, source={self.source!r}; both are required")
+        object.__setattr__(self, "source", as_metric_source(self.source, self.name))
         if isinstance(self.source, Mapping):
             object.__setattr__(self, "source", as_instance(Series, self.source, "source"))
         self.spec()
