@@ -250,6 +250,8 @@ def _check_run_times(jobs: Trace | Workload, until: str | float | None) -> None:
     elif len(jobs) and jobs.jobs["duration_s"].isin([0, float("inf")]).all():
         headings = jobs.listed_pods.headings if jobs.listed_pods else list(jobs.jobs.columns)
         message = f"No job has a run time. {mapping_advice(['duration'], headings, '--column')}"
+        if jobs.listed_pods:
+            message += ". To keep the pods' names and gangs, add the format 'workload'"
         if jobs.listed_pods and until in (None, "completion") and jobs.jobs["duration_s"].all():
             raise InputError(f"{message}. Map 'end' for end times, or give until for pods that never end")
         warn_of_input(message)
