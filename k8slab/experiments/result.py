@@ -12,9 +12,7 @@ from typing import TYPE_CHECKING, Any, Self
 from k8slab._aliases import FrameResult, TextFromAnswer
 from k8slab._html import without_math
 from k8slab.analysis.cautions import with_cautions
-from k8slab.analysis.dropped_work import (
-    with_dropped_work,
-)
+from k8slab.analysis.dropped_work import with_dropped_work
 from k8slab.analysis.frames.run_metrics import definition_of, outcome_of
 from k8slab.analysis.latex import TextTable, latex_table
 from k8slab.analysis.trials.contrast import Contrast, Pairing, contrast_of

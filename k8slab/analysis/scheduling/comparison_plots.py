@@ -180,6 +180,8 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
     stated = None if isinstance(comparison, pd.DataFrame) else question_of(comparison).better.get(metric)
     lower = (stated or direction_of(metric, "compare")) == LOWER
     rows = summary[summary["metric"] == metric].sort_values("mean", ascending=lower, kind="stable")
+    impossible = () if isinstance(comparison, pd.DataFrame) else comparison.impossible
+    rows = rows.sort_values("policy", key=lambda names: names.isin(impossible), kind="stable")
     y = np.arange(len(rows))
     ax = style.new_axes(ax, 7.2, 1.5 + 0.36 * len(rows))
     style.intervals(ax, y, rows)
@@ -202,7 +204,7 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
             color=style.theme().ink,
             annotation_clip=False,
         )
-    ax.set_yticks(y, rows["policy"])
+    ax.set_yticks(y, [f"{name} (impossible)" if name in impossible else name for name in rows["policy"]])
     ax.margins(x=0.06)
     seeds = int(rows["seeds"].max())
     method = f"Mean of {seeds} seeds with 95 % confidence interval" if seeds > 1 else "One seed"

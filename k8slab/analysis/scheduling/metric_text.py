@@ -5,11 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.dropped_work import (
-    EVICTED,
-    OCCUPIED,
-    OVERFILLED,
-)
+from k8slab.analysis.dropped_work import EVICTED, OCCUPIED, OVERFILLED
 from k8slab.analysis.frames import percent_column, stem_of
 from k8slab.analysis.style import resource_name
 

@@ -9,9 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab._collector import infrequent_gc
 from k8slab.analysis import style
-from k8slab.analysis.dropped_work import (
-    with_dropped_work,
-)
+from k8slab.analysis.dropped_work import with_dropped_work
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.page import template
 from k8slab.analysis.runtime.result_names import DISPLACED

@@ -6,11 +6,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.dropped_work import (
-    UNSTARTED_WAIT,
-    dropped_work_text,
-    with_dropped_work,
-)
+from k8slab.analysis.dropped_work import UNSTARTED_WAIT, dropped_work_text, with_dropped_work
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software

@@ -8,9 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pandas as pd
 
 from k8slab.analysis import style
-from k8slab.analysis.dropped_work import (
-    with_dropped_work,
-)
+from k8slab.analysis.dropped_work import with_dropped_work
 from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, effects_table

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence, Sized
 from dataclasses import fields, is_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.analysis.dropped_work import excluded
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import changes_text, paragraph
 from k8slab.analysis.outcomes import shortened
@@ -175,7 +176,8 @@ def answer(result: Counterfactual) -> str:
     def write(count: int) -> str:
         changes = joined([_change_text(result, effect.metric) for effect in effects[:count]])
         verb = "had no clear effect, although it moved" if are_doubtful(effects) else "changed"
-        chance = chance_sentence(result, effects[:count]) or "The means are incomplete, so this may be chance."
+        unranked = "" if excluded(result.trials).any() else "The means are incomplete, so this may be chance."
+        chance = chance_sentence(result, effects[:count]) or unranked
         return paragraph(f"{cause} {verb} {changes}, in {pairs}.", chance, note)
 
     return shortened(write, len(effects))

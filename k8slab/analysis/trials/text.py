@@ -43,7 +43,7 @@ def omission_marks(trials: Trials, metric: str) -> list[str]:
         if unfinished.any():
             parts.append(f"{unfinished.sum():,} still recovering")
         marks.append(", ".join(parts))
-    return marks
+    return ["impossible" if is_barred else mark for mark, is_barred in zip(marks, omissions.barred, strict=True)]
 
 
 def omission_sentences(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from k8slab.datasets.inputs import read_cluster, read_inputs
 from k8slab.datasets.suites.suite import (
@@ -75,7 +75,7 @@ def read_suite(file: str, selection: str) -> Suite:
     inputs = {name: _read_input(name, tables[name], file) for name in names}
     if windowing is not None:
         inputs = _windows(inputs, tables, windowing, file)
-    command = "replay" if is_replay else "compare"
+    command: Literal["compare", "replay"] = "replay" if is_replay else "compare"
     metric = document.get("metric", BOUNDED_SLOWDOWN if is_replay else DOMINANT_ALLOCATION)
     better = document.get("better", direction_of(metric, command))
     suite = Suite(

@@ -8,10 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.dropped_work import (
-    dropped_work_text,
-    favored,
-)
+from k8slab.analysis.dropped_work import dropped_work_text, favored
 from k8slab.analysis.jobs.sample_tables import format_ratio
 from k8slab.analysis.jobs.shown_waits import mean_wait, omitted_wait_sentence
 from k8slab.analysis.jobs.small_pool import is_pool_too_small

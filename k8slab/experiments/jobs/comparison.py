@@ -16,10 +16,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab._html import without_math
-from k8slab.analysis.dropped_work import (
-    UNSTARTED_WAIT,
-    with_added_last,
-)
+from k8slab.analysis.dropped_work import UNSTARTED_WAIT, with_added_last
 from k8slab.analysis.explain.evidence import encode_evidence
 from k8slab.analysis.frames.run_metrics import is_reported
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions

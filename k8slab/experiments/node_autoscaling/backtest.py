@@ -12,11 +12,7 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import (
-    dropped_work_columns,
-    favored,
-    with_added_last,
-)
+from k8slab.analysis.dropped_work import dropped_work_columns, favored, with_added_last
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.methods import backtest_methods

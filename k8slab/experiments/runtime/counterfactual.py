@@ -14,10 +14,7 @@ import pandas as pd
 
 from k8slab._html import without_math
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import (
-    ZERO_IF_ABSENT,
-    catch_text,
-)
+from k8slab.analysis.dropped_work import ZERO_IF_ABSENT, catch_text
 from k8slab.analysis.frames.run_metrics import AFTER_START, INCIDENTS, RELEASED_DEFAULTS, definition_of, outcome_of
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, omitted_wait_sentence, waits_again
 from k8slab.analysis.latex import TextTable
@@ -481,7 +478,7 @@ class Counterfactual(TrialResult):
             "seeds": list(self.seeds),
             "until_ns": self.base.until_ns,
             "changes": {name: list(texts) for name, texts in changes.items()},
-            "uncompared_metrics": sorted(base_metrics.keys() ^ other_metrics.keys()),
+            "uncompared_metrics": sorted((base_metrics.keys() ^ other_metrics.keys()) - set(ZERO_IF_ABSENT)),
             "base": base,
             "other": self.other.manifest(),
         }

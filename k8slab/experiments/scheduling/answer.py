@@ -7,11 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import pandas as pd
 
-from k8slab.analysis.dropped_work import (
-    NODE_COUNTS,
-    dropped_work_text,
-    impossible_text,
-)
+from k8slab.analysis.dropped_work import NODE_COUNTS, dropped_work_text, impossible_text
 from k8slab.analysis.style import resource_name
 from k8slab.experiments.statistics import behind_best, seeds_needed
 from k8slab.units import counted, joined

@@ -13,10 +13,7 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab._suggestions import caller_level
-from k8slab.analysis.dropped_work import (
-    OVERFILLED,
-    with_added_last,
-)
+from k8slab.analysis.dropped_work import OVERFILLED, with_added_last
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
 from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.domain.job_columns import ignored_pod_groups

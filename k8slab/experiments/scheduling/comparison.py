@@ -19,11 +19,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import (
-    NODE_COUNTS,
-    OVERFILLED,
-    added_after,
-)
+from k8slab.analysis.dropped_work import NODE_COUNTS, OVERFILLED, added_after
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph

@@ -9,11 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import (
-    EVICTED,
-    OCCUPIED,
-    OVERFILLED,
-)
+from k8slab.analysis.dropped_work import EVICTED, OCCUPIED, OVERFILLED
 from k8slab.analysis.frames import percent_column, stem_of
 from k8slab.analysis.runtime.node_load import NodeChanges
 from k8slab.analysis.runtime.overfilled_nodes import count_overfilled, overfill_notice

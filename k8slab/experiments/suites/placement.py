@@ -6,10 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from k8slab.analysis.dropped_work import (
-    OCCUPIED,
-    OVERFILLED,
-)
+from k8slab.analysis.dropped_work import OCCUPIED, OVERFILLED
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.input_sentences import placement_sentences
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice

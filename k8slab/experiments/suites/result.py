@@ -14,11 +14,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import (
-    OVERFILLED,
-    added_after,
-    impossible_text,
-)
+from k8slab.analysis.dropped_work import OVERFILLED, added_after, impossible_text
 from k8slab.analysis.frames.run_metrics import definition_of
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence
 from k8slab.analysis.scheduling.metric_text import label_of

@@ -13,9 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import (
-    catch_text,
-)
+from k8slab.analysis.dropped_work import catch_text
 from k8slab.analysis.frames.run_metrics import (
     LAB_HEADINGS,
     PER_EVENT,

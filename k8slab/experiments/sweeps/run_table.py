@@ -8,10 +8,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import (
-    ADDED_METRICS,
-    ZERO_IF_ABSENT,
-)
+from k8slab.analysis.dropped_work import ADDED_METRICS, ZERO_IF_ABSENT
 from k8slab.analysis.sweeps.labels import Label
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.experiments.sweeps.grid import ERROR, RESERVED
