@@ -157,7 +157,7 @@ def test_tie_in_allocation_gives_the_pods_that_each_policy_places():
     shapes = {"pod": ["small", "large"], "count": [40, 8], "cpu": [1, 4], "memory": "1Gi", "priority": [0, 9]}
     result = k8slab.compare(cluster, k8slab.Workload.from_frame(shapes), ["kube-default", "first-fit"], 8, **QUIET)
     placed = result.frame.groupby("policy")["placed"].mean()
-    counts = re.search(r"first-fit places ([\d.]+) of 48 pods, and kube-default places ([\d.]+)\.$", result.text)
+    counts = re.search(r"first-fit places ([\d.]+) of 48 pods, and kube-default places ([\d.]+)\. ", result.text)
     assert list(map(float, counts.groups())) == pytest.approx(placed[["first-fit", "kube-default"]].tolist(), abs=0.06)
 
 

@@ -136,6 +136,7 @@ def test_load_without_requests_is_named_beside_the_overload():
     result = k8slab.sweep(run, {"cpu": [1, 0]}, 1, **QUIET)
     assert result.frame[["overload_percent", "unrequested_load_percent"]].to_numpy().tolist() == [[40, 0], [0, 80]]
     assert "cpu=0 requests no CPU for a further 80 % of the load" in result.text
+    assert "The overload leaves out 80.0" in run(0, 0).text
 
 
 def test_cheapest_autoscaler_is_named_with_the_replicas_that_it_removed():

@@ -247,8 +247,8 @@ def test_fixed_cluster_is_compared_by_requests_and_has_no_cost():
         "Over 30m and 2 seeds on a fixed cluster, the overload (% of CPU demand) is 0.10 with eight and 25.00 with "
         "three. In these runs, three requests the least CPU, 18.8 % of the cluster on average"
     )
-    assert found.pareto() == ["three"]
-    assert found.pareto("overload_percent") == ["three", "eight"]
+    assert found.pareto("pending_p95") == ["three"]
+    assert found.pareto() == found.pareto("overload_percent") == ["three", "eight"]
     assert "cost" not in " ".join(found.table().columns)
 
 
