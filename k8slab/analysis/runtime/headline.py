@@ -158,6 +158,9 @@ def headline(run: RunRecord) -> str:
     measured = [*run.reporter_sentences, _measures(run)]
     details = [*measured, _failed_autoscalers(run), *faults, _rejections(run), arrivals, *routine]
     lead += [*decision_cautions(run.end_notices), *_unfinished_writes(run, value)]
+    if "overload_percent" in value and "unrequested_load_percent" in value:
+        share = format_metric(value["unrequested_load_percent"], "percent")
+        lead.append(f"The overload leaves out {share} of the load, whose pods request no CPU.")
     if run.interrupted:  # a reader must learn of the interruption however long the text is
         lead.append(arrivals)
     sentences: list[str] = []

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.analysis.dropped_work import catch_text
 from k8slab.analysis.frames.run_metrics import outcome_of
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software, statistics_sentences
@@ -41,9 +42,11 @@ def answer(sweep: Sweep, metric: str | None) -> str:
     built_in = set(sweep.metrics) - set(sweep._user_metrics)
     has_outcomes = any(map(outcome_of, built_in)) and sweep.trials.finished.any(axis=1).sum() > 1
     over_seeds = f"Over {counted(len(sweep.seeds), 'seed')},"
+    claims = [metric] if metric else sweep.leading_metrics
+    catch = catch_text(sweep.trials, claims, [len(labels) for labels in sweep.grid.values()], sweep.describe)
     if not metric and (effects or not has_outcomes):
         metric = next(iter(sweep._plot_metrics()), None)
-    caveats = [sweep.failure_summary(), _unfinished(sweep)]
+    caveats = [catch, sweep.failure_summary(), _unfinished(sweep)]
     if metric not in (*RECOVERY_TIMES, UNFINISHED_RECOVERIES):
         caveats.insert(0, _still_recovering(sweep))
     if metric and sweep._parameter_effects(metric):

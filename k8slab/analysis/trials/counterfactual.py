@@ -159,11 +159,12 @@ def _difference_text(row: Any) -> str:
     return sign + (f"{mean} ({low} to {high})" if row.low < row.high else mean)
 
 
-def answer(result: Counterfactual) -> str:
-    """Name what differs and the main changes, and say whether chance can explain them."""
+def answer(result: Counterfactual, catch: str) -> str:
+    """Name what differs and the main changes, and say whether chance can explain them. `catch` is never omitted."""
     cause = f"Changing {changes_text(result.changes)}" if result.changes else "Repeating the run"
     skipped = len(result.manifest()["uncompared_metrics"])
     note = f"Not compared: {counted(skipped, 'metric')} that only one side has." if skipped else ""
+    note = paragraph(catch, note)
     effects = result._effects
     pairs = f"{counted(len(result.pairs), 'pair')} of runs"
     if not effects and not result.changed_metrics:

@@ -321,7 +321,7 @@ class Counterfactual(TrialResult):
             return " ".join([focused_answer(self), *self._doubts])
         claims = [effect.metric for effect in self._effects]
         catch = catch_text(self._outcome_trials, claims, [len(self.names)], self.names.__getitem__)
-        return " ".join(filter(None, [text.answer(self), catch, *self._doubts]))
+        return " ".join([text.answer(self, catch), *self._doubts])
 
     def first_difference(self) -> RunExplanation:
         """Explain the first decision at which the two runs of the first seed differ.

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import catch_text
 from k8slab.analysis.frames.run_metrics import (
     LAB_HEADINGS,
     PER_EVENT,
@@ -394,10 +393,7 @@ class Sweep(TrialResult):
         """
         from k8slab.analysis.sweeps.text import answer
 
-        text = answer(self, metric)
-        claims = [metric] if metric else self.leading_metrics
-        catch = "" if question_of(self) else catch_text(self.trials, claims, self._shape, self.describe)
-        return " ".join(filter(None, [text, catch, *self.answer_cautions[:3]]))
+        return " ".join([answer(self, metric), *self.answer_cautions[:3]])
 
     def failure_summary(self) -> str:
         """Return the number of failed runs and the first error; empty if no run failed."""
