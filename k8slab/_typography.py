@@ -38,3 +38,13 @@ def typeset_flowing(text: str) -> str:
 def typeset_html(html: str) -> str:
     """Typeset the text of a page or fragment, except for its code, scripts and styles."""
     return _HTML_PART.sub(lambda part: typeset_flowing(part[0]) if part["text"] else part[0], html)
+
+
+def plain_sentence(text: str) -> str:
+    """Convert the symbols beside the numbers of a sentence that a release before 0.8.0 stored.
+
+    >>> plain_sentence("8×A100 took 5 µs, with p ≤ 0.05")
+    '8×A100 took 5 us, with p <= 0.05'
+    """
+    forms = {"\u00a0": " ", "≤": "<=", "µ": "u", "−": "-"}
+    return re.sub(r"(?<=\d)\xa0|(?<=\bp )≤|(?<=\d )µ(?=s\b)|(?<!\w)−(?=\d)", lambda found: forms[found[0]], text)

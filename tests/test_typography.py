@@ -6,6 +6,7 @@ from matplotlib.figure import Figure
 import k8slab
 from k8slab._typography import typeset, typeset_html
 from k8slab.analysis import style
+from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize(
@@ -46,3 +47,10 @@ def test_negative_mean_is_ascii_only_in_plain_text():
     for html in (result._repr_html_(), result.table()._repr_html_(), result.report()):
         assert "−30" in html
     assert "$-$30" in result.to_latex()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("folder", ["3e35c30f/stored/counterfactual", "172458c9/stored/run"])
+def test_sentences_that_an_earlier_release_saved_are_ascii(folder):
+    result = k8slab.load(ROOT / "tests" / "compat" / folder)
+    assert (result.text + result.methods()).isascii()

@@ -15,6 +15,7 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab import __version__
+from k8slab._typography import plain_sentence
 from k8slab.analysis.trials.question import Question
 from k8slab.errors import InputError
 from k8slab.experiments.saved.tables import decode_frame, describe_columns
@@ -112,7 +113,7 @@ class ResultReader:
         self.folder = folder
         self._index = self._read_index()
         self.kind: str = self._index["kind"]
-        self.attributes: dict[str, Any] = self._index["attributes"]
+        self.attributes: dict[str, Any] = _with_plain_sentences(self._index["attributes"])
         self._contents = {name: self._verified(name, checksum) for name, checksum in self._index["files"].items()}
 
     @property
@@ -158,6 +159,15 @@ class ResultReader:
         if _checksum(content) != checksum:
             raise DamagedResult(self.folder, f"{name} was truncated or changed after saving")
         return content
+
+
+def _with_plain_sentences(attributes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the attributes with ASCII symbols in their sentences, so that any stream can print an earlier result."""
+    converted = dict(attributes)
+    for name, value in attributes.items():
+        if value and name.endswith(("methods", "sentences", "assumptions", "cautions")):
+            converted[name] = plain_sentence(value) if isinstance(value, str) else list(map(plain_sentence, value))
+    return converted
 
 
 def read_file(folder: Path, name: str) -> bytes:
