@@ -9,7 +9,6 @@ import pytest
 import k8slab
 from k8slab.analysis.dropped_work import ADDED_METRICS, OVERFILLED, catch_text, dropped_work_columns
 from k8slab.analysis.frames.run_metrics import OUTCOMES
-from k8slab.datasets.suites.catalog import load_suite
 from k8slab.domain.directions import direction_of
 from k8slab.errors import InputWarning
 from k8slab.experiments.node_autoscaling.backtest import Backtest
@@ -142,12 +141,3 @@ def test_load_without_requests_is_named_beside_the_overload():
 def test_cheapest_autoscaler_is_named_with_the_replicas_that_it_removed():
     result = backtest_of(cost=[5, 1], pods_never_placed=0, running_mean=[10, 0.2])
     assert "With bad, 0.2 pods ran on average, against 10.0 with good." in result.text
-
-
-def test_suite_file_takes_the_direction_of_its_metric(tmp_path):
-    (tmp_path / "nodes.csv").write_text("node,cpu,memory\nn,8,8Gi\n")
-    (tmp_path / "pods.csv").write_text("pod,cpu,memory\np,1,1Gi\n")
-    (tmp_path / "suite.toml").write_text(
-        'metric = "nodes_used"\n[inputs.a]\ncluster = "nodes.csv"\nworkload = "pods.csv"\n'
-    )
-    assert not load_suite(tmp_path / "suite.toml").higher_is_better

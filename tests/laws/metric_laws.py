@@ -104,6 +104,8 @@ def of_jobs(x):
     done = jobs[jobs.status == "completed"]
     slowdown = ((done.end_s - done.submit_s) / done.duration_s.clip(10)).clip(1)
     by_tenant = slowdown.groupby(done.tenant).mean()
+    if set(jobs.tenant[(jobs.status != "too_large") & (jobs.duration_s < float("inf"))]) - set(done.tenant):
+        by_tenant *= float("nan")
     return {
         **statistics("wait", jobs.start_s - jobs.submit_s),
         **statistics("jct", done.end_s - done.submit_s),

@@ -117,7 +117,7 @@ def queued(*, crowded):
     ]
     if not crowded:
         return run_on(nodes(16, gpus=8), trace(*jobs), queue="fcfs")
-    jobs += [job("huge", submit=300, cores=9), job("endless", submit=310, run=9000, gpu_milli=1000)]
+    jobs += [job("huge", submit=300, cores=9), job("endless", submit=310, run=9000, gpu_milli=1000, tenant="x")]
     policy = k8slab.QueuePolicy(lambda job: -job.priority, "skip", preemption="restart")
     return run_on(nodes(4, gpus=2), trace(*jobs), queue=policy)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 from k8slab.datasets.inputs import read_cluster, read_inputs
 from k8slab.datasets.suites.suite import (
@@ -24,7 +24,6 @@ from k8slab.datasets.suites.windows import SEPARATOR, SourceLog, Windowing
 from k8slab.datasets.traces.loading import load_trace
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.unread_inputs import protect_input
-from k8slab.domain.directions import HIGHER, direction_of
 from k8slab.domain.notices import Notice, collected_warnings, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
@@ -75,14 +74,11 @@ def read_suite(file: str, selection: str) -> Suite:
     inputs = {name: _read_input(name, tables[name], file) for name in names}
     if windowing is not None:
         inputs = _windows(inputs, tables, windowing, file)
-    command: Literal["compare", "replay"] = "replay" if is_replay else "compare"
-    metric = document.get("metric", BOUNDED_SLOWDOWN if is_replay else DOMINANT_ALLOCATION)
-    better = document.get("better", direction_of(metric, command))
     suite = Suite(
         file,
-        command,
-        metric,
-        higher_is_better=better == HIGHER if better else not is_replay,
+        "replay" if is_replay else "compare",
+        document.get("metric", BOUNDED_SLOWDOWN if is_replay else DOMINANT_ALLOCATION),
+        higher_is_better=document["better"] == "higher" if "better" in document else not is_replay,
         seeds=seeds,
         inputs=inputs,
     )
