@@ -44,6 +44,18 @@ if not TYPE_CHECKING:
     __getattr__ = lazy_getattr(__name__)  # released names
 
 
+def _check_overflow(raw: Floats, total: Floats, decision: Decision) -> None:
+    """Raise PluginError if the finite scores of a feasible node, float64[K, N], have no finite total."""
+    if np.isfinite(total).all():
+        return
+    overflows = decision.feasible & ~np.isfinite(total) & np.isfinite(raw).all(axis=0)
+    if overflows.any():
+        raise PluginError(
+            f"the sum of the scores is not finite on node {decision.nodes.names[int(overflows.argmax())]!r}, "
+            f"for pod {decision.pods.names[decision.pod]!r}; use smaller scores or weights"
+        )
+
+
 @dataclass(frozen=True, eq=False)
 class Policy:
     """A scheduling policy, following the rules of the kube-scheduler framework.
@@ -582,8 +594,10 @@ class Policy:
             if feasible.any() and not call_optional(score, "passes_over", decision):
                 scored[index] = True
                 raw[index] = score.raw(decision)
-                normalized[index] = score.normalize(raw[index], decision)
-                total += weight * normalized[index]
+                with np.errstate(over="ignore", invalid="ignore"):
+                    normalized[index] = score.normalize(raw[index], decision)
+                    total += weight * normalized[index]
+        _check_overflow(raw, total, decision)
         best = self._choose(total, feasible, seed, int(snapshot.pods.rows[pod]), ties or self.ties)
         return Evaluation(
             filters=tuple(item.name for item in self.filters),

@@ -359,17 +359,24 @@ class UserScore:
         """The plugin's name; by default the name of the function."""
         return self.plugin.name
 
-    def raw(self, decision: Decision) -> Floats:
-        """Return the score of each node, float64[N]. Raises PluginError for NaN or infinity."""
+    def unchecked(self, decision: Decision) -> Floats:
+        """Return the function's output, float64[N], which is NaN where it has set no score."""
         score = np.full(len(decision.nodes), np.nan)
         self.plugin.run(decision, score)
+        return score
+
+    def raw(self, decision: Decision) -> Floats:
+        """Return the scores, float64[N]. NaN or infinity becomes 0 on a rejected node, and else raises PluginError."""
+        score = self.unchecked(decision)
+        if len(decision.feasible):
+            score[~(decision.feasible | np.isfinite(score))] = 0.0
         invalid = np.flatnonzero(~np.isfinite(score))
         if len(invalid):
             first = int(invalid[0])
             raise PluginError(
                 f"plugin {self.name!r} left {score[first]} as the score of {len(invalid):,} of {len(score):,} nodes, "
                 f"first {decision.nodes.names[first]!r}, for pod {decision.pods.names[decision.pod]!r}; "
-                "every node needs a finite number"
+                "every feasible node needs a finite number"
             )
         return score
 
@@ -418,7 +425,8 @@ def score_plugin(
     """Decorator that turns a function of arrays into a score plugin.
 
     The function fills its last parameter, `score` (float64[N]), in place. Higher is better, and a node's total is the
-    sum of weight * score. The names of the other parameters select their inputs:
+    sum of weight * score. Scores and totals must be finite, except on nodes that a filter has rejected. The names of
+    the other parameters select their inputs:
 
     - `allocatable`, `requested`, `free`, and `used` (requested plus the pod's request): int64[R, N]
     - `request`: int64[R]

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
 
@@ -199,6 +199,7 @@ def test_stranded_matches_a_worked_example() -> None:
 
 
 @given(st.integers(0, 2**53), st.integers(0, 2**62 - 1), st.integers(1, 2**62 - 1))
+@example(2**40 + 1, 2**41 + 3, 2**39 + 7)  # The product overflows, and the quotient does not.
 def test_multiply_divide_equals_python(a: int, b: int, c: int) -> None:
     exact = a * b // c
     found = multiply_divide(a, b, c)

@@ -79,6 +79,29 @@ def interpreted_version(kernel: DeferredKernel, args: tuple[Any, ...]) -> Callab
     return partial(_tiers.interpret, specialization, outputs) if _tiers.may_interpret(specialization) else None
 
 
+def is_worth_calling(kernel: Any, args: tuple[Any, ...], saving_s: float, *, is_interpretable: bool) -> bool:
+    """Return whether to call a kernel that the caller can do without, which may mean waiting for the compiler.
+
+    That is so if its machine code exists, or if doing without has cost `OUTGROWN_S` in all processes together.
+
+    saving_s         : the time that the caller loses without the kernel, until it asks again
+    is_interpretable : whether this call can run as Python, which decides under K8SLAB_INTERPRET=always
+    """
+    mode = os.environ.get("K8SLAB_INTERPRET", "")
+    if mode in ("0", "always"):
+        return mode == "0" or is_interpretable
+    if _is_before_loading(saving_s):
+        return False
+    specialization = _tiers.specialization(kernel, describe(args, []))
+    if specialization.is_compiled or specialization.check_saved():
+        return True
+    specialization.interpreted_s += saving_s
+    specialization.saved_time.add(saving_s)
+    if specialization.interpreted_s + specialization.saved_time.earlier_s >= OUTGROWN_S:
+        _tiers.compile([specialization])
+    return specialization.is_compiled
+
+
 def _interpret_without_limit(specialization: Specialization, outputs: list[np.ndarray], *args: Any) -> Any:
     try:
         return interpret(specialization.kernel.py_func, args, outputs, check=None)
@@ -155,7 +178,7 @@ class Tiers:
         except Stopped:
             pass
         except NeedsCompiling:
-            self._compile([specialization])
+            self.compile([specialization])
         else:
             count_time()
             return result
@@ -180,11 +203,11 @@ class Tiers:
         if specialization.check_saved():
             return
         if specialization.saved_time.earlier_s >= OUTGROWN_S:
-            self._compile([specialization])
+            self.compile([specialization])
         elif self._has_outgrown and self._background.has_idle_core_for(specialization):
             _require_in_later_processes(specialization)
         elif self._has_outgrown:
-            self._compile([specialization])
+            self.compile([specialization])
 
     def _compile_pending(self) -> None:
         """Mark the run as large, and wait until all specializations that it has interpreted are compiled."""
@@ -192,9 +215,9 @@ class Tiers:
         pending = self.pending()
         for specialization in pending:
             _require_in_later_processes(specialization)
-        self._compile(pending)
+        self.compile(pending)
 
-    def _compile(self, specializations: list[Specialization]) -> None:
+    def compile(self, specializations: list[Specialization]) -> None:
         """Wait until the specializations are compiled. Idle cores take a share of them, and then the other ones."""
         self._background.start()
         if not all(each.check_saved() for each in specializations):

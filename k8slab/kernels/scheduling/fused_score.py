@@ -1,7 +1,7 @@
 """Fused two-resource scorer: LeastAllocated or MostAllocated plus BalancedAllocation, in a single pass.
 
-It scores one node for many pod classes, and covers kube-scheduler's default profile and its most common variants. The
-general kernels in `scores` take one pass per step, which costs five times as much for short rows.
+It covers kube-scheduler's default profile and, for one node and many pod classes, its most common variants. The general
+kernels in `scores` take one pass per step, which costs five times as much for short rows.
 """
 
 from __future__ import annotations
@@ -12,6 +12,11 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.arrays import Floats
+
+# Below this capacity, a percentage that is no integer is more than 2**-43 away from one. Rounding errors stay under
+# 2**-45, so adding _MARGIN before a floor gives the result of an integer division.
+MAX_AMOUNT = 2.0**43
+_MARGIN = 2.0**-44
 
 
 class FusedScorer(NamedTuple):
@@ -32,13 +37,13 @@ class FusedScorer(NamedTuple):
 def score_fused(allocatable, requested, request, bonus, fused, encoded):
     """Fill `encoded`, int32[C], with 1 + the node's score for each class, without checking the fit.
 
-    allocatable : float64[R]  of the node; below 2**40
+    allocatable : float64[R]  of the node; below MAX_AMOUNT
     requested   : float64[R]  on the node
     request     : float64[R, C]
     bonus       : a score that depends only on the node
 
     floor(100 * x / capacity) equals floor((100 * x + 1/2) * (1 / capacity)), which avoids a division per class. The
-    quotient is at least 1 / (2 * capacity) away from an integer, and the rounding error of the product is a thousandth
+    quotient is at least 1 / (2 * capacity) away from an integer, and the rounding error of the product is under half
     of that. The balance fractions use true division, because they must round as in kube-scheduler.
     """
     cap0, cap1, held0, held1 = (
@@ -70,3 +75,29 @@ def score_fused(allocatable, requested, request, bonus, fused, encoded):
         balance = np.floor((1.0 - np.abs(fraction1 - fraction0) * half) * 100.0)
         balance = balance if request0[c] + request1[c] > 0.0 else 0.0
         encoded[c] = np.int32(allocation_weight * allocation + balance_weight * balance + bonus) + 1
+
+
+@no_refcount_kernel
+def add_default_scores(
+    allocatable: Floats, requested: Floats, pod: Floats, weights: tuple[float, float], first: int, total: Floats
+) -> None:
+    """Add LeastAllocated and BalancedAllocation of CPU and memory to `total`, for the nodes from `first` on.
+
+    allocatable, requested : float64[R, N]  CPU and memory come first, and their capacity is below MAX_AMOUNT
+    pod     : float64[R, .]  the pod's request, in column 0
+    weights : of the two scores
+    """
+    capacity0, capacity1 = allocatable[0][first:], allocatable[1][first:]
+    requested0, requested1 = requested[0][first:], requested[1][first:]
+    request0, request1 = pod[0, 0], pod[1, 0]
+    balance_weight = weights[1] if request0 + request1 > 0.0 else 0.0
+    for i in range(total.shape[0]):
+        cap0, cap1 = capacity0[i], capacity1[i]
+        used0, used1 = requested0[i] + request0, requested1[i] + request1
+        # Both scores share these divisions. A resource that the node lacks counts as full, and so scores 0.
+        fraction0, fraction1 = used0 / (cap0 if cap0 > 1.0 else 1.0), used1 / (cap1 if cap1 > 1.0 else 1.0)
+        fraction0, fraction1 = fraction0 if used0 < cap0 else 1.0, fraction1 if used1 < cap1 else 1.0
+        half = 0.5 if cap0 * cap1 > 0.0 else 0.0
+        free_percent = np.floor(100.0 + _MARGIN - 100.0 * fraction0) + np.floor(100.0 + _MARGIN - 100.0 * fraction1)
+        balance = np.floor((1.0 - np.abs(fraction1 - fraction0) * half) * 100.0)
+        total[i] += weights[0] * np.floor(free_percent * (1.0 - half)) + balance_weight * balance

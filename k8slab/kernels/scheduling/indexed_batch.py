@@ -7,8 +7,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import kernel
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
+from k8slab.kernels.scheduling.chunks import Chunks, score_all
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus
 from k8slab.kernels.scheduling.node_plugins import FAILED, report_binding, select_total
 from k8slab.kernels.scheduling.score_index import (
@@ -20,6 +21,7 @@ from k8slab.kernels.scheduling.score_index import (
     encoded_score,
     rescore_one,
     scratch_for,
+    start_scan,
 )
 
 
@@ -76,26 +78,25 @@ def place_scored(
 ) -> int:
     """Place a pod whose K whole-array scores the caller has computed, and return the next pod that fits some node.
 
-    Returns `pod` itself, without placing it, if a score is not finite. Start with pod -1.
+    Returns `pod` itself, without placing it, if the total of a feasible node is not finite. Start with pod -1.
 
     index_tuple : a score index as a plain tuple, which is faster to pass from Python
     scoring     : (the constant that the index omits, weights: float64[K], scores: float64[K, N]). Resets scores to NaN
-    nodes       : (requested: int64[R, N], free: int64[R, N], units: int64[R, 1], scratch: float64[N]); kept current
+    nodes       : (requested: int64[R, N], free: int64[R, N], units: int64[R, 1], totals: float64[N]); kept current
     """
     index, (offset, weights, scores), (requested, free, units, total) = ScoreIndex(*index_tuple), scoring, nodes
     if pod >= 0:
-        c, finite = np.int64(column[pod]), True
-        for i in range(total.shape[0]):
-            encoded = encoded_score(index, i, c)
-            total[i] = encoded + (offset - 1.0) if encoded > 0 else -np.inf
+        c = np.int64(column[pod])
         for k in range(scores.shape[0]):
             score, weight = scores[k], weights[k]
+            shift = offset if k == 0 else 0.0
             for i in range(total.shape[0]):
-                finite &= score[i] - score[i] == 0.0
-                total[i] += weight * score[i]
+                added = total[i] + shift + weight * score[i]
+                # x - x is NaN if x is infinite. The score of a rejected node is ignored.
+                total[i] = -np.inf if total[i] == -np.inf else added + (added - added)
                 score[i] = np.nan
         node = select_total(total, total.shape[0], draw_for(tie_break[2][pod], tie_break[:2]))
-        if node < 0 or not finite:
+        if node < 0:
             return pod
         chosen[pod] = node
         charge(index, node, c, 1.0)
@@ -105,9 +106,23 @@ def place_scored(
             requested[r, node] = np.int64(index.requested[node, r]) * units[r, 0]
             free[r, node] = max(np.int64(index.allocatable[node, r]) * units[r, 0] - requested[r, node], 0)
     pod += 1
-    while pod < column.shape[0] and best_node(index, np.int64(column[pod]), -1.0) < 0:
+    while pod < column.shape[0] and not _score_built_in(index, index.chunks, np.int64(column[pod]), total):
         pod += 1
     return pod
+
+
+@no_refcount_kernel
+def _score_built_in(index: ScoreIndex, chunks: Chunks | None, c: int, total: Floats) -> bool:
+    """Return whether a class fits some node. If so, `total` has the index's scores, and -inf for rejected nodes."""
+    if chunks is not None:
+        allowed, base = start_scan(index, chunks, c)
+        return bool(score_all(chunks, allowed, base, total))
+    if best_node(index, c, -1.0) < 0:
+        return False
+    for i in range(total.shape[0]):
+        encoded = encoded_score(index, i, c)
+        total[i] = encoded - 1.0 if encoded > 0 else -np.inf
+    return True
 
 
 @kernel

@@ -1,7 +1,7 @@
 """Filters and scores for inter-pod constraints: host ports, topology spread, affinity and anti-affinity.
 
 A counter holds the number of matching pods in each topology domain. A node's count is counts[first + domain]. A node
-without the topology key has domain 0, whose slot is always 0.
+without the topology key has domain 0, whose slot is always 0. Unsigned indices spare the test for negative ones.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def filter_spread(counts, inter_pod, selector_class, feasible):
         max_count = rows[j, 2] + (min_count if rows[j, 4] >= rows[j, 3] else 0)
         domain = inter_pod.layout[rows[j, 1]]
         for i in range(feasible.shape[0]):
-            feasible[i] = feasible[i] & (domain[i] > 0) & (counts[first + domain[i]] <= max_count)
+            feasible[i] = feasible[i] & (domain[i] > 0) & (counts[np.uint64(first + domain[i])] <= max_count)
 
 
 @no_refcount_kernel
@@ -85,12 +85,12 @@ def filter_affinity(counts, totals, inter_pod, selector_class, feasible):
     for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
         first, domain = inter_pod.counter[rows[j, 0], 1], inter_pod.layout[rows[j, 1]]
         for i in range(feasible.shape[0]):
-            feasible[i] = feasible[i] & (domain[i] > 0) & (counts[first + domain[i]] >= min_count)
+            feasible[i] = feasible[i] & (domain[i] > 0) & (counts[np.uint64(first + domain[i])] >= min_count)
     for j in range(start[ANTI_AFFINITY, selector_class], start[ANTI_AFFINITY, selector_class + 1]):
         if totals[rows[j, 0]] > 0:
             first, domain = inter_pod.counter[rows[j, 0], 1], inter_pod.layout[rows[j, 1]]
             for i in range(feasible.shape[0]):
-                feasible[i] = feasible[i] & (counts[first + domain[i]] <= 0)
+                feasible[i] = feasible[i] & (counts[np.uint64(first + domain[i])] <= 0)
 
 
 @no_refcount_kernel

@@ -79,6 +79,17 @@ def apply_filters(plugins: NodePlugins, node: int, pod: int, count: int) -> None
 
 
 @no_refcount_kernel
+def run_filter(plugins: NodePlugins, k: int, pod: int, count: int) -> int:
+    """Write the results of filter `k` on the first `count` nodes to `part`, and return the number of failures."""
+    _call(plugins, k, -1, pod, count, 0)
+    part = plugins.part
+    failures = 0
+    for i in range(count):
+        failures += (part[i] != 0.0) & (part[i] != 1.0)
+    return failures
+
+
+@no_refcount_kernel
 def add_scores(plugins: NodePlugins, node: int, pod: int, count: int) -> None:
     """Add the weighted scores to `total`. See `apply_filters`."""
     part = plugins.part

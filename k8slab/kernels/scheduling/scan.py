@@ -15,7 +15,14 @@ import numpy as np
 from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.choice import draw01, highest
-from k8slab.kernels.scheduling.chunks import Chunks, allocate_chunks, best_in_chunks, filter_all, load_pod
+from k8slab.kernels.scheduling.chunks import (
+    Chunks,
+    allocate_chunks,
+    best_in_chunks,
+    filter_by_plugins,
+    filter_fit,
+    load_pod,
+)
 from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus, gpus_fit
 from k8slab.kernels.scheduling.inter_pod import (
     AFFINITY,
@@ -107,8 +114,10 @@ def add_normalized(raw, feasible, weight, total):
         max_bits = max(max_bits, np.float64(raw[i]).view(np.int64) * feasible[i])
     max_raw = np.int64(max_bits).view(np.float64)
     if max_raw > 0.0:
+        # The scores are small integers, so a product gives the quotient; see `fused_score.score_fused`.
+        inverse = 1.0 / max_raw
         for i in range(raw.shape[0]):
-            total[i] += weight * np.trunc(100.0 * raw[i] / max_raw)
+            total[i] += weight * np.trunc((100.0 * raw[i] + np.copysign(0.5, raw[i])) * inverse)
 
 
 @kernel
@@ -162,7 +171,9 @@ def place_by_scan(
                 _read_nodes(chunks, plugins, gpus, chosen[departures[1][k]], 1)
         c = pod_class[pod]
         draw = draw01(seed, pod_row[pod]) if random_ties else -1.0
-        row = _choose_node(chunks, usage, classes, static, inter_pod, scoring, plugins, pod, c, draw, ceiling, scratch)
+        row = choose_by_scan(
+            chunks, usage, classes, static, inter_pod, scoring, plugins, pod, c, draw, ceiling, scratch
+        )
         if row == -1 and stops[pod]:
             return pod
         chosen[pod] = row
@@ -198,7 +209,7 @@ def _read_nodes(chunks: Chunks, plugins: NodePlugins | None, gpus: Gpus | None, 
 
 
 @no_refcount_kernel
-def _choose_node(
+def choose_by_scan(
     chunks: Chunks,
     usage: NodeUsage,
     classes: PodClasses,
@@ -232,7 +243,10 @@ def _choose_node(
         filter_ports(usage.ports, inter_pod, port, feasible)
         filter_spread(counts, inter_pod, selector_class, feasible)
         filter_affinity(counts, totals, inter_pod, selector_class, feasible)
-        if not filter_all(chunks, plugins, pod, feasible):
+        # `best_in_chunks` checks the fit, but scores are normalized over the nodes that fit.
+        if normalizes:
+            filter_fit(chunks, feasible)
+        if plugins is not None and not filter_by_plugins(chunks, plugins, pod, feasible):
             return FAILED
         if not feasible.any():
             return -1
@@ -243,7 +257,8 @@ def _choose_node(
         add_normalized(static.taints[classes.key[TAINTS_ROW, c]], feasible, -weights[TAINTS], total)
         add_normalized(static.preferences[classes.key[PREFERENCES_ROW, c]], feasible, weights[PREFERENCES], total)
         score_spread(counts, inter_pod, selector_class, feasible, weights[SPREAD], part, seen, total)
-        score_affinity(counts, totals, inter_pod, selector_class, feasible, weights[POD_AFFINITY], part, total)
+        if start[PREFERRED, selector_class] < start[PREFERRED, selector_class + 1]:
+            score_affinity(counts, totals, inter_pod, selector_class, feasible, weights[POD_AFFINITY], part, total)
         base, ceiling = total, np.inf
     return int(best_in_chunks(chunks, allowed, base, ceiling, plugins, pod, draw))
 

@@ -20,9 +20,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
-from k8slab.kernels.arrays import Floats
+from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.choice import draw01
-from k8slab.kernels.scheduling.chunks import Chunks, best_in_chunks, filter_all, load_pod
+from k8slab.kernels.scheduling.chunks import Chunks, best_in_chunks, filter_by_plugins, load_pod
 from k8slab.kernels.scheduling.fused_score import FusedScorer, score_fused
 from k8slab.kernels.scheduling.gpu_fit import Gpus, allocate, charge_gpus, gpus_fit, request_limit
 from k8slab.kernels.scheduling.lanes import FANOUT, LANES, recompute_parent
@@ -59,6 +59,8 @@ class ScoreIndex(NamedTuple):
     gpus        : GPU devices, None if they are not tracked. The state records allocations: `held` is two scratch rows
     plugins     : the per-node plugins, or None. With them, `encoded` is uint64
     chunks      : the nodes for the scan of an index without a tree, which has no strips; None if it has a tree
+    static_column : int64[C]       each class's column in `allowed` and `class_bonus`. With a tree, that is the class.
+                  Without one, classes with equal constraints share a column, so memory does not grow with N * C
     """
 
     encoded: npt.NDArray[np.int32 | np.uint64]
@@ -79,6 +81,7 @@ class ScoreIndex(NamedTuple):
     gpus: Gpus | None = None
     plugins: NodePlugins | None = None
     chunks: Chunks | None = None
+    static_column: Ints = np.zeros(0, dtype=np.int64)  # The default is for earlier pickles.
 
 
 class NominatedPods(NamedTuple):
@@ -126,7 +129,7 @@ def is_feasible(index: ScoreIndex, node: int, c: int) -> bool:
     for r in range(index.amount.shape[1]):
         if index.amount[REQUEST, r, c] > max(index.allocatable[node, r] - index.requested[node, r], 0.0):
             return False
-    return bool(index.allowed[node, c] and gpus_fit(index.gpus, c, node))
+    return bool(index.allowed[node, index.static_column[c]] and gpus_fit(index.gpus, c, node))
 
 
 @no_refcount_kernel
@@ -335,15 +338,9 @@ def choose_node(
     pod : the pod's column in `plugins.pods`, if the plugins are scanned
     """
     if chunks is not None:
-        feasible = chunks.feasible[: index.bonus.shape[0]]
-        base = chunks.base if index.class_bonus.shape[0] else index.bonus
+        feasible, base = start_scan(index, chunks, c)
         column = pod if plugins is not None and plugins.scanned else c
-        load_pod(chunks, index.amount, None, c)
-        for i in range(feasible.shape[0]):
-            feasible[i] = index.allowed[i, c] & gpus_fit(index.gpus, c, i)
-        for i in range(index.class_bonus.shape[0]):
-            base[i] = index.bonus[i] + index.class_bonus[i, c]
-        if plugins is not None and plugins.filters and not filter_all(chunks, plugins, column, feasible):
+        if plugins is not None and not filter_by_plugins(chunks, plugins, column, feasible):
             return FAILED
         return int(best_in_chunks(chunks, feasible, base, np.inf, plugins, column, draw))
     if plugins is not None and plugins.scanned:
@@ -352,6 +349,20 @@ def choose_node(
     if plugins is not None and node >= 0 and encoded_score(index, node, c) == FAILED_KEY:
         return FAILED
     return node
+
+
+@inlined_kernel
+def start_scan(index: ScoreIndex, chunks: Chunks, c: int) -> tuple[Mask, Floats]:
+    """Load a pod of class `c` into `chunks`, and return the arguments `allowed` and `base` of `best_in_chunks`."""
+    feasible = chunks.feasible[: index.bonus.shape[0]]
+    base = chunks.base if index.class_bonus.shape[0] else index.bonus
+    column = index.static_column[c]
+    load_pod(chunks, index.amount, None, c)
+    for i in range(feasible.shape[0]):
+        feasible[i] = index.allowed[i, column] & gpus_fit(index.gpus, c, i)
+    for i in range(index.class_bonus.shape[0]):
+        base[i] = index.bonus[i] + index.class_bonus[i, column]
+    return feasible, base
 
 
 @no_refcount_kernel

@@ -14,7 +14,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats
 from k8slab.policies.engine.compiled import EncodedProblem, tie_break_args
-from k8slab.policies.engine.index import filled_index
+from k8slab.policies.engine.index import filled_index, index_fits, tree_pays_off
 from k8slab.policies.engine.node_plugins import omitted_score
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.plugins import Decision
@@ -45,9 +45,10 @@ def place_with_array_scores(
     decision = Decision.of(run.snapshot.nodes, pods, 0)
     scores = np.full((len(trailing), problem.nodes), np.nan)
     calls = [_bound_call(score.plugin, decision, out) for (score, _), out in zip(trailing, scores, strict=True)]
+    has_tree = tree_pays_off(problem.nodes, problem.classes, len(pods)) and index_fits(problem.nodes, problem.classes)
     arguments = (
         problem.pod_class,
-        filled_index(problem, run, np.arange(problem.classes, dtype=np.int32))[:],
+        filled_index(problem, run, np.arange(problem.classes, dtype=np.int32), has_tree=has_tree)[:],
         (omitted_score(built_in, problem), np.array([float(weight) for _, weight in trailing]), scores),
         (decision.nodes.requested, decision.free, problem.units, np.empty(problem.nodes)),
         tie_break_args(pods, run.seed, run.ties),
@@ -59,7 +60,7 @@ def place_with_array_scores(
             call(pod)
         placed, pod = pod, place_scored(pod, *arguments)
         if pod == placed:
-            # A score is not finite. The stepwise path reports which.
+            # A score or a total is not finite. The stepwise path reports which.
             run.catch_up(pod)
             return place_stepwise(run, report, pod)
         if pod // 100 > placed // 100:

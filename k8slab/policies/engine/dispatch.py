@@ -38,7 +38,7 @@ from k8slab.policies.engine.compiled import (
 from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
 from k8slab.policies.engine.gpu import place_by_devices
 from k8slab.policies.engine.groups import GroupedScan
-from k8slab.policies.engine.index import IndexedBatch, index_fits
+from k8slab.policies.engine.index import IndexedBatch
 from k8slab.policies.engine.node_plugins import PluginEncoder, follows_bindings, node_plugins_of, without_node_plugins
 from k8slab.policies.engine.preemption import max_dry_runs, may_preempt
 from k8slab.policies.engine.routed_scan import RoutedScan
@@ -62,8 +62,6 @@ SMALL_PAIRS: Final = 250_000
 SMALL_DRY_RUNS: Final = 1_000
 # The limit on all pods of a multi-batch run, because the batches share the cost of loading Numba.
 SMALL_TOTAL: Final = 4_096
-# With more pod classes, rescoring a node costs about as much as the stepwise path saves.
-_MAX_ARRAY_SCORE_CLASSES: Final = 4_096
 
 INDEXED: Final = "The policy evaluates each node independently, so the score index applies."
 MANY_CLASSES: Final = "The pods have too many distinct requests and constraints for the score index to be faster."
@@ -217,8 +215,6 @@ def _place_from_python(run: PlacementRun, report: Callable[[int], None]) -> Deci
         problem is None
         or not problem.nodes * problem.classes
         or _cannot_use_tree(problem, run)
-        or not index_fits(problem.nodes, problem.classes)
-        or problem.classes > _MAX_ARRAY_SCORE_CLASSES
         or problem.max_score >= 2**31 - 1  # the score index holds 32-bit scores
     ):
         return place_stepwise(run, report)

@@ -37,6 +37,17 @@ _TOP_ROWS: Final = 16
 _ENTRY_BYTES: Final = 11
 # The memory limit of an index with per-node plugins.
 INDEX_BYTES: Final = TREE_BYTES // 3
+# A tree with more columns takes longer to update than a scan takes, or too much memory.
+_FEW_COLUMNS = 1024
+# Filling a tree with up to this many pairs of node and column takes a few hundredths of a second.
+_FEW_ENTRIES: Final = 2**21
+# Filling a column takes as long as the scan for this many pods.
+_PODS_PER_COLUMN: Final = 4
+
+
+def tree_pays_off(nodes: int, columns: int, pods: int) -> bool:
+    """Estimate whether an index should have a tree, and not scan the nodes for each pod."""
+    return columns <= _FEW_COLUMNS and (nodes * columns <= _FEW_ENTRIES or _PODS_PER_COLUMN * columns <= pods)
 
 
 def allocate_index(
@@ -47,15 +58,22 @@ def allocate_index(
     *,
     has_class_bonus: bool,
     plugins: NodePlugins | None = None,
-    has_tree: bool = True,
+    static_column: npt.NDArray[np.int32] | None = None,
 ) -> ScoreIndex:
-    """Allocate an empty index for `nodes` nodes. column_classes : int32[C], the problem's class for each column"""
+    """Allocate an empty index for `nodes` nodes.
+
+    column_classes : int32[C]  the problem's class for each column
+    static_column  : int32[C]  for an index without a tree; see `ScoreIndex`
+    """
     from k8slab.kernels.scheduling.chunks import allocate_chunks
     from k8slab.kernels.scheduling.lanes import FANOUT, LANES
     from k8slab.kernels.scheduling.score_index import ScoreIndex
     from k8slab.kernels.scheduling.scores import REQUEST
 
     classes, resources, fused = len(column_classes), len(problem.units), fused_scorer(problem)
+    has_tree = static_column is None
+    columns = np.arange(classes) if static_column is None else static_column.astype(np.int64)
+    static_count = columns.max(initial=-1) + 1
     levels, rows, strips = [0], nodes, -(-classes // LANES) if has_tree else 0
     while len(levels) < 3 or rows > _TOP_ROWS:
         levels.append(levels[-1] + rows + -rows % FANOUT)
@@ -76,9 +94,9 @@ def allocate_index(
         requested=np.zeros((nodes, resources)),
         nonzero=np.zeros((nodes if problem.adjusted else 0, resources)),
         amount=amount,
-        allowed=np.zeros((nodes, classes), dtype=np.bool_, order="C" if has_tree else "F"),
+        allowed=np.zeros((nodes, static_count), dtype=np.bool_, order="C" if has_tree else "F"),
         bonus=np.zeros(nodes),
-        class_bonus=np.zeros((nodes if has_class_bonus else 0, classes), dtype=np.int32),
+        class_bonus=np.zeros((nodes if has_class_bonus else 0, static_count), dtype=np.int32),
         max_request=amount[REQUEST].max(axis=1, initial=0.0),
         largest=problem.scoring.largest,
         scoring=problem.scoring if fused is None and (plugins is None or problem.scoring.plugin_weight.any()) else None,
@@ -86,22 +104,32 @@ def allocate_index(
         weights=np.array([[allocation_weight, *resource_weights, 0.0], [0.0, *resource_weights, balance_weight]]),
         plugins=plugins,
         chunks=chunks,
+        static_column=columns,
     )
 
 
 def filled_index(
-    problem: EncodedProblem, run: PlacementRun, classes: npt.NDArray[np.int32], plugins: NodePlugins | None = None
+    problem: EncodedProblem,
+    run: PlacementRun,
+    classes: npt.NDArray[np.int32],
+    plugins: NodePlugins | None = None,
+    *,
+    has_tree: bool = True,
 ) -> ScoreIndex:
     """Return the index of a batch at its start. classes : int32[C], the problem's class for each column"""
     from k8slab.kernels.scheduling.score_index import rescore
 
-    index = allocate_index(problem, classes, problem.nodes, run.ties, has_class_bonus=False, plugins=plugins)
+    constraint_class, _, passes = static_filter_results(problem, run)
+    static_column = None if has_tree else constraint_class[classes]
+    index = allocate_index(
+        problem, classes, problem.nodes, run.ties, has_class_bonus=False, plugins=plugins, static_column=static_column
+    )
     if problem.gpu_request is not None:
         run.gpus = run.snapshot.devices.compiled(problem.gpu_request[classes])
         index = index._replace(gpus=run.gpus)
-    constraint_class, _, passes = static_filter_results(problem, run)
     index.allocatable[:], index.requested[:] = problem.allocatable.T, problem.requested.T
-    index.allowed[:], index.bonus[:] = passes[:, constraint_class[classes]], problem.bonus
+    index.allowed[:] = passes[:, constraint_class[classes]] if has_tree else passes
+    index.bonus[:] = problem.bonus
     rescore(np.arange(problem.nodes), index)
     return index
 

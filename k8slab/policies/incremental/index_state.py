@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 class IndexState:
     """A filled score index with spare capacity, and its inputs. Removed nodes stay in it until a rebuild.
 
-    K pod classes share C index columns.
+    K pod classes share the columns of the index. C counts the columns of its static results; see `ScoreIndex`.
 
     store    : the index at full capacity
     index    : a view of `store` with the nodes that are in use

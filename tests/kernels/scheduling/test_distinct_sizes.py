@@ -12,9 +12,8 @@ from k8slab import Cluster, Workload, policy
 from k8slab.errors import PluginError
 from k8slab.kernels.scheduling import blocks
 from k8slab.policies import plugins
-from k8slab.policies.engine import tree
+from k8slab.policies.engine import index, tree
 from k8slab.policies.engine.compiled import EncodedProblem
-from k8slab.policies.incremental import index_building
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from tests.reference import naive
 from tests.support.strategies import examples
@@ -157,7 +156,7 @@ def test_failed_score_in_a_later_chunk_counts_only_if_the_pod_fits():
 
 
 def test_index_without_tree_gets_one_for_a_nominated_pod(monkeypatch):
-    monkeypatch.setattr(index_building, "_FEW_COLUMNS", 0)
+    monkeypatch.setattr(index, "_FEW_COLUMNS", 0)
     state = Cluster.of(["a", "b"], [[1000, 600], [9, 9], [9, 9]]).new_state()
     pods = state.add_pods(list("pqr"), [[500, 1, 1], [400, 1, 1], [700, 1, 1]])
     placer = IndexedPlacer(policy("best-fit"), state)
@@ -175,7 +174,7 @@ def test_simulation_is_identical_without_the_tree(rule, monkeypatch):
     cluster, workload = inputs(1, 5, 12)
     stream = k8slab.PodStream("batch", workload, k8slab.Poisson(1), k8slab.Exponential(20))
     with_tree = k8slab.Simulation(cluster, stream, policy=rule).run(40, progress=False)
-    monkeypatch.setattr(index_building, "_FEW_COLUMNS", 0)
+    monkeypatch.setattr(index, "_FEW_COLUMNS", 0)
     assert (
         k8slab.Simulation(cluster, stream, policy=rule)
         .run(40, progress=False)

@@ -41,7 +41,7 @@ def fits(case: Pairs, checked: np.ndarray | None = None, allowed: bool = True) -
         chunks.load_pod(node, case.request[None].copy(), checked, i)
         feasible = np.array([allowed])
         found.append(chunks._reject_unfit(node, feasible, 0, np.zeros(1), -np.inf) == 1)
-        chunks.filter_all(node, None, 0, feasible)
+        chunks.filter_fit(node, feasible)
         assert feasible[0] == found[-1]
     return found
 
