@@ -21,6 +21,7 @@ class Headline(IntEnum):
     UTILIZATION = auto()
     SIMULATION = auto()
     SIMULATED_WEEK = auto()
+    GPU_SHARING = auto()
     REPLAY = auto()
     SCHEDULE_POD = auto()
     CLUSTER_STATS = auto()
@@ -34,6 +35,7 @@ class Question(StrEnum):
     FIRST_ANSWER = "How long does the first answer take?"
     SECOND_RUN = "How long do the first and the second run of a study take?"
     GROWTH = "How does the time grow?"
+    CHANGE = "What does one change cost?"
     DUMP = "How long does a question about a dump take?"
     PEER = "How does k8slab compare with a peer?"
 
@@ -95,6 +97,11 @@ def publish_second_run(case: str, first_s: float, second_s: float, compiled_s: f
 def publish_growth(case: str, small_s: float, large_s: float, *, limit: float) -> None:
     """Publish the times of a case, and of ten times its nodes and workload."""
     _publish(Figure(Question.GROWTH, case, large_s, small_s, limit))
+
+
+def publish_change(case: str, seconds: float, base_s: float, *, limit: float) -> None:
+    """Publish the times of a study with and without a change."""
+    _publish(Figure(Question.CHANGE, case, seconds, base_s, limit))
 
 
 def publish_question(case: str, seconds: float, parse_s: float, *, limit: float) -> None:

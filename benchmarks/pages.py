@@ -25,7 +25,11 @@ def sections(figures: Sequence[Figure]) -> str:
 def verdict(outcomes: Mapping[str, str]) -> str:
     """Return a sentence that counts the benchmarks that passed."""
     passed = sum(outcome == PASSED for outcome in outcomes.values())
-    return f"Of {len(outcomes)} benchmarks, {passed} gave the expected answer within their limits." if outcomes else ""
+    return (
+        f"Of {len(outcomes)} published benchmarks, {passed} gave the expected answer within their limits."
+        if outcomes
+        else ""
+    )
 
 
 def failures(outcomes: Mapping[str, str], figures: Sequence[Figure]) -> str:
@@ -55,6 +59,8 @@ def _cells(figure: Figure) -> dict[str, str]:
     if figure.question == Question.GROWTH:
         ratio = f"{figure.seconds / figure.base_s:.1f}"
         return {"Study": figure.case, "Time": base, "Ten times as large": time, "Ratio": ratio}
+    if figure.question == Question.CHANGE:
+        return {"Study: change": figure.case, "Without": base, "With": time}
     if figure.question == Question.PEER:
         return _peer_cells(figure)
     return {"Study": figure.case, "Time": time}

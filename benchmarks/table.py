@@ -73,8 +73,9 @@ def write_pages(results: dict[str, Any], page: Path) -> None:
     figures = [published.Figure(*values) for values in results["figures"]]
     outcomes = results.get("outcomes", {})
     parts = {
-        page: f"{pages.headlines(figures)}\n{machine(results)}\n{pages.verdict(outcomes)}",
-        page.parent / DETAILS: pages.sections(figures) + pages.failures(outcomes, figures),
+        page: f"{pages.headlines(figures)}\n{machine(results)}",
+        page.parent
+        / DETAILS: f"{pages.verdict(outcomes)}\n{pages.sections(figures)}{pages.failures(outcomes, figures)}",
     }
     texts = {path: replace_figures(path.read_text(encoding="utf-8"), part) for path, part in parts.items()}
     for path, text in texts.items():

@@ -134,7 +134,7 @@ CLIFFS: Final = {
     "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({}, CustomDurations())), 4.5, (1000, "4c06c20b35ec")),
     "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({}, CustomDurations())), 4, (1000, "12022eb2243a")),
     "openb-replay": Cliff(partial(openb, "kube-default", 2000), 7, (2000, "0ed6f6ac99e1")),
-    # The scan cannot fast-forward, so each event is a step in Python.
+    # The first pods often renew the estimate of the workload, which takes a step in Python.
     "openb-fgd": Cliff(partial(openb, "fgd", 300), 60, (300, "159373e5749a")),
     # The kernel scans all nodes for each of 1,000 pods that are pinned to one.
     "dump-schedule": Cliff(dump, 45, (2847, "8e8f26edbfd7")),

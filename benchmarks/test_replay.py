@@ -54,11 +54,9 @@ def test_easy_against_the_reference() -> None:
     assert_full_size(pool["wait_s"].sum() == WAIT_SUM_S)
     assert (nodes["status"] == "completed").all()
     check_answer(pool["start_s"], nodes["start_s"])
-    case = f"Replay the {len(trace):,} jobs of the cleaned Gaia log under `easy`"
-    publish_against(
-        "A scheduler in plain Python", f"{case}, on one pool", pool_s, reference_s, limit=0.09, headline=Headline.REPLAY
-    )
-    publish_duration(f"{case}, on 167 nodes of 12 cores", nodes_s, limit=16)
+    case = f"Replay the {len(trace):,} jobs of the cleaned HPC job log Gaia under `easy`"
+    publish_against("A scheduler in plain Python", f"{case}, on one pool", pool_s, reference_s, limit=0.09)
+    publish_duration(f"{case}, on 167 nodes of 12 cores", nodes_s, limit=16, headline=Headline.REPLAY)
     assert_full_size(reference_s / pool_s >= 10)
     assert_full_size(reference_s / nodes_s >= 2)
 

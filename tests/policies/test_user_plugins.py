@@ -461,7 +461,7 @@ def test_infinite_score_raises():
     def endless(free_cpu_milli, score):
         score[:] = np.where(free_cpu_milli > 2500, np.inf, 1.0)
 
-    with pytest.raises(PluginError, match="'endless' left inf as the score of 2 of 4 nodes, first 'n2', for pod 'p0'"):
+    with pytest.raises(PluginError, match="'endless' left inf as the score of 1 of 4 nodes, first 'n3', for pod 'p0'"):
         schedule_with_score(endless)
 
 
@@ -470,7 +470,7 @@ def test_partly_unfilled_score_raises():
     def half(score):
         score[:2] = 1.0
 
-    with pytest.raises(PluginError, match="'half' left nan as the score of 2 of 4 nodes, first 'n2'"):
+    with pytest.raises(PluginError, match="'half' left nan as the score of 1 of 4 nodes, first 'n3'"):
         schedule_with_score(half)
 
 

@@ -93,7 +93,7 @@ def test_shape_depends_on_requests_node_rules_and_the_first_hard_spread_key():
     assert tables.arrays().shape[classes].tolist() == [0, 0, 1, 2, 3, 3, 4]
 
 
-@pytest.mark.parametrize(("scoring", "limit"), [(True, 2**53 // 20_000), (False, 2**51)])
+@pytest.mark.parametrize(("scoring", "limit"), [(True, 2**53 // 200), (False, 2**51)])
 def test_amounts_are_exact_below_a_limit_in_units_of_their_common_power_of_two(scoring, limit):
     found = []
     for unit, amount in [(1, limit - 1), (1, limit), (4, limit - 1), (4, limit)]:

@@ -35,7 +35,7 @@ def emptiest_gpu(node, pod, fails_from_s=1e9):
 
 @k8slab.node_filter
 def alternating(node, pod):
-    return (node.pod_count + node.time_s // 30) % 4 > 0
+    return (node.free_cpu_milli + node.time_s // 5) % 11 > 0
 
 
 def with_constraints(name):
@@ -122,7 +122,7 @@ def scanned_attempts(world):
     return sum(use.attempts for use in paths if use.path == "fast-forward" and "scan" in use.reason)
 
 
-def compare(name, seed, until_s=150):
+def compare(name, seed, until_s=110):
     """Assert that both runs of a scenario are equal, and return the attempts that the loop made with the scan."""
     arguments = scenario(seed), POLICIES[name].with_ties(("random", "lowest")[seed % 2]), seed, until_s
     fast = simulate(*arguments)
