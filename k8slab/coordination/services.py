@@ -33,7 +33,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import ConsensusRole, Node
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.ports import ClockPort, IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.domain.silent_nodes import RETURNS_AS, is_silent
 from k8slab.domain.state_codes import UNKNOWN
 from k8slab.errors import InputError, PluginError, UnknownName
@@ -244,12 +244,15 @@ class Services:
             return
         if not self._live.workloads.spec(owner).request[:2].any():
             warn_of_input(f"Deployment {name!r} requests no CPU and no memory, so no utilization target can scale it.")
+        limits = dict(self._live.workloads.spec(owner).spec.limits)
         for config in [config for config in self.autoscaler.configs if config.deployment_name == name]:
             subject = f"AutoScalingConfig {config.config_id!r} does not scale Deployment {name!r}"
             if self.autoscaler._owner(config) is None:
                 warn_of_input(f"{subject}, which is not in namespace {config.namespace!r}.")
             elif self._live.is_autoscaled(name):
                 warn_of_input(f"{subject} until you remove its other autoscaler with autoscale({name!r}, None).")
+            elif not (limits.get(CPU) or limits.get(MEMORY)):
+                warn_of_input(f"{subject} within its bounds, because it has no limits. To follow usage, use autoscale.")
 
     def custom_controllers(self) -> LiveControllers:
         """Return the runner of custom controllers. The caller holds the state's lock."""

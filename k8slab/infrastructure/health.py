@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS, to_ns
-from k8slab.domain.models import Node, Pod
+from k8slab.domain.models import Node, NodeState, Pod
 from k8slab.domain.ports import TimePort
 from k8slab.domain.silent_nodes import RETURNS_AS
 from k8slab.errors import InputError
@@ -135,7 +135,8 @@ class ReportedHealth:
             heard = recent | self._beating
         if old := reported.keys() - heard:
             # A new leader collects reports from before a node's failure, which must not reopen that node.
-            heard |= {node.node_id for node in nodes if node.node_id in old and RETURNS_AS not in node.labels}
+            healthy = (node for node in nodes if RETURNS_AS not in node.labels and node.state is not NodeState.UNKNOWN)
+            heard |= old.intersection(node.node_id for node in healthy)
         return heard.intersection(ids_of(nodes))
 
 

@@ -211,6 +211,15 @@ def test_heartbeat_from_before_a_failure_does_not_reopen_the_node():
     assert state(lab) is NodeState.CORDONED
 
 
+def test_heartbeat_from_before_a_failure_leaves_the_node_unknown():
+    lab = InMemory(health=ReportedHealth(clock=VirtualClock()))
+    lab.leader.heal_as_kubernetes()
+    lab.run(70)
+    lab.leader.health.report_heartbeat("node-1")
+    lab.run(5)
+    assert state(lab) is NodeState.UNKNOWN
+
+
 @pytest.mark.long
 def test_nodes_with_short_repairs_are_mostly_ready():
     service = InMemory(cluster=Cluster.synthetic(20), health=FaultModel(node_mtbf_s=3600, repair_s=120)).leader

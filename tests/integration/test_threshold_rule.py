@@ -1,5 +1,7 @@
 """The threshold rule has the same bounds, steps and cooldowns wherever it runs."""
 
+from contextlib import nullcontext
+
 import numpy as np
 import pytest
 
@@ -41,8 +43,9 @@ def test_missing_limit_is_left_out(limits, wanted):
     lab = InMemory()
     lab.leader.apply(deployment("web", limits=limits, replicas=3))
     lab.leader.schedule_workload(k8slab.Workload.from_frame({"pod": ["job"], "cpu": 1, "memory": "1Gi"}))
-    for name in ("web", "job"):
-        lab.leader.configure_autoscaling(AutoScalingConfig(name, name, "default"))
+    lab.leader.configure_autoscaling(AutoScalingConfig("job", "job", "default"))
+    with nullcontext() if limits else pytest.warns(InputWarning, match="it has no limits"):
+        lab.leader.configure_autoscaling(AutoScalingConfig("web", "web", "default"))
     lab.run(15)
     assert steps(lab) == wanted
 

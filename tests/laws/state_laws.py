@@ -94,9 +94,6 @@ def controllers(x):
         yield "one per node", exceeds(x.by_node(x.active & x.of(name)[:, None]), 1)
     for scaler in of_kind(x.study, "horizontal", "threshold"):
         own = scaling[(scaling.autoscaler == scaler["deployment"]) & (scaling.desired != scaling.replicas)]
-        if scaler["kind"] == "threshold":  # After an update, it returns to its bounds one step at a time.
-            nearest = own.replicas.clip(scaler["min_replicas"], scaler["max_replicas"])
-            own = own[abs(own.desired - nearest) >= abs(own.replicas - nearest)]
         yield "replica bounds", rows(own, ~own.desired.between(scaler["min_replicas"], scaler["max_replicas"]))
     priority = dict(zip(x.pods.pod, x.pods.priority, strict=True))
     for row in x.actions("preempt").itertuples():

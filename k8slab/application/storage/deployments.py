@@ -26,11 +26,12 @@ from k8slab.domain.resources import ResourceSchema
 def autoscalers(live: LiveCluster) -> list[StoredPartPort]:
     """Return the parts for the autoscalers, loads and cooldowns, and last the histories of the HPAs, by Deployment."""
     kinds = {"HorizontalPodAutoscaler": HorizontalPodAutoscaler, "AutoscalerSettings": AutoscalerSettings}
-    settings = [
+    settings: list[StoredPartPort] = [
         Part(name, kind, partial(live.autoscalers, kind), partial(live.restore_autoscalers, kind))
         for name, kind in kinds.items()
     ]
-    owned = [_without_orphans(live, part) for part in (*settings, live.loads, live.threshold_steps)]
+    settings += [live.loads, live.threshold_steps]
+    owned = [_without_orphans(live, part) for part in settings]
     return [*owned, Part("HpaHistory", HpaHistory, live.hpa_histories, live.restore_hpa_histories)]
 
 
