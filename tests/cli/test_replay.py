@@ -44,7 +44,7 @@ def test_replay_compares_queues_on_one_pool(log, tmp_path):
         ["fcfs", 12, 1, 100, 150],
         ["fcfs", 13, 2, 150, 170],
     ]
-    assert (tmp_path / "out" / "report.html").read_text().count("<img") == 7
+    assert (tmp_path / "out" / "report.html").read_text().count("<img") == 8
 
 
 @pytest.mark.long

@@ -199,8 +199,13 @@ class Sweep(TrialResult):
         if self.kind == "placement":
             # As in `compare`, the allocation of the scarcest resource decides if the workload does not fit.
             *custom, allocated = (name for name in self.featured if name not in FEATURED_OF_PLACEMENTS)
-            fits = workload_fits(self._pod_counts, self.trials.variants).all()
-            return custom if fits else [*custom, allocated]
+            fits = workload_fits(self._pod_counts, self.trials.variants)
+            if fits.all():
+                return custom
+            means = self.trials.runs[allocated].groupby(self.trials.variants).mean()[~fits]
+            # If the combinations that do not fit allocate the same, the finding is which of them fit.
+            is_about_fit = fits.any() and means.min() == means.max()
+            return [*custom, "placed_percent", allocated] if is_about_fit else [*custom, allocated]
         if self._is_of_labs:
             return [name for name in self.metrics if not outcome_of(name) and name != "ended_ns"]
         # A built-in metric has a unit, as in `Run.metrics` or the result of a replay.

@@ -78,7 +78,7 @@ def test_report_is_self_contained(html: str) -> None:
 @pytest.mark.long
 def test_images_are_embedded_and_have_alt_text(html: str) -> None:
     images = [attributes for tag, attributes in _Page(html).tags if tag == "img"]
-    assert len(images) == 8
+    assert len(images) == 9
     for attributes in images:
         assert attributes["alt"]
         kind, _, data = str(attributes["src"]).partition(",")
