@@ -316,6 +316,11 @@ class Trials:
         found = {variant: (gap, pairs[variant]) for variant, gap in zip(compared.tolist(), gaps, strict=True)}
         return found | self._gaps_of_limits(metric, seeds, baselines)
 
+    def seeds_needed(self, baselines: Ints) -> int:
+        """Return the fewest seeds with which a difference from a baseline can be significant; 1 if all are exact."""
+        is_exact = self.seed_independent & self.seed_independent[baselines]
+        return statistics.seeds_needed(int((~is_exact & (baselines != np.arange(len(baselines)))).sum()))
+
     def differs(self, metric: str, baselines: Ints) -> bool:
         """Return whether any of `tests` is distinguishable. It skips the tests if none of them could pass."""
         values = self.used_values(metric)

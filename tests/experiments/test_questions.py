@@ -50,6 +50,7 @@ def test_baseline_names_the_compared_parameter(tmp_path):
     grid = {"load": [1, 2], **GRID}
     k8slab.sweep(trial, grid, 2, metric="speed", baseline={"design": "b"}, out=tmp_path, **QUIET)
     assert k8slab.load(tmp_path).differences()["difference"].tolist() == [3, 13, 6, 26]
+    assert "needs at least 8 seeds" in k8slab.load(tmp_path).text
 
 
 @pytest.mark.parametrize(
@@ -118,6 +119,7 @@ def test_backtest_takes_a_question():
     simulation = k8slab.Simulation(k8slab.Cluster.synthetic(2), web, start_ready=True)
     result = k8slab.backtest(simulation, variants, until="9m", metric="overload_percent", baseline="fixed", **QUIET)
     assert "50.00 with the baseline fixed" in result.text
+    assert result.focus("cpu_requested_percent").pareto() == ["HPA", "fixed"]
 
 
 @pytest.mark.long

@@ -91,7 +91,7 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     report = result.report()
     for row, label in zip(expected.to_dict("records"), ax.texts, strict=False):
         key = tuple(str(row[column]) for column in keys)
-        *_, difference, verdict = table[key]
+        _, difference, verdict, *_ = table[key]
         assert_rounds(difference, [row["difference"], row["low"], row["high"]])
         assert verdict.startswith(row["verdict"])
         assert label.get_text() == typeset(f"{difference}\n{verdict}")
@@ -102,7 +102,7 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
 
     means = original.means(metric).groupby(keys[0], sort=False)[metric].mean().drop(name)
     best = means.idxmax() if better == "higher" else means.idxmin()
-    mean, *_, difference, verdict = next(cells for key, cells in table.items() if key[0] == best)
+    mean, difference, verdict, *_ = next(cells for key, cells in table.items() if key[0] == best)
     reference = next(cells[0] for key, cells in table.items() if key[0] == name)
     first = result.text.partition(". ")[0].replace("95 % CI ", "").replace("design=", "")
     assert f"is {mean.split()[0]} with {best} and {reference.split()[0]} with the baseline {name};" in first

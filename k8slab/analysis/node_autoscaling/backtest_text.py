@@ -80,8 +80,9 @@ def drawbacks(result: Backtest) -> list[Effect]:
 
 
 def default_x(result: Backtest) -> str:
-    """Return the first leading metric, apart from the cost. Without one, return the wait."""
-    return next((metric for metric in result.leading_metrics if metric != result.cost_metric), "pending_p95")
+    """Return the first metric that was stated or that moved, apart from the cost. Without one, return the wait."""
+    metrics = [*result.leading_metrics, *(effect.metric for effect in drawbacks(result))]
+    return next((metric for metric in metrics if metric != result.cost_metric), "pending_p95")
 
 
 def elasticity_reporters(result: Backtest) -> list[str]:

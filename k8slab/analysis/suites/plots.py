@@ -66,9 +66,11 @@ class SuitePlots(TrialPlots):
         style.legend(ax)
         return ax
 
-    def __call__(self, ax: Axes | None = None, **options: Any) -> Axes:  # type: ignore[override]
-        """Draw `profile`, or `differences` after `focus`."""
-        return self.differences(ax=ax, **options) if self._shows_differences() else self.profile(ax, **options)
+    def __call__(self, ax: Axes | None = None, *, label: str | None = None, color: Any = None) -> Axes:  # type: ignore[override]
+        """Draw `profile`, or after `focus`, and without a label or color, `differences`."""
+        if label is None and color is None and self._shows_differences():
+            return self.differences(ax=ax)
+        return self.profile(ax, label=label, color=color)
 
     def leads(self, policy: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot a policy's lead over the best other policy on each input, with its 95 % confidence interval.

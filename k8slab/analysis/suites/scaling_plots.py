@@ -55,9 +55,11 @@ class SuiteBacktestPlots(SuitePlots):
         style.legend(ax, "Autoscaler (score)")
         return ax
 
-    def __call__(self, ax: Axes | None = None, **options: Any) -> Axes:  # type: ignore[override]
-        """Draw `pareto`, or `differences` after `focus`."""
-        return self.differences(ax=ax, **options) if self._shows_differences() else self.pareto(ax, **options)
+    def __call__(self, ax: Axes | None = None, *, label: str | None = None, color: Any = None) -> Axes:  # type: ignore[override]
+        """Draw `pareto`, or after `focus`, and without a label or color, `differences`."""
+        if label is None and color is None and self._shows_differences():
+            return self.differences(ax=ax)
+        return self.pareto(ax, label=label, color=color)
 
     def replicas(self, load: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot one load, and the serving replicas of the result's `subject` and of the best other autoscaler.

@@ -49,7 +49,13 @@ def focused_answer(result: TrialResult) -> str:
     best, *rest = main.groups()
     metrics = [contrast.metric for contrast in contrasts]
     sentences = []
-    mentioned: list[int] = []
+    mentioned: set[int] = set()
+
+    def dropped_work(variants: list[int]) -> str:
+        new = [variant for variant in variants if variant not in mentioned]
+        mentioned.update(new)
+        return dropped_work_text(trials, new, main.baselines, main.describe, metrics)
+
     for contrast in contrasts:
         first, *further = _quoted(contrast, best)
         subject = f"{opening if contrast is main else 'The'} {subject_of(result, contrast.metric)}"
@@ -59,13 +65,12 @@ def focused_answer(result: TrialResult) -> str:
             sentences.append(_verdicts(contrast, [best]))
         winners = [side for one in (first, *further) for side in contrast.favored(one)]
         winners += _winners_with_losses(contrast, [best])
+        sentences.append(dropped_work(winners))
         if contrast is main:
-            sentences.append(_verdicts(main, rest))
-            winners += _winners_with_losses(main, rest)
-        winners = [one for one in winners if one not in mentioned]
-        mentioned += winners
-        sentences.append(dropped_work_text(trials, winners, main.baselines, main.describe, metrics))
+            sentences += [_verdicts(main, rest), dropped_work(_winners_with_losses(main, rest))]
         sentences += omission_sentences(contrast.trials, contrast.metric, main.describe)
+    if any(test.verdict == "too few seeds" for contrast in contrasts for test in contrast.tests.values()):
+        sentences.append(f"A significant difference needs at least {trials.seeds_needed(main.baselines)} seeds.")
     if rest and not main.direction:
         sentences.append(f'{main.names[best[0]]} differs most; to rank the variants, pass better="higher" or "lower".')
     return paragraph(*sentences, impossible)
@@ -140,18 +145,28 @@ def _verdicts(contrast: Contrast, groups: Sequence[list[int]], scope: str = "") 
 
 
 def focused_table(result: TrialResult, metrics: Sequence[str]) -> TextTable:
-    """Return the means of `metrics`, and then the difference and the verdict in each metric of the question."""
+    """Return the means of `metrics`, with the difference and the verdict in each metric of the question."""
     contrasts = asked_contrasts(result)
     keys = contrasts[0].trials.keys
-    variants = range(len(keys))
-    means = [contrast_of(result, metric) for metric in metrics]
-    columns = [(contrast.heading, contrast.cells()) for contrast in means]
-    for contrast in contrasts:
-        prefix = f"{contrast.heading}: " if len(means) > 1 else ""
-        columns.append((f"{prefix}difference", list(map(contrast.difference, variants))))
-        columns.append((f"{prefix if len(contrasts) > 1 else ''}verdict", list(map(contrast.verdict, variants))))
+    columns = []
+    for metric in metrics:
+        contrast = contrast_of(result, metric)
+        columns.append((contrast.heading, contrast.cells()))
+        if metric in question_of(result).metrics:
+            columns += _difference_columns(contrast, names_metric=len(contrasts) > 1)
+    if not question_of(result).metrics:  # The columns of the default table keep their positions.
+        columns += _difference_columns(contrasts[0], names_metric=True)
     rows = [[*names, *(cells[variant] for _, cells in columns)] for variant, names in enumerate(key_cells(keys))]
     return TextTable(rows, columns=[*keys, *(heading for heading, _ in columns)])
+
+
+def _difference_columns(contrast: Contrast, *, names_metric: bool) -> list[tuple[str, list[str]]]:
+    prefix = f"{contrast.heading}: " if names_metric else ""
+    variants = range(len(contrast.names))
+    return [
+        (f"{prefix}difference", list(map(contrast.difference, variants))),
+        (f"{prefix}verdict", list(map(contrast.verdict, variants))),
+    ]
 
 
 def pairing_note(contrast: Contrast) -> str:

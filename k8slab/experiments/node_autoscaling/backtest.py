@@ -39,7 +39,6 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
 from k8slab.errors import InputError
 from k8slab.experiments import manifest as manifests
-from k8slab.experiments import statistics
 from k8slab.experiments.effects import find_effects
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import execute_all
@@ -392,10 +391,7 @@ class Backtest(TrialResult):
     @property
     def seeds_needed(self) -> int:
         """The fewest seeds with which a difference from the baseline can be significant; 1 if all are exact."""
-        exact = self.trials.seed_independent
-        # The baseline is first. A comparison needs several seeds unless both of its sides are independent of the seed.
-        is_exact_comparison = exact[1:] & exact[0]
-        return statistics.seeds_needed(int((~is_exact_comparison).sum()))
+        return self.trials.seeds_needed(self.trials.baselines_named(question_of(self).baseline))
 
     def pareto(self, x: str | None = None, y: str = "cost") -> list[str]:
         """Return the autoscalers on the Pareto front of two mean metrics.
