@@ -30,6 +30,9 @@ class ExtendedStatePort(ClusterStatePort, Protocol):
     def pod_devices(self) -> DeviceAllocations:
         """The units that each pod holds on its node's GPU devices."""
 
+    def first_to_renew_estimate(self, pod_rows: Ints) -> int:
+        """Return the first of these future arrivals that renews the estimate of the workload, or -1."""
+
     def estimate_workload(self) -> None:
         """Make policies that depend on the workload estimate it from the pods that exist now or arrive later."""
 

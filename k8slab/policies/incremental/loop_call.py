@@ -55,7 +55,7 @@ class LoopCall:
         counts = kernels.fast_forward.fast_forward(*self.arguments)
         before_ns, event_count, pending_count, sequence, attempts, failure_count, joined_count = counts
         result = FastForwardResult(
-            events=EventBuffer(*[column[:event_count] for column in self._events]),
+            events=EventBuffer._make([column[:event_count] for column in self._events]),
             before_ns=before_ns,
             queue=self._queue[:pending_count],
             sequence=sequence,
