@@ -23,6 +23,9 @@ from tests.reference.kube.generate import FEATURES, ScenarioBuilder
 from tests.reference.kube.scenario import step
 from tests.support.scheduling.profiles import DEFAULT, PACKING, ZONES, pinned
 
+# A generated profile may ignore a resource.
+pytestmark = pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
+
 NO_PREEMPTION = {"plugins": {"postFilter": {"disabled": [{"name": "*"}]}}}
 
 

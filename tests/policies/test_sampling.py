@@ -26,6 +26,9 @@ from tests.support.scheduling.constrained_pods import pod as pod_of
 from tests.support.scheduling.scenarios import cluster_of, policy_of, sequences, workload_of
 from tests.support.strategies import examples
 
+# A generated profile may ignore a resource.
+pytestmark = pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
+
 PERCENTAGES = st.sampled_from([0, 1, 30, 50, 70, 100])
 AT_LEAST = st.integers(1, 4)
 BETA_ZONE, REGION = "failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/region"

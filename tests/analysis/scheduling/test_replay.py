@@ -20,6 +20,9 @@ from tests.support.scheduling.scenarios import KINDS, Object, policy_of, rarely,
 from tests.support.scheduling.snapshots import snapshot_contents
 from tests.support.strategies import examples
 
+# A generated profile may ignore a resource.
+pytestmark = pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
+
 
 @st.composite
 def placements_with_churn(draw: st.DrawFn) -> Placement:

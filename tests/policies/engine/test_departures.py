@@ -21,6 +21,9 @@ from tests.support.scheduling.scenarios import cluster_of, policy_of, sequences,
 from tests.support.scheduling.taints import has_prefer_no_schedule
 from tests.support.strategies import EXACT, examples, problems
 
+# A generated profile may ignore a resource.
+pytestmark = pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
+
 SEEDS = st.integers(0, 2**63 - 1)
 TIES = st.sampled_from(["lowest", "random"])
 

@@ -39,6 +39,9 @@ from tests.support.scheduling.scenarios import (
 )
 from tests.support.strategies import examples
 
+# A generated profile may ignore a resource.
+pytestmark = pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
+
 KUBE = policies.policy("kube-default").with_ties("lowest")
 Object = dict[str, Any]
 
