@@ -6,6 +6,7 @@ from typing import Protocol, TypeGuard
 
 import numpy.typing as npt
 
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Tolerations
 from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import PodSpec
