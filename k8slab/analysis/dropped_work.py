@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 EVICTED: Final = "running_pods_evicted"
 OCCUPIED: Final = "occupied_capacity_percent"
 OVERFILLED: Final = "nodes_overfilled_by_policy"
+RUNNING: Final = "running_mean"
 UNREQUESTED_LOAD: Final = "unrequested_load_percent"
 UNSTARTED_WAIT: Final = "unstarted_wait_max"
 # A run has these metrics only if they apply to it. In a table of several runs, they are 0 for the others.
@@ -50,6 +51,9 @@ _KINDS: Final = (
 )
 _WORDING: Final = {metric: wording for kind in _KINDS for metric, wording in kind.items()}
 _WORDING[OCCUPIED] = "occupies a further {amount} % of the cluster's capacity"
+_WORDING[RUNNING] = "runs {amount} fewer pod{s} on average"
+# A smaller gap in the running pods can come from their waits.
+_FAR_FEWER: Final = 0.8
 # A smaller difference is a rounding error.
 _TOLERANCE: Final = 1e-6
 _MAX_NAMES: Final = 3
@@ -236,12 +240,22 @@ def _differing(trials: Trials) -> list[str]:
     for kind in _KINDS:
         columns = [_built_in(trials, name) for name in kind if name in trials.metrics]
         metrics += [name for name in columns if _differ(_means(_undone(trials, name)))][:1]
-    return metrics
+    return [*metrics, RUNNING] if "pods_never_placed" not in metrics and _removes_replicas(trials) else metrics
+
+
+def _removes_replicas(trials: Trials) -> bool:
+    """Return whether an autoscaler runs far fewer pods than another, without a load that would show the harm."""
+    if "autoscaler" not in trials.keys or RUNNING not in trials.metrics or "overload_percent" in trials.metrics:
+        return False
+    running = _means(trials.used_values(RUNNING))
+    return _differ(running) and bool(np.nanmin(running) < _FAR_FEWER * np.nanmax(running))
 
 
 def _undone(trials: Trials, metric: str) -> Floats:
     """Return float64[variants, seeds]: the work that was not done, apart from an amount that all variants share."""
     values = trials.used_values(metric)
+    if metric == RUNNING:
+        return -values
     if metric != "placed":
         return values
     # The variants of a sweep can have different workloads, and a parameter can take the name "pods".

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import numpy as np
 import pandas as pd
 
 from k8slab.analysis.dropped_work import dropped_work_text, favored
 from k8slab.analysis.methods import paragraph
-from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD, REQUESTED
+from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.trials.effects import (
@@ -28,9 +28,6 @@ from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.node_autoscaling.backtest import Backtest
-
-# A smaller gap in the running pods can come from their waits.
-_FAR_FEWER: Final = 0.8
 
 
 def answer(result: Backtest) -> str:
@@ -125,12 +122,6 @@ def _caveats(result: Backtest, cheapest: str, shown: Sequence[Effect]) -> list[s
     never = runs["pods_never_placed"].mean()
     if never and not (shown and shown[0].metric == "pods_never_placed"):
         sentences.append(f"With {cheapest}, {never:,.1f} pods were never scheduled.")
-    # Without a load, no outcome shows the harm of removing replicas.
-    if OVERLOAD not in runs and not never and "running_mean" in runs:
-        running = result.frame.groupby("autoscaler")["running_mean"].mean()
-        if running[cheapest] < _FAR_FEWER * running.max():
-            most = f"{running.max():,.1f} with {running.idxmax()}"
-            sentences.append(f"With {cheapest}, {running[cheapest]:,.1f} pods ran on average, against {most}.")
     for column in runs.filter(regex="response_time_p99_low$"):
         p99 = str(column).removesuffix("_low")
         low, high = runs.reindex(columns=[column, f"{p99}_high"]).mean()

@@ -12,7 +12,7 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import dropped_work_columns, favored, with_added_last
+from k8slab.analysis.dropped_work import RUNNING, dropped_work_columns, favored, with_added_last
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.methods import backtest_methods
@@ -440,6 +440,9 @@ class Backtest(TrialResult):
         undone = [name for name in dropped_work_columns(self.trials) if name != "evictions"]
         for metric in undone:
             means = self.trials.ranked_means([metric])[metric]
+            if metric == RUNNING:  # This metric has no direction of its own, and so no front.
+                front += means.nlargest(1).index.tolist()
+                continue
             moved = candidate_outcomes({metric: [means[front].min(), means.min()]})
             if moved and moved[metric].is_large:
                 front += self.pareto(metric, y)
