@@ -46,6 +46,7 @@ def timed(function: Any, grid: dict[str, Any], seeds: int, **options: Any) -> tu
     return frame, time.perf_counter() - start
 
 
+@pytest.mark.filterwarnings("ignore:.*All failures of")  # The run ends before the outage of the example.
 def test_speedup_of_two_workers() -> None:
     """The serial sweep has its kernels loaded. The parallel times include the workers' imports and kernel loads."""
     simulation = parse_scenario(example_scenario()).simulation

@@ -130,7 +130,7 @@ def simulate_command(
       k8slab simulate --example > scenario.toml
       k8slab simulate scenario.toml --explore
       k8slab simulate scenario.toml --remedies
-      k8slab simulate --example | k8slab simulate - --until 6h
+      k8slab simulate --example | k8slab simulate - --until 18h
       k8slab simulate scenario.toml --against most-allocated --seeds 10
       k8slab simulate scenario.toml --json | jq .summary
       k8slab simulate dump.json hpa.yaml nodepool.yaml --until 6h

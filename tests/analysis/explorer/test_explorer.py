@@ -57,6 +57,7 @@ def test_run_has_its_stays_waits_and_incidents(run):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:.*All failures of")  # The run ends before the listed outage.
 def test_pod_that_never_gets_a_node_waits_until_the_end(run):
     assert rows(only_variant(run.simulation.run(500).explore()), "waits") == [("late", 100, 500)]
 

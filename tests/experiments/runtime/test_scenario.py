@@ -496,6 +496,7 @@ def test_report_has_sections_only_for_configured_features(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.usefixtures("undrawn")
+@pytest.mark.filterwarnings("ignore:.*All failures of")  # The run ends before the outage of the example.
 def test_command_without_a_scenario_points_to_a_runnable_example(tmp_path):
     bare = simulate()
     assert bare.exit_code == 2

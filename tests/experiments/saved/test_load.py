@@ -136,7 +136,8 @@ def test_placement_has_the_same_report(tmp_path):
 
 @pytest.fixture(scope="module")
 def run():
-    return parse_scenario(f"{example_scenario()}\n[store]\n").simulation.run("10m", progress=False)
+    with pytest.warns(k8slab.errors.InputWarning, match="after the end of the run"):
+        return parse_scenario(f"{example_scenario()}\n[store]\n").simulation.run("10m", progress=False)
 
 
 @pytest.mark.long
