@@ -140,6 +140,7 @@ def test_suite_scores_again_as_a_new_run_would_or_refuses():
         ("sweep scenario.toml --until 2m --set cluster.nodes=12,14", "cpu_requested_mean", "cluster.nodes=14"),
     ],
 )
+@pytest.mark.filterwarnings("ignore:All failures of")
 def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     k8slab.Cluster.synthetic(5).save("nodes.csv")

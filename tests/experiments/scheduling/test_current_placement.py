@@ -135,3 +135,12 @@ def test_pod_that_fits_nowhere_does_not_hide_the_node_counts():
     assert result.answer().startswith("first-fit uses the fewest nodes, 2 of 4.")
     assert "Unschedulable pods with first-fit: 1 of 9" in result.answer()
     assert "4 Insufficient cpu" in render(result)
+
+
+@pytest.mark.long
+def test_current_placement_can_be_the_baseline_of_a_question(dump, tmp_path):
+    options = ["-p", "first-fit", "--seeds", "1", "--workers", "1", "--out", str(tmp_path / "out")]
+    CliRunner().invoke(app, ["compare", "--cluster", dump, *options])
+    result = k8slab.load(tmp_path / "out").focus(baseline="current placement")
+    assert "is 2 with first-fit and 3 with the baseline current placement" in result.report()
+    assert result.table()["policy"].tolist() == ["first-fit", "current placement"]
