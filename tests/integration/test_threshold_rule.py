@@ -23,7 +23,7 @@ def steps(lab):
     return [row["desired"] for row in lab.leader.controller_rows("scaling") if row["autoscaler"] != "bare"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("replicas", "cores", "wanted"), [(1, 9, [4, 5, 6]), (1, 0.5, [4]), (10, 6, [6]), (0, 2, [4])])
 def test_simulation_and_orchestrator_move_into_the_bounds(replicas, cores, wanted):
     scaler = ThresholdAutoscaler("web", 4.0, np.float64(6))
