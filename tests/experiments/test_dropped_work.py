@@ -139,7 +139,7 @@ def test_load_without_requests_is_named_beside_the_overload():
 
 
 def test_cheapest_autoscaler_is_named_with_the_replicas_that_it_removed():
-    result = backtest_of(cost=[5, 1], pods_never_placed=0, running_mean=[10, 0.2])
+    result = backtest_of(cost=[5, 1], pending_p95=0, pods_never_placed=0, running_mean=[10, 0.2])
     for shown in (result, result.focus("cost")):
         assert "Against good, bad runs 9.8 fewer pods on average." in shown.text
     assert result.pareto() == ["good", "bad"]
