@@ -123,7 +123,7 @@ def containers_crash_often():
     return run(web(replicas=6), faults=[sim.PodCrashes(mtbf=300)])
 
 
-@planted("hung", "container failures")
+@planted("hung", "time to recover")
 def containers_hang_without_a_probe():
     return run(web(replicas=6), faults=[sim.PodHangs(mtbf=900)])
 

@@ -235,6 +235,8 @@ def _recovery(run: RunRecord, value: Values) -> str:
         cause = _node_failures(run)
     elif causes == [Cause.SPOT]:
         cause = _spot_interruptions(value)
+    elif causes == [Cause.HANG]:
+        cause = _container_failures(run, value)
     first = _rounded_duration(run.recoveries["start_s"].min())
     named = ", ".join(causes[:_MAX_NAMES]) + (" and other causes" if len(causes) > _MAX_NAMES else "")
     cause = cause or f"Replicas were first lost at {first} ({named})."
