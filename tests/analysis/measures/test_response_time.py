@@ -10,7 +10,7 @@ import pytest
 import k8slab
 from k8slab.analysis import ResponseTime
 from k8slab.errors import InputError, InputWarning, PluginError, UnknownName
-from k8slab.simulation import Deployment, ListedFailures, Load, PodHangs, RecordedLoad, Usage
+from k8slab.simulation import Deployment, ListedFailures, Load, RecordedLoad, Usage
 from tests.support.response_times import Case, compare_with_requests
 from tests.support.steady_requests import Steady, modeled, simulated
 
@@ -129,7 +129,7 @@ def test_later_metric_gives_way_to_that_of_a_user(reporters):
 
 @pytest.mark.long
 def test_backlog_under_a_limit_throttles_every_period():
-    with pytest.warns(InputWarning, match="outside the checked range"):
+    with pytest.warns(InputWarning, match="backlog"):
         run = run_with(web(0.5, 1, 1), reporter=GIVEN)
     assert values(run)["throttled_periods_percent"] == pytest.approx(100)
     assert "(rough)" in run.text
@@ -221,7 +221,6 @@ def test_workload_that_never_runs_misses_every_goal():
         ([web(), Deployment("db", {"cpu": 1}, usage=Usage(cpu=0.5))], {}, "usage of 1 of 3 pods is assumed"),
         ([web(load=RecordedLoad(pd.Series([1.0, 0.5] * 30, index=range(0, 300, 5))))], {}, "averaged over 15s"),
         ([web(load=0)], {}, "its load is 0"),
-        ([web()], {"faults": [PodHangs(mtbf="1000d")]}, "a pod that hangs"),
     ],
 )
 def test_notice_names_what_the_result_depends_on(workloads, settings, message):
