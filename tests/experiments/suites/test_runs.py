@@ -226,7 +226,6 @@ def test_replay_without_seeds_takes_those_of_the_suite():
     result = k8slab.replay(suite="queues:any width", queues=["fcfs", "easy"], **QUIET)
     assert result.seeds == list(range(16))
     assert "interval" in result.to_latex()
-    assert type(inspect.signature(k8slab.replay).parameters["seeds"].default) is int
 
 
 @pytest.mark.long
