@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from k8slab import raft
+from k8slab._typography import typeset_html
 from k8slab.errors import InputError, Interrupted
 from k8slab.simulation.raft import elections
 
@@ -119,7 +120,7 @@ RESULTS = {
 def test_report_has_the_text_and_the_settings(name, tmp_path):
     result = RESULTS[name]()
     page = result.to_html(tmp_path / "report.html").read_text(encoding="utf-8")
-    assert escape(result.text) in page
+    assert typeset_html(escape(result.text)) in page
     assert "Inputs and settings" in page
     assert "<x>" not in page
     assert ("<img" in page) == (name not in ("soak", "elections without an end"))
