@@ -112,6 +112,8 @@ class Evictor:
     retry_ns : delay before a drain retries rejected evictions
     daemons  : int64[n] pod rows -> bool[n], the pods that drains skip
     skips_backoff : whether a pod that waits for a restart ends at once, because it has no container to stop
+    drops_old_deadlines : whether a termination cancels the deadlines of the pod's earlier ones. `NodeDrainer` does
+        that in a command of its own, so that stored Raft commands keep their effect
 
     A workload's pod is terminating during the grace period and is then removed; the workload replaces it
     immediately. A bare pod is unbound after the grace period and becomes pending. On a node whose kubelet is
@@ -141,6 +143,7 @@ class Evictor:
         retry_ns: int = RETRY_NS,
         daemons: Callable[[Ints], Mask] | None = None,
         skips_backoff: bool = False,
+        drops_old_deadlines: bool = False,
     ) -> None:
         if grace_ns < 0 or retry_ns <= 0:
             raise InputError(f"grace_ns={grace_ns:,}, retry_ns={retry_ns:,}; expected grace_ns >= 0 and retry_ns > 0")
@@ -155,6 +158,9 @@ class Evictor:
         # comparing arrays.
         self._deadlines: list[tuple[int, int, Ints]] = []
         self._sequence = 0
+        self._drops_old_deadlines = drops_old_deadlines
+        # By pod row, the last sequence number before its current termination.
+        self._canceled_up_to: dict[int, int] = {}
         # The nodes whose kubelets are unreachable: `lose` adds a node, and `regain` and `reconnect` remove it.
         self._unreachable: set[int] = set()
         # By node row.
@@ -331,6 +337,7 @@ class Evictor:
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods that are terminating or waiting to be evicted."""
         self._deadlines = [(at_ns, number, rows.renumber(pods)) for at_ns, number, pods in self._deadlines]
+        self._canceled_up_to = rows.rekey(self._canceled_up_to)
         self._adopted = rows.renumber(self._adopted)
         for drain in self._drains.values():
             drain.remaining = rows.renumber(drain.remaining).tolist()
@@ -359,8 +366,8 @@ class Evictor:
     def deadlines(self) -> dict[int, list[int]]:
         """Return the coming ends of grace periods by pod row, in order. A pod that was evicted again has several."""
         by_row: dict[int, list[int]] = {}
-        for at_ns, _, rows in sorted(self._deadlines):
-            for row in rows.tolist():
+        for at_ns, number, rows in sorted(self._deadlines):
+            for row in self._not_canceled(number, rows):
                 by_row.setdefault(row, []).append(at_ns)
         return by_row
 
@@ -392,7 +399,9 @@ class Evictor:
     def run_once(self, now_ns: int) -> None:
         expired: list[int] = []
         while self._deadlines and self._deadlines[0][0] <= now_ns:
-            expired += heapq.heappop(self._deadlines)[2].tolist()
+            expired += self._not_canceled(*heapq.heappop(self._deadlines)[1:])
+        if not self._deadlines:
+            self._canceled_up_to.clear()
         if expired:
             rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
             rows = rows[is_terminating(self._state, rows)]  # the pods of a gang are requeued before their deadline
@@ -428,6 +437,8 @@ class Evictor:
             rows = rows[~abandoned]
         if not len(rows):
             return
+        if self._drops_old_deadlines and self._deadlines:
+            self._canceled_up_to.update(dict.fromkeys(rows[~is_terminating(state, rows)].tolist(), self._sequence))
         state.set_leaving(rows, cause)
         periods_ns = self.grace_periods_ns(rows) if grace_ns is None else np.full(len(rows), grace_ns)
         if self._skips_backoff:
@@ -445,6 +456,10 @@ class Evictor:
 
     def _on_unreachable_node(self, rows: Ints) -> Mask:
         return np.array([node in self._unreachable for node in self._state.pod_node[rows].tolist()], dtype=np.bool_)
+
+    def _not_canceled(self, number: int, rows: Ints) -> list[int]:
+        """Return the pods to which the deadline with this sequence number still applies."""
+        return [row for row in rows.tolist() if number > self._canceled_up_to.get(row, 0)]
 
     def _schedule_finish(self, rows: Ints, at_ns: int) -> None:
         self._sequence += 1

@@ -20,7 +20,9 @@ def ensure_evictor(world: World) -> tuple[Evictor, DisruptionBudgets]:
     if world.parts.evictor is None:
         budgets = budgets_of(world)
         daemons = partial(node_bound_pods, world)
-        evictor = Evictor(world.state, world.sink, budgets=budgets, daemons=daemons, skips_backoff=True)
+        evictor = Evictor(
+            world.state, world.sink, budgets=budgets, daemons=daemons, skips_backoff=True, drops_old_deadlines=True
+        )
         world.calendar.add(evictor)
         world.parts.evictor = evictor
     return world.parts.evictor, world.parts.evictor.budgets

@@ -382,6 +382,7 @@ class _HealthControllers:
             retry_ns=duration_ns(settings.drain_retry),
             daemons=self._daemons,
             skips_backoff=True,
+            drops_old_deadlines=True,
         )
         self.restarts = PodRestarts(
             state,
