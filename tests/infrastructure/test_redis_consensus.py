@@ -6,16 +6,18 @@ import logging
 import os
 import signal
 import socket
+import sqlite3
 import subprocess
+import threading
 import traceback
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 import redis
 
 from k8slab import ConsensusRole, KubernetesOrchestrator
 from k8slab.application import ConsensusManager
-from k8slab.domain.object_store import AccessDenied, StoreUnavailable
+from k8slab.domain.object_store import AccessDenied, NewerSchema, StoreUnavailable
 from k8slab.domain.ports import ConsensusPort
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError
@@ -221,6 +223,22 @@ def test_wrong_password_and_replica_are_reported_without_the_password(redis_serv
             consensus.conduct_election()
     shown = repr([consensus, raised.value]) + "".join(traceback.format_exception(raised.value)) + caplog.text
     assert PASSWORD not in shown
+
+
+@servers
+def test_newer_schema_stops_the_loop_and_releases_the_lease(client, redis_url, tmp_path):
+    earlier = set(threading.enumerate())
+    consensus = RedisConsensus(redis_url, lease_s=LONG_LEASE_S)
+    with KubernetesOrchestrator(storage=SqlStorage(f"sqlite:///{tmp_path}/lab.db"), consensus=consensus) as leader:
+        (loop,) = [thread for thread in set(threading.enumerate()) - earlier if thread.name == "k8slab-control"]
+        assert client.exists(LEASE_KEY)
+        with closing(sqlite3.connect(tmp_path / "lab.db", isolation_level=None)) as connection:
+            connection.execute("UPDATE k8slab_alembic_version SET version_num = '99'")
+        with pytest.raises(NewerSchema):
+            leader.schedule_pod(pod("web"))
+        wait_until(lambda: not loop.is_alive(), "the end of the loop")
+        assert not client.exists(LEASE_KEY)
+        assert not leader.is_leader
 
 
 @servers
