@@ -79,6 +79,8 @@ def other_unit(heading: str, *, is_large: bool = False) -> str:
     if word.endswith(("%", "percent", "percentage", "pct")):
         return "percentages"
     is_known = cores_per_unit(heading) != 1 or heading_unit(heading, resource_units(CPU))
+    if not (is_large or re.search("cpu|usage|load|value", word)):
+        heading = heading.replace("[", "(").replace("]", ")")  # After a name, as in "web [prod]", it may be a label.
     return "" if is_known else any_unit(heading, in_parentheses=is_large and " " in heading)
 
 
@@ -218,6 +220,8 @@ class SeriesTable(NamedTuple):
             notices += [] if unit else unknown_unit(name, "value", heading)
         if step is None:
             times = frame.iloc[:, timed[0]]
+            if len(timed) == 2:
+                times = (times.astype(str) + " " + frame.iloc[:, timed[1]].astype(str)).rename(times.name)
         else:
             by_series = values.groupby(values.iloc[:, 0] if _is_long(values) else np.zeros(len(values)), observed=True)
             times = by_series.cumcount() * (duration_ns(step, "step", least_ns=1000) / 1e9)
@@ -333,12 +337,17 @@ class SeriesTable(NamedTuple):
 
 
 def _time_columns(frame: pd.DataFrame, name: str, mapping: ColumnMapping, *, has_step: bool) -> list[int]:
-    """Return the positions of the time columns. Without a step, there must be exactly one."""
+    """Return the positions of the time columns. Without a step, there must be one, or a date and a time of day."""
     headings = list(frame.columns)
     mapped = mapping.positions(headings, name)
     timed = [at for at, heading in enumerate(headings) if _is_time_heading(heading) and at not in mapped.values()]
+    by_heading = {squash(headings[at]): at for at in timed}
     if "time" in mapping.columns:
         timed = [mapped["time"]] if "time" in mapped else []
+    elif len(timed) == 2 and by_heading.keys() == {"date", "time"}:
+        clock = frame.iloc[:, by_heading["time"]].astype(str)
+        if clock.str.match(r"\d\d?:\d\d").any():
+            return [by_heading["date"], by_heading["time"]]
     if has_step and not (timed or mapped) and holds_data(headings):
         raise InputError(f"{name}: the first row holds numbers. {mapping_advice(['value'], headings)}")
     if (len(timed) != 1 and not has_step) or not len(frame):

@@ -193,7 +193,7 @@ def _candidate_encodings(content: bytes) -> tuple[str, ...]:
 def _open_source(source: TextSource, name: str) -> AbstractContextManager[IO[Any]]:
     if not isinstance(source, str | PathLike):
         if not hasattr(source, "read"):
-            hint = ". Use from_frame for a data frame" if hasattr(source, "columns") else ""
+            hint = ". Use from_frame for a data frame, or a Series for a load" if hasattr(source, "columns") else ""
             raise InputError(f"the input has type {type(source).__name__}; expected a path or an open file{hint}")
         return nullcontext(source)
     if str(source) == STDIN:

@@ -67,3 +67,33 @@ def test_trace_as_workload_shows_the_right_call():
     trace = k8slab.datasets.load_trace(pd.DataFrame({"submit": [0], "duration": 1, "cpu": 1}))
     with pytest.raises(InputError, match=r"Simulation\(cluster, trace.workload\(cluster\)\)"):
         k8slab.Simulation(CLUSTER, trace)
+
+
+def test_frame_as_the_file_of_a_load_shows_the_right_type():
+    with pytest.raises(InputError, match="a Series for a load"):
+        sim.RecordedLoad.from_file(LOG)
+
+
+class QueueReader:
+    period = "1m"
+
+    def __init__(self, queue):
+        self.metric_sources = {"queue": queue}
+        self.seen = []
+
+    def reconcile(self, cluster, actions):
+        self.seen.append(cluster.metric("queue"))
+
+
+def test_series_is_the_source_of_a_controllers_metric():
+    reader = QueueReader(pd.Series([3, 7], index=pd.date_range("2026-03-01", periods=2, freq="150s")))
+    run = k8slab.Simulation(CLUSTER, WEB, controllers=[reader]).run("270s")
+    assert run.controllers["QueueReader"].seen[-4:] == [3, 3, 7, 7]
+
+
+def test_frame_of_updates_keeps_the_values_of_empty_cells():
+    changes = {"replicas": [3, None], "requests": [None, {"cpu": 2}]}
+    updates = pd.DataFrame({"workload": "web", "at": pd.to_timedelta(["1min", "2min"]), **changes})
+    pods = k8slab.Simulation(CLUSTER, WEB, updates=updates).run("5m").frames.pods
+    assert pods["arrived_s"].tolist()[:4] == [0, 60, 60, 120]
+    assert pods.query("outcome == 'running'")["cpu_milli"].tolist() == [2000] * 3

@@ -21,6 +21,9 @@ _ANY_UNIT: Final = re.compile(
     r"|[mnuµ]s|(?:milli|micro|nano)?seconds|weeks|months|years)[)\]]?$",
     re.IGNORECASE,
 )
+# Units that are seldom part of a name, and so count anywhere in a heading.
+_INNER_UNIT: Final = re.compile(r"[kKMG]Hz|(?i:(?<![a-z])(?:[kmg]hz|mips)(?![a-z]))")
+_INNER_PERIOD: Final = re.compile(r"(?i)(?<![a-z])(?:ms|milliseconds|mins|minutes|hrs|hours|days|weeks)(?![a-z])")
 _NO_UNIT: Final = re.compile(r"\[(?:utc|local|unix|epoch|total|sum|avg|mean|max|p\d|per |requested)")
 
 
@@ -60,7 +63,9 @@ def heading_unit(heading: str, known: Collection[str]) -> str:
 
 
 def any_unit(heading: str, *, in_parentheses: bool = False) -> str:
-    """Return the unit of any kind that a heading ends in, or "". Optionally, any word in parentheses counts."""
+    """Return the unit of any kind that a heading states, or "". Optionally, any word in parentheses counts."""
+    if inner := _INNER_UNIT.search(heading.partition("{")[0]):
+        return inner[0]
     ending = heading[-100:].replace("(", "[").replace(")", "]") if in_parentheses else heading[-100:]
     match = _ANY_UNIT.search(ending)
     return match[1] or match[2] if match and not _NO_UNIT.match(match[0].lower()) else ""
@@ -68,7 +73,7 @@ def any_unit(heading: str, *, in_parentheses: bool = False) -> str:
 
 def unknown_unit(origin: str, field: str, heading: str) -> list[Notice]:
     """Return a notice if a column that is read without a unit has one in its heading."""
-    unit = any_unit(heading, in_parentheses=True)
+    unit = any_unit(heading, in_parentheses=True) or next(iter(_INNER_PERIOD.findall(heading)), "")
     remedy = f"Give a unit, or the amount that 1 stands for, with units={{{field!r}: UNIT}}."
-    message = f"{origin}: {heading!r} was read without its unit, because {unit!r} is no unit of {field}. {remedy}"
+    message = f"{origin}: {heading!r} was read as {field} without its unit {unit!r}. {remedy}"
     return [Notice("doubtful-unit", message)] if unit else []

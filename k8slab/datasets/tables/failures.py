@@ -84,7 +84,8 @@ def _times(table: Table, length: str) -> tuple[Numbers, Numbers, bool]:
     table.cells("at").reject(np.isnan(at_s), "a time")
     if length == "end":
         duration_s = ((times if shares_unit else table.times(["end"])).seconds[-1] - at_s).round(6)
-        table.cells("end").reject(duration_s < 0, "a time that is not before the start")
+        remedy = "For times of day that pass midnight, use units={'at': 'clock'}"
+        table.cells("end").reject(duration_s < 0, f"a time that is not before the start. {remedy}")
     else:
         duration_s = table.durations(length) if length in table.headings else np.full(len(at_s), np.nan)
     return at_s, duration_s, times.are_dates

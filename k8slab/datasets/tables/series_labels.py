@@ -44,9 +44,14 @@ def separates_series(cells: pd.Series[Any], seconds: Numbers, *, has_step: bool)
     is_listed_by_label = (np.diff(codes) >= 0).all() and np.bincount(codes).min() > 1
     if is_listed_by_label or names_objects:
         return True
-    if changes < _CHANGING_SHARE * len(codes) or (has_numbers and not is_object):
+    if changes < _CHANGING_SHARE * len(codes):
         return False
     steps = pd.Series(seconds[order]).groupby(codes[order]).diff().dropna()
+    if has_numbers and not is_object:
+        # Numbers also repeat within one series, as minutes do. They are labels only if their samples come in bursts.
+        gaps = np.diff(np.unique(seconds))
+        if not len(gaps) or np.quantile(gaps, 0.25) * len(labels) > steps.median() / 2:
+            return False
     is_regular = np.isclose(steps, steps.median(), rtol=0.25).mean() >= _REGULAR_SHARE
     # A label that returns only after a day or more is a time of day or a weekday.
     return bool(is_regular and len(steps) >= len(labels) and steps.median() < DAY_S)

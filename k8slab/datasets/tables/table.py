@@ -90,6 +90,8 @@ class Table:
         The fields that the user has left without a column.
     unknown : list of str
         The headings that were not recognized.
+    unknown_cells : DataFrame
+        Their columns, indexed like `frame`.
     added : set of str
         The columns that an earlier release skipped. Their unreadable cells are no error; see `added_cells`.
     stamp : Stamp or None
@@ -144,6 +146,7 @@ class Table:
         if not separator:  # The index of a text file is kept, because it holds the line numbers.
             self.frame = self.frame.reset_index(drop=True)
         self.unknown = _unknown_headings(data, written, known=set(columns.values()))
+        self.unknown_cells = data.loc[:, data.columns.isin(self.unknown)].set_axis(self.frame.index)
         self.stamp: Stamp | None = None
         added = self.layout.added_headings(written)
         self.added = {column for column, heading in self.headings.items() if heading in added}

@@ -12,6 +12,7 @@ from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.files import read_table
 from k8slab.datasets.tables.headings import USAGE, squash
+from k8slab.datasets.tables.series_labels import separates_series
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import MAX_SECONDS, MIN_UNIX_SECONDS
 from k8slab.datasets.tables.usage import TIME_HEADINGS, WHAT, first_column, frame_table, read_amounts
@@ -120,6 +121,8 @@ def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping =
     }
     codes, names = _names(table, key)
     seconds, clock = _times(table, timed, codes)
+    if key == "workload" and timed and not container:
+        _report_mixed(table, codes, seconds)
     if key == "job" and timed == "time":
         # The times of a job count from its first sample.
         seconds = since_first(seconds, codes)
@@ -139,6 +142,16 @@ def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping =
         return samples
     parts, containers = _codes_and_texts(table, container)
     return replace(samples, parts=parts, containers=tuple(containers))
+
+
+def _report_mixed(table: Table, codes: Ints, seconds: Numbers) -> None:
+    """Add a notice for each skipped column that separates several series of the workload with the most samples."""
+    rows = codes == np.bincount(codes).argmax()
+    for heading, labels in table.unknown_cells.loc[table.frame.index[rows]].items():
+        if separates_series(labels, seconds[rows], has_step=False):
+            cause = f"the column {heading!r} separates several series of a workload, which were read as one"
+            remedy = f"If they are pods, pass columns={{'pod': {heading!r}}}. Otherwise, keep one or average them."
+            table.notices.append(Notice("skipped-columns", f"{table.origin}: {cause}. {remedy}"))
 
 
 def _codes_and_texts(table: Table, column: str) -> tuple[Ints, list[str]]:

@@ -8,7 +8,7 @@ import pytest
 import k8slab
 from k8slab.datasets import load_trace
 from k8slab.errors import InputError, InputWarning
-from k8slab.simulation import RecordedLoad, RecordedUsage
+from k8slab.simulation import ListedFailures, RecordedLoad, RecordedUsage
 
 
 def load(columns, **options):
@@ -47,7 +47,7 @@ def test_unknown_unit_in_a_heading(heading):
     with pytest.warns(InputWarning, match="cpu_per_unit"):
         load({"time": [0], heading: 5200})
     assert load({"time": [0], heading: 5200}, cpu_per_unit="1m").cpu_milli[0] == 5200
-    with pytest.warns(InputWarning, match="is no unit of cpu.*units="):
+    with pytest.warns(InputWarning, match="as cpu without its unit.*units="):
         k8slab.Cluster.from_frame({"node": ["a"], heading: 4, "memory": "1Gi"}, columns={"cpu": heading})
 
 
@@ -92,3 +92,45 @@ def test_replay_needs_run_times():
         k8slab.replay(load_trace(table))
     trace = load_trace(table, "workload", columns={"duration": "work"})
     assert trace.jobs[["job", "duration_s"]].values.tolist() == [["a", 100], ["b", 100]]
+
+
+@pytest.mark.parametrize("heading", ["cpuUsageMHz", "CPU MHz used", "cpu_mhz_avg"])
+def test_frequency_inside_a_heading(heading):
+    with pytest.warns(InputWarning, match="(?i)hold mhz.*cpu_per_unit"):
+        load({"time": [0, 60], heading: 2000})
+
+
+def test_period_inside_a_heading():
+    jobs = pd.DataFrame({"submit": [0], "hours_run": 2, "cpu": 1})
+    with pytest.warns(InputWarning, match="without its unit 'hours'.*units="):
+        load_trace(jobs, columns={"duration": "hours_run"})
+    assert load_trace(jobs, columns={"duration": "hours_run"}, units={"duration": "h"}).jobs["duration_s"][0] == 7200
+
+
+def test_label_in_brackets_is_no_unit():
+    assert load({"time": [0, 60], "web [prod]": 2}).at(0) == 2000
+
+
+def test_numbers_separate_series_that_are_sampled_together():
+    table = {"time": [0, 1, 60, 61, 120, 121], "shard": [0, 1] * 3, "cpu": [1, 20] * 3}
+    with pytest.raises(InputError, match="'shard' separates 2 series"):
+        load(table, column="cpu")
+    assert load({"time": range(0, 180, 30), "second": [0, 30] * 3, "cpu": 1}, column="cpu").duration_ns == 180e9
+
+
+def test_column_that_separates_the_usage_of_a_workload():
+    table = pd.DataFrame({"workload": "web", "time": [0, 1, 60, 61], "host": ["a", "b"] * 2, "cpu": [1, 9] * 2})
+    with pytest.warns(InputWarning, match="skipped"), pytest.warns(InputWarning, match="'host' separates.*columns="):
+        RecordedUsage(table)
+
+
+def test_date_and_time_of_day_in_two_columns():
+    table = {"Time": ["10:00:00", "11:00:00"], "Date": ["2024-01-01", "2024-01-02"], "cpu": [1, 2]}
+    assert load(table) == load({"time": [0, 25 * 3600], "cpu": [1, 2]})
+
+
+def test_failure_that_passes_midnight():
+    log = pd.DataFrame({"node": ["a"], "start": "23:50:00", "end": "00:10:00"})
+    with pytest.raises(InputError, match=r"units={'at': 'clock'}"):
+        ListedFailures.from_file(log)
+    assert ListedFailures.from_file(log, units={"at": "clock"}).events[0]["duration"] == 1200
