@@ -81,7 +81,7 @@ def _setting_names(value: Any) -> list[str]:
 
 def _detailed_text(value: Any) -> str:
     """Like `_text`, with the chosen settings of an object if they are short."""
-    settings = object_rows([value])[0].text if is_dataclass(value) else ""
+    settings = object_rows([value])[0].text.removeprefix("default settings") if is_dataclass(value) else ""
     return f"{_text(value)} ({settings})" if 0 < len(settings) <= _MAX_NAME_WIDTH else _text(value)
 
 
