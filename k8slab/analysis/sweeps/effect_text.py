@@ -120,6 +120,14 @@ def _unconfirmed(sweep: Sweep, metric: str, parameter: str) -> str:
     contrast = contrast_of(sweep, metric, {parameter: sweep.grid[parameter][0]})
     if not sweep.trials.differs(metric, contrast.baselines):
         return ""
+    # Each parameter and metric gives noise another chance to pass in one condition, but hardly in all.
+    if not any(all(map(contrast.is_distinguishable, group)) for group in contrast.groups()):
+        passed = [contrast.describe(variant) for variant in contrast.others if contrast.is_distinguishable(variant)]
+        return (
+            f"An effect of {parameter} on the {subject_of(sweep, metric)} may be chance: it fails the test of the "
+            f"whole grid, and passes in {len(passed):,} of {len(contrast.others):,} comparisons with "
+            f"{contrast.baseline} ({'; '.join(passed[:3])})."
+        )
     verdicts = baseline_sentences(contrast, contrast.groups())
     return f"{verdicts} The test of the whole grid does not confirm an effect of {parameter}."
 

@@ -86,7 +86,7 @@ def test_noise_rarely_has_an_effect(distribution, metrics, sweeps):
     claims = 0
     for first in range(0, 10 * sweeps, 10):
         result = k8slab.sweep(trial, {"a": [0, 1], "b": [0, 1, 2]}, range(first, first + 10), workers=1, progress=False)
-        claims += "changing" in result.text
+        claims += "there is no detectable effect of" not in result.text or "significant" in result.text
     print(claims, "of", sweeps)
     # The expected 5 %, and two standard errors.
     assert claims <= 0.05 * sweeps + 2 * (0.05 * 0.95 * sweeps) ** 0.5
