@@ -52,6 +52,8 @@ _KINDS: Final = (
 _WORDING: Final = {metric: wording for kind in _KINDS for metric, wording in kind.items()}
 _WORDING[OCCUPIED] = "occupies a further {amount} % of the cluster's capacity"
 _WORDING[RUNNING] = "runs {amount} fewer pod{s} on average"
+_ALLOCATED: Final = "_allocated_percent"
+_WORDING[_ALLOCATED] = "allocates {amount} percentage point{s} less of the fullest resource"
 # A smaller gap in the running pods can come from their waits.
 _FAR_FEWER: Final = 0.8
 # A smaller difference is a rounding error.
@@ -87,7 +89,7 @@ def added_after(runs: pd.DataFrame, last: str) -> list[str]:
 def with_dropped_work(trials: Trials, metrics: Iterable[str]) -> list[str]:
     """Return the metrics of a default table, with the capacity beside a count of nodes, and `dropped_work_columns`."""
     shown = [name for metric in metrics for name in (metric, *_capacity(trials, [metric]))]
-    return list(dict.fromkeys([*shown, *dropped_work_columns(trials)]))
+    return list(dict.fromkeys([*shown, *dropped_work_columns(trials), *_allocation(trials, shown)]))
 
 
 def dropped_work_columns(trials: Trials) -> list[str]:
@@ -109,7 +111,7 @@ def losses(trials: Trials, variant: int, baselines: Ints | int, metrics: Sequenc
     if baseline_of[variant] == variant or impossible(trials)[baseline_of[variant]]:
         references = np.flatnonzero((baseline_of == baseline_of[variant]) & ~excluded(trials))
     found = []
-    for metric in (*_differing(trials), *_capacity(trials, metrics)):
+    for metric in _measures(trials, metrics):
         costs = _undone(trials, metric)
         amounts = np.nan_to_num(_means(costs[variant] - costs[references]))
         if amounts.max(initial=0) > _TOLERANCE:
@@ -159,7 +161,7 @@ def catch_text(trials: Trials, metrics: Sequence[str], shape: Sequence[int], des
 def _worst_conditions(trials: Trials, by_value: Ints, value: int, metrics: Sequence[str]) -> list[int]:
     """Return few conditions that together show each kind of work that one value of a parameter gave up."""
     conditions: list[int] = []
-    for metric in (*_differing(trials), *_capacity(trials, metrics)):
+    for metric in _measures(trials, metrics):
         undone = np.where(excluded(trials), np.nan, _means(_undone(trials, metric)))[by_value]
         least = np.fmin.reduce(undone)
         reference = np.fmax(undone[0], least) if value else least
@@ -235,6 +237,22 @@ def _capacity(trials: Trials, metrics: Sequence[str]) -> list[str]:
     return [column] if column in trials.metrics and set(metrics) & set(NODE_COUNTS) else []
 
 
+def _allocation(trials: Trials, metrics: Sequence[str]) -> list[str]:
+    """Return the column of the fullest resource, if a policy hides refused large pods behind as many small ones."""
+    names = [name for name in trials.metrics if name.endswith(_ALLOCATED)]
+    # Other parameters may change the capacity, to which an allocation is relative.
+    if list(trials.keys) != ["policy"] or "placed" not in trials.metrics or not names or set(names) & set(metrics):
+        return []
+    fullest = str(trials.runs[names].mean().fillna(0).idxmax())
+    unplaced, free = (_means(_undone(trials, name))[~excluded(trials), None] for name in ("placed", fullest))
+    return [fullest] if ((unplaced <= unplaced.T) & (free > free.T + _TOLERANCE)).any() else []
+
+
+def _measures(trials: Trials, metrics: Sequence[str]) -> list[str]:
+    """Return the columns that can show what a winner in these metrics gave up."""
+    return [*_differing(trials), *_capacity(trials, metrics), *_allocation(trials, metrics)]
+
+
 def _differing(trials: Trials) -> list[str]:
     metrics = []
     for kind in _KINDS:
@@ -254,7 +272,7 @@ def _removes_replicas(trials: Trials) -> bool:
 def _undone(trials: Trials, metric: str) -> Floats:
     """Return float64[variants, seeds]: the work that was not done, apart from an amount that all variants share."""
     values = trials.used_values(metric)
-    if metric == RUNNING:
+    if metric == RUNNING or metric.endswith(_ALLOCATED):
         return -values
     if metric != "placed":
         return values
@@ -273,7 +291,7 @@ def _differ(means: Floats) -> bool:
 
 
 def _clause(trials: Trials, variant: int, loss: Loss) -> str:
-    metric = loss.metric.removeprefix(DISPLACED)
+    metric = _ALLOCATED if loss.metric.endswith(_ALLOCATED) else loss.metric.removeprefix(DISPLACED)
     if metric == UNSTARTED_WAIT:  # the two sides mean different jobs, so a difference would describe neither
         amount = format_metric(_means(trials.used_values(loss.metric))[variant], "s")
     elif loss.amount < 1:

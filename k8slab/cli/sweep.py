@@ -69,6 +69,7 @@ def sweep_command(
     A key is a path in the scenario file, with dots between its parts. A table
     in a list, such as a stream or a fault, is chosen by its name, kind or index.
     Each run is stored as it finishes, and the same command resumes the sweep.
+    The saved result keeps --metric only together with --baseline or --better.
 
     [bold]Examples[/bold]
 
@@ -117,10 +118,12 @@ def sweep_command(
         table["seed"] = seed
     plan = scenario_plan(table, source, folder, grid, seeds)
     question = Question().updated(metric or None, _baseline(baseline or [], plan.grid), better)
+    # Programs load the folder of a command with only --metric, and expect the default tables.
+    saved = question if baseline or better else None
     with result_folder(out, (*SWEEP_FILES, JOURNAL, REPORT)) as output:
         with nullcontext() if scheduler is None else connect(scheduler) as client:
             try:
-                result = run_plan(plan, output, client, workers, progress=True, question=question)
+                result = question.ask(run_plan(plan, output, client, workers, progress=True, question=saved))
             except UnknownName as error:
                 raise InputError(f"{error} (The runs are stored, and will not be repeated.)") from error
         report = None

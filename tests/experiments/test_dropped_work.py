@@ -143,3 +143,46 @@ def test_cheapest_autoscaler_is_named_with_the_replicas_that_it_removed():
     for shown in (result, result.focus("cost")):
         assert "Against good, bad runs 9.8 fewer pods on average." in shown.text
     assert result.pareto() == ["good", "bad"]
+
+
+def mixed_pods(cpu, count):
+    return k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": cpu, "memory": "1Gi", "count": count})
+
+
+def test_policy_that_places_only_small_pods_is_named_with_its_allocation():
+    workload = mixed_pods([8, 1], [2, 6])
+    result = k8slab.compare(nodes(2), workload, ["best-fit", bad.REFUSING], 1, order="given", metric="placed", **QUIET)
+    assert "Against best-fit, bad allocates 62.5 percentage points less" in result.text  # 6 of 16 cores, against all
+    assert "CPU allocated (%)" in result.table()
+
+
+def test_baseline_alone_keeps_the_winner_and_the_cells_of_a_comparison():
+    result = k8slab.compare(
+        nodes(8), mixed_pods([8, 1], [2, 6]), ["kube-default", "best-fit", bad.REFUSING], 1, **QUIET
+    )
+    focused = result.focus(baseline="kube-default")
+    assert "is 3 with best-fit and 8 with the baseline" in focused.text
+    assert focused.table().iloc[:, :-2].to_dict() == result.table().to_dict()
+
+
+def test_tie_in_nodes_does_not_replace_a_difference_in_allocation():
+    policies = ["kube-default", "best-fit", "first-fit"]
+    result = k8slab.compare(nodes(2), mixed_pods([4, 8], [2, 1]), policies, 1, order="given", **QUIET)
+    assert result.frame[["placed", "nodes_used"]].to_numpy().tolist() == [[2, 2], [3, 2], [3, 2]]
+    assert result.gaps()["gap"].tolist() == [0, 0, 50]
+
+
+def test_refusing_policy_neither_lowers_the_bound_nor_reaches_it():
+    policies = ["kube-default", "best-fit", bad.REFUSING]
+    result = k8slab.compare(nodes(8), mixed_pods([8, 1], [2, 6]), policies, 1, **QUIET)
+    np.testing.assert_equal(result.gaps()[["bound", "gap"]].to_numpy(), [[3, 0], [3, 5], [3, np.nan]])
+
+
+def test_sweep_of_comparisons_names_their_bad_variants():
+    def run(count, seed):
+        policies = {"good": "best-fit", "refusing": bad.REFUSING, "overfilling": bad.OVERFILLING}
+        return k8slab.compare(nodes(count), pods(), policies, [seed], **QUIET)
+
+    text = k8slab.sweep(run, {"count": [2, 4]}, 1, **QUIET).text
+    assert "left work undone; compare the metrics *.placed" in text
+    assert "With overfilling, requests exceed" in text

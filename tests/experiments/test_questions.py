@@ -7,6 +7,7 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.cli import app
 from k8slab.errors import InputError, Interrupted, UnknownName
 
@@ -151,3 +152,29 @@ def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypat
     answer = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)["answer"]
     assert f"with the baseline {baseline};" in answer
     assert k8slab.load("out").leading_metrics == [metric]
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_sweep_command_with_only_a_metric_saves_the_default_tables(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "scenario.toml").write_text(CliRunner().invoke(app, ["simulate", "--example"]).stdout, encoding="utf-8")
+    command = "sweep scenario.toml --set cluster.nodes=12,14 --until 2m --seeds 1 --workers 1 --no-report"
+    assert "verdict" in CliRunner().invoke(app, f"{command} --metric pending_mean").stdout
+    assert {"pending_mean", "pods_placed"} <= set(k8slab.load("sweep").differences()["metric"])
+
+
+def test_rerun_and_the_code_of_the_report_keep_the_question():
+    inputs = k8slab.Cluster.synthetic(5), k8slab.Workload.synthetic(20)
+    result = k8slab.compare(*inputs, ["first-fit", "best-fit"], 1, metric="placed", baseline="best-fit", **QUIET)
+    assert k8slab.rerun(json.loads(json.dumps(result.manifest())), *inputs, **QUIET).text == result.text
+    assert '\ncomparison = comparison.focus(metric=["placed"], baseline="best-fit")\n' in example_code(result, None)
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_text_says_why_an_incomplete_mean_is_not_distinguishable():
+    def gaps(design, seed):
+        return {"cost": 100 + seed if design == "a" else seed or float("nan")}
+
+    result = k8slab.sweep(gaps, {"design": ["a", "b"]}, metric="cost", **QUIET)
+    assert "not distinguishable, because an incomplete mean cannot win" in result.text

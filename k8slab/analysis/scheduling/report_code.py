@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.methods import has_earlier_score
 from k8slab.analysis.policy_text import is_built_in
+from k8slab.analysis.trials.question import question_of
+from k8slab.domain.directions import direction_of
 from k8slab.policies import ALL_POLICY_NAMES, as_policy
 from k8slab.units import comment
 
@@ -89,7 +91,15 @@ def _compare_call(comparison: Comparison) -> str:
     if comparison.departures is not None:
         lines.append("# departures: the array that says when pods leave")
         arguments.append("departures=departures")
-    return "\n".join([*lines, f"comparison = k8slab.compare({', '.join(arguments)})"])
+    lines.append(f"comparison = k8slab.compare({', '.join(arguments)})")
+    if question := question_of(comparison):
+        baseline = current.get(question.baseline, question.baseline)
+        stated = {"metric": question.metrics, "baseline": baseline, "better": question.better}
+        options = ", ".join(f"{name}={json.dumps(value)}" for name, value in stated.items() if value)
+        call = f"comparison = comparison.focus({options})"
+        is_known = all(direction_of(name, "compare") for name in (*question.metrics, *question.better))
+        lines.append(call if is_known and baseline not in custom else f"# with your own policies and metrics: {call}")
+    return "\n".join(lines)
 
 
 def _recipe(comparison: Comparison) -> str:

@@ -34,8 +34,11 @@ def asked_contrasts(result: TrialResult, default: str | None = None) -> list[Con
     return [contrast_of(result, metric) for metric in question_of(result).metrics or [default]]
 
 
-def focused_answer(result: TrialResult) -> str:
-    """Compare the best other variant with the baseline in each metric, and say what the winners gave up."""
+def focused_answer(result: TrialResult, ranking: Sequence[str] = ()) -> str:
+    """Compare the best other variant with the baseline in each metric, and say what the winners gave up.
+
+    A `ranking` of the variants' names decides which is best, instead of the first metric.
+    """
     contrasts = asked_contrasts(result)
     main = contrasts[0]
     trials = main.trials
@@ -46,7 +49,8 @@ def focused_answer(result: TrialResult) -> str:
         means = [f"{subject_of(result, one.metric)} is {joined(one.cells())}" for one in contrasts]
         return paragraph(f"{opening} {'; the '.join(means)}. There is no other variant to compare.", impossible)
 
-    best, *rest = main.groups()
+    ranks = {name: rank for rank, name in enumerate(ranking)}
+    best, *rest = sorted(main.groups(), key=lambda group: ranks.get(main.names[group[0]], len(ranks)))
     metrics = [contrast.metric for contrast in contrasts]
     sentences = []
     mentioned: set[int] = set()
@@ -101,8 +105,12 @@ def _gap(contrast: Contrast, variant: int, label: str = "") -> str:
     if contrast.is_distinguishable(variant) and len(sides) == 1:
         text += ", which is better" if variant in sides else ", which is worse"
     test = contrast.tests.get(variant)
-    if test and verdict == "not distinguishable" and not test.interval.holds(0) and not math.isnan(test.p_value):
-        text += f" (corrected p = {test.p_value:.2g})"  # The interval alone would suggest a difference.
+    if test and verdict == "not distinguishable" and not test.interval.holds(0):
+        # The interval alone would suggest a difference.
+        if not math.isnan(test.p_value):
+            text += f" (corrected p = {test.p_value:.2g})"
+        elif not contrast.trials.omissions(contrast.metric).ranked[[variant, contrast.baselines[variant]]].all():
+            text += ", because an incomplete mean cannot win"
     return text
 
 

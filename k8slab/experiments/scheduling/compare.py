@@ -342,7 +342,7 @@ def rerun(
     result = replace(result)  # without a question: every manifest has a baseline, whether or not it was stated
     if not _has_hash(result, recorded["result"]["sha256"]):
         warnings.warn(_mismatch_text(recorded), RuntimeWarning, stacklevel=caller_level())
-    return result
+    return Question(**recorded.get("question", {})).ask(result)
 
 
 def _rerun_suite(

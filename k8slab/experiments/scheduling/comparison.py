@@ -161,17 +161,17 @@ class Comparison(TrialResult):
     def headline(self) -> str:
         """The metric that ranks the policies: the allocation of the dominant resource.
 
-        The metric is the number of nodes used instead if the pods fit under all or at least two policies, if they
-        already run in the cluster, or if the runs differ in node count but not in allocation. The pods fit if half of a
+        It is the number of nodes used instead if the pods fit under all policies or already run, or if node counts
+        differ and either the allocations are equal or the pods fit under two policies. The pods fit if half of a
         policy's runs place all, or all but one of 20 or more. Nodes with only DaemonSet and static pods do not count.
         """
         frame = self.frame[self.frame["policy"].isin([policy.name for policy in self._contenders])]
         allocated = percent_column(self.dominant, "allocated")
         nodes = self._node_metric
         allocations_differ = bool(np.ptp(frame[allocated].to_numpy()))
-        only_nodes_differ = not allocations_differ and bool(np.ptp(frame[nodes].to_numpy()))
         fits = workload_fits(frame, frame["policy"])
-        return nodes if fits.all() or fits.sum() > 1 or only_nodes_differ or self.current is not None else allocated
+        nodes_decide = bool(np.ptp(frame[nodes].to_numpy())) and (fits.sum() > 1 or not allocations_differ)
+        return nodes if fits.all() or nodes_decide or self.current is not None else allocated
 
     @property
     def notices(self) -> tuple[Notice, ...]:
@@ -282,10 +282,13 @@ class Comparison(TrialResult):
     def _focused_table(self, count: int | None = None) -> TextTable:
         table = super()._focused_table(count)
         if question_of(self).metrics:
-            order = contrast_of(self).ranking()
-        else:  # The current placement may follow the policies.
-            order = [*map(self._names.index, self.ranked()), *range(len(self._names), len(table))]
-        return TextTable(table.iloc[order].reset_index(drop=True))
+            return TextTable(table.iloc[contrast_of(self).ranking()].reset_index(drop=True))
+        # A baseline alone keeps the cells of the default table. The current placement may follow the policies.
+        order = [*map(self._names.index, self.ranked()), *range(len(self._names), len(table))]
+        table = TextTable(table.iloc[order].reset_index(drop=True))
+        default = self.table(self._table_metrics(count))
+        table.iloc[: len(default), : default.shape[1]] = default.to_numpy()
+        return table
 
     def _trials_against(self, name: str) -> Trials:
         """Return the trials that include this baseline."""
@@ -301,10 +304,16 @@ class Comparison(TrialResult):
     def bound(self) -> Bound:
         """A value of the headline metric that no policy can improve on; see `placement_bound`.
 
-        A node count is bounded for the fewest pods that any run placed.
+        A node count is bounded for the fewest pods that any run placed, among the policies that have a gap.
         """
-        placed = int(self.frame["placed"].min())
+        placed = int(self.frame.loc[~self.frame["policy"].isin(self._without_fit), "placed"].min())
         return bound_for_runs(self.cluster, self.workload, self.headline, placed, self._contenders, self.departures)
+
+    @property
+    def _without_fit(self) -> list[str]:
+        """The policies under which new pods do not fit, if the others are ranked by their nodes."""
+        fits = workload_fits(self.frame, self.frame["policy"]).drop(list(self.impossible))
+        return list(fits.index[~fits]) if fits.any() and self.current is None and self.headline in NODE_COUNTS else []
 
     def gaps(self) -> pd.DataFrame:
         """Return each policy's distance from `bound`, which is an upper limit on its distance from the optimum.
@@ -317,7 +326,7 @@ class Comparison(TrialResult):
 
         Notes
         -----
-        A node count is bounded for as many pods as were placed by the run that placed the fewest.
+        If the pods fit under only some policies, the others have no gap in nodes, unless the pods already run.
         """
         bound = self.bound
         means = self.summary(self.headline).set_index("policy")["mean"]
@@ -326,7 +335,7 @@ class Comparison(TrialResult):
             for name in self.ranked()
         ]
         gaps = pd.DataFrame(rows, columns=["policy", "metric", "mean", "bound", "gap", "gap_percent"])
-        gaps.loc[gaps["policy"].isin(self.impossible), ["gap", "gap_percent"]] = np.nan
+        gaps.loc[gaps["policy"].isin([*self.impossible, *self._without_fit]), ["gap", "gap_percent"]] = np.nan
         return gaps
 
     def node_order_sensitivity(self, *, workers: int | None = None, progress: bool = True) -> pd.DataFrame:
@@ -368,9 +377,9 @@ class Comparison(TrialResult):
         """
         from k8slab.experiments.scheduling.answer import answer
 
-        return paragraph(
-            focused_answer(self) if question_of(self) else answer(self), earlier_score_sentence(self.policies)
-        )
+        ranking = () if question_of(self).metrics else self.ranked()
+        text = focused_answer(self, ranking) if question_of(self) else answer(self)
+        return paragraph(text, earlier_score_sentence(self.policies))
 
     @property
     def plot(self) -> ComparisonPlots:
@@ -440,6 +449,7 @@ class Comparison(TrialResult):
         dict
             JSON-compatible data: package versions, input hashes, policies, seeds, options, notices and the result hash.
         """
+        question = question_of(self)
         return {
             "kind": "comparison",
             "versions": dict(vars(self).get("_versions") or manifests.versions()),  # set by `load`
@@ -455,6 +465,7 @@ class Comparison(TrialResult):
             "baseline": self.baseline,
             "notices": [asdict(notice) for notice in self.notices],
             "result": {"sha256": self.content_hash(), "runs": len(self.frame)},
+            **({"question": asdict(question) | {"metrics": list(question.metrics)}} if question else {}),
         }
 
     def content_hash(self) -> str:

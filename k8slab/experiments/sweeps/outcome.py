@@ -15,6 +15,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.dropped_work import dropped_work_columns, impossible_text
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
 from k8slab.analysis.input_sentences import placement_sentences
@@ -203,6 +204,10 @@ def _measure_variants(result: TrialResult) -> Outcome:
             outcome.metrics[prefix + metric] = float(mean)
             outcome.units[prefix + metric] = _unit(result.heading(metric))
     outcome.featured = [prefix + metric for metric in result.main_metrics for prefix in prefixes]
+    if len(variants) > 1:  # The sweep does not recognize dropped work under these names.
+        columns = ", ".join(f"*.{name}" for name in dropped_work_columns(trials))
+        dropped = f"In some runs, a variant left work undone; compare the metrics {columns}." if columns else ""
+        outcome.answer_cautions = list(filter(None, [impossible_text(trials, variants.__getitem__), dropped]))
     return outcome
 
 

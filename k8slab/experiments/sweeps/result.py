@@ -92,7 +92,7 @@ class Sweep(TrialResult):
     violated_rules : tuple of str, default ()
         The rules of Raft that any run violated.
     answer_cautions : tuple of str, default ()
-        The warnings about competing autoscalers and assumed usage. The answer gives the first three.
+        The warnings about competing autoscalers, assumed usage and dropped work. The answer gives the first three.
     """
 
     name: str
