@@ -311,7 +311,8 @@ class SeriesTable(NamedTuple):
 
         times = self._cells(self.times[self.times.index.isin(lines)], numbers)
         unit = self.time_unit or _unit_of(times.values)
-        if not unit:
+        # Dates and clock times need no unit.
+        if not unit and not times.values.head().astype(str).str.contains(r"\d[-/:]\d").any():
             self.notices.extend(unknown_unit(self.name, "time", times.heading))
         series = np.zeros(len(times.values), dtype=np.int64)
         if names := [heading for heading in self.values.columns if squash(heading) in _LABEL_HEADINGS]:

@@ -138,11 +138,15 @@ def read_settings(controller: object) -> ControllerSettings:
         raise InputError(f'{where} would never run. Set period = "30s", watches = ["node_not_ready"], or both.')
     period_ns = None if period is None else duration_ns(period, f"{where}: period", least_ns=1)
     sources = getattr(controller, "metric_sources", {})
-    if not isinstance(sources, Mapping) or not all(
-        callable(item) or hasattr(item, "iloc") for item in sources.values()
-    ):
+    if not isinstance(sources, Mapping) or not all(map(_is_metric_source, sources.values())):
         raise InputError(f"{where}: metric_sources={sources!r}; expected a mapping of names to functions of the time")
     return ControllerSettings(name, period_ns, tuple(sorted(set(watches))), _node_groups(controller, where), sources)
+
+
+def _is_metric_source(source: object) -> bool:
+    import pandas as pd
+
+    return callable(source) or isinstance(source, pd.Series | pd.DataFrame)
 
 
 def _check_reconcile(controller: object, where: str) -> None:

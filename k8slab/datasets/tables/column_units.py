@@ -17,13 +17,16 @@ from k8slab.units import parse_quantity
 # Other words in parentheses are often labels, as in "web (prod)".
 _ANY_UNIT: Final = re.compile(
     r"\[([^\W\d][^][]*)\]$|(?:^|[\s_(\[]|(?<=cpu))([kmgt]?(?:hz|flops|watts?|bits?|bytes|bps)|[kmgt](?:i?b|i|w|ips)|(?<=\()w"
-    r"|[a-z]+(?:/|[ _]per[ _])(?:s|sec|second|min|minute|h|hour)|[rqt]p[sm]|%|percent|pct|ticks|jiffies|cycles|pages"
+    r"|[a-z]+(?:/|[ _]per[ _])(?:s|sec|second|min|minute|h|hour)|[rqt]p[sm]|%|percent|pct|ticks|jiffies|cycles"
     r"|[mnuµ]s|(?:milli|micro|nano)?seconds|weeks|months|years)[)\]]?$",
     re.IGNORECASE,
 )
 # Units that are seldom part of a name, and so count anywhere in a heading.
 _INNER_UNIT: Final = re.compile(r"[kKMG]Hz|(?i:(?<![a-z])(?:[kmg]hz|mips)(?![a-z]))")
-_INNER_PERIOD: Final = re.compile(r"(?i)(?<![a-z])(?:ms|milliseconds|mins|minutes|hrs|hours|days|weeks)(?![a-z])")
+# These count only in the heading of a field, because the name of a series may contain them.
+_INNER_WORD: Final = re.compile(
+    r"(?i)(?<![a-z])(?:ms|milliseconds|mins|minutes|hrs|hours|days|weeks|^hour|^minute|^day|pages)(?![a-z])"
+)
 _NO_UNIT: Final = re.compile(r"\[(?:utc|local|unix|epoch|total|sum|avg|mean|max|p\d|per |requested)")
 
 
@@ -73,7 +76,7 @@ def any_unit(heading: str, *, in_parentheses: bool = False) -> str:
 
 def unknown_unit(origin: str, field: str, heading: str) -> list[Notice]:
     """Return a notice if a column that is read without a unit has one in its heading."""
-    unit = any_unit(heading, in_parentheses=True) or next(iter(_INNER_PERIOD.findall(heading)), "")
+    unit = any_unit(heading, in_parentheses=True) or next(iter(_INNER_WORD.findall(heading)), "")
     remedy = f"Give a unit, or the amount that 1 stands for, with units={{{field!r}: UNIT}}."
     message = f"{origin}: {heading!r} was read as {field} without its unit {unit!r}. {remedy}"
     return [Notice("doubtful-unit", message)] if unit else []

@@ -18,7 +18,7 @@ _OBJECT: Final = re.compile(
     "name|(?:pod|container|namespace|workload|deployment|service|app|node|host|instance|machine|server|vm"
     "|series|metric)(?:name|id)?"
 )
-IDENTIFIER: Final = re.compile(r"(?:\b|_)id$|I[dD]$")
+IDENTIFIER: Final = re.compile(rf"(?i:(?:\b|_|\buu?|{_OBJECT.pattern})id)$|[a-z]I[dD]$")
 # Series take turns if the label changes in this share of the steps, and this share of each label's steps is regular.
 _CHANGING_SHARE: Final = 0.4
 _REGULAR_SHARE: Final = 0.8

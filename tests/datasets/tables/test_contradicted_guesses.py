@@ -11,7 +11,7 @@ from k8slab.errors import InputError, InputWarning
 from k8slab.simulation import ListedFailures, RecordedLoad, RecordedUsage
 
 
-def load(columns, **options):
+def load(columns, /, **options):
     return RecordedLoad.from_file(StringIO(pd.DataFrame(columns).to_csv(index=False)), gaps="hold", **options)
 
 
@@ -105,6 +105,19 @@ def test_period_inside_a_heading():
     with pytest.warns(InputWarning, match="without its unit 'hours'.*units="):
         load_trace(jobs, columns={"duration": "hours_run"})
     assert load_trace(jobs, columns={"duration": "hours_run"}, units={"duration": "h"}).jobs["duration_s"][0] == 7200
+
+
+def test_period_at_the_start_of_a_heading_matters_only_for_numbers():
+    with pytest.warns(InputWarning, match="without its unit 'hour'"):
+        load({"hour_index": [0, 1], "cpu": 2}, columns={"time": "hour_index"})
+    dates = {"hour_start": ["2024-01-01 00:00", "2024-01-01 01:00"], "cpu": 2}
+    assert load(dates, columns={"time": "hour_start"}).duration_ns == 7200e9
+
+
+@pytest.mark.parametrize("heading", ["GRID", "landing_pages"])
+def test_name_of_a_series_is_no_identifier_and_no_unit(heading):
+    table = {"time": range(0, 360, 60), "web": 1, heading: [2, 3, 2, 2, 3, 4]}
+    assert [load(table, column=name).at(0) for name in ("web", heading)] == [1000, 2000]
 
 
 def test_label_in_brackets_is_no_unit():

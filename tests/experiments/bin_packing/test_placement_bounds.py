@@ -52,6 +52,7 @@ def test_no_placement_beats_a_bound_and_most_bounds_are_optima(coarse, monkeypat
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
 def test_gaps_are_not_negative_with_preemption_departures_or_no_capacity_check():
     fitting = k8slab.policy("first-fit")
     policies = [fitting, fitting.with_post_filter(k8slab.DefaultPreemption()), replace(fitting, filters=())]
@@ -97,4 +98,4 @@ def test_comparison_has_a_bound_and_a_gap_for_each_policy(nodes, bound, gaps):
     if gaps[1]:
         html = render(comparison)
         assert f"gap to {bound}" in html
-        assert "<td>200.0 %</td>" in html
+        assert "<td>200.0\u00a0%</td>" in html
