@@ -40,7 +40,10 @@ def compare_with_requests(case, seeds):
         k8slab.Cluster.from_frame({"node": ["a"], "cpu": case.node_cores, "memory": "64Gi"}),
         web,
         autoscalers=[HorizontalAutoscaler("web", min_replicas=2, max_replicas=8, metrics=[{"utilization": 55}])],
-        reporters=[ResponseTime("web", case.cpu_time_s, goal_s, sigma=case.sigma, balancer=case.balancer)],
+        # The simulated requests never time out.
+        reporters=[
+            ResponseTime("web", case.cpu_time_s, goal_s, sigma=case.sigma, balancer=case.balancer, timeout="1h")
+        ],
     )
     with warnings.catch_warnings(action="ignore", category=InputWarning):
         run = simulation.run(UNTIL_S, progress=False)
