@@ -26,6 +26,7 @@
     │   │   └── Unauthenticated         the caller or the server could not prove its identity
     │   ├── UnknownKind                 the server does not serve this kind of object
     │   ├── VersionExpired              the changes since this version are not available; list again
+    │   ├── NewerSchema                 a later release has upgraded the database
     │   └── VersionConflict (StateConflict) a write was based on an outdated version
     ├── MetricUnavailable               an autoscaler metric cannot be evaluated; `code` gives the reason
     ├── InvariantViolated               the Raft lab detected a safety violation; `rule` names the invariant
