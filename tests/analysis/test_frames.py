@@ -323,6 +323,7 @@ def test_every_public_frame_matches_its_schema(kind: str) -> None:
     assert len(frame) or kind == "diff"
 
 
+@pytest.mark.long
 def test_ungrouped_utilization_over_time_matches_its_schema() -> None:
     pods = np.array([[1000, 2**30, 1]]), np.array([0]), np.array([5])
     frame = utilization_over_time(*pods, [0, 10, 20])

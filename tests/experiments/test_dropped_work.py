@@ -149,6 +149,7 @@ def mixed_pods(cpu, count):
     return k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": cpu, "memory": "1Gi", "count": count})
 
 
+@pytest.mark.long
 def test_policy_that_places_only_small_pods_is_named_with_its_allocation():
     workload = mixed_pods([8, 1], [2, 6])
     result = k8slab.compare(nodes(2), workload, ["best-fit", bad.REFUSING], 1, order="given", metric="placed", **QUIET)

@@ -263,6 +263,7 @@ def test_counterfactual_names_what_differs_and_leads_with_the_changes():
     assert added.answer().endswith("metrics that only one side has.")
 
 
+@pytest.mark.long
 def test_counterfactual_still_saves_one_csv_file(tmp_path):
     result = EXPERIMENTS[3]()
     assert result.save(tmp_path / "differences.csv") == tmp_path / "differences.csv"

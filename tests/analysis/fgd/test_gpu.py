@@ -51,6 +51,7 @@ def test_metrics_match_a_worked_example():
     assert lacking["q2_lack_gpu"] == pytest.approx(0.4)
 
 
+@pytest.mark.long
 def test_pooled_placement_has_gpu_curves():
     cluster = cluster_of([(64_000, 9, 2, 0)])
     workload = workload_of([(0, 600, 1, ""), (0, 500, 1, "")], [(0, 0), (0, 0), (1, 0)])
@@ -58,6 +59,7 @@ def test_pooled_placement_has_gpu_curves():
     assert curve["allocated_percent"].tolist() == [30.0, 60.0, 85.0]
 
 
+@pytest.mark.long
 def test_departed_pod_frees_its_gpu():
     work = workload_of([(0, 1000, 1, ""), (0, 500, 1, ""), (0, 200, 1, "")], [(0, 0), (1, 0), (2, 0)])
     placement = k8slab.schedule(cluster_of([(64_000, 9, 1, 0)]), work, "fgd", departures=[1, 2, -1])

@@ -39,6 +39,7 @@ def test_limit_of_one_container_is_named_if_the_usage_is_by_pod():
     assert any("too low" in notice.message and "usage by container" in notice.message for notice in run.notices)
 
 
+@pytest.mark.long
 def test_demand_for_replicas_follows_the_measured_load_and_not_the_status_of_the_hpa():
     run = simulate([container()], [series([2.5] * 2, pod=POD)], Elasticity("shop/web", cpu_per_replica=1))
     assert set(run.frames.elasticity["demand"]) == {3}

@@ -25,6 +25,7 @@ def simulated(until=181, usage=USAGE, **options):
     return k8slab.Simulation(nodes(), WEB, usage=usage, **options).run(until)
 
 
+@pytest.mark.long
 def test_mode_off_has_targets_and_bounds():
     run = simulated()
     last = run.frames.recommendations.iloc[-1]

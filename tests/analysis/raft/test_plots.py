@@ -74,6 +74,7 @@ def test_log_plot_has_one_cell_per_entry(run):
         log_picture(replace(run, logs=()))
 
 
+@pytest.mark.long
 def test_distribution_reaches_100_percent_and_shows_published_values():
     elections = raft.after_crash((150, 300), trials=500)
     ax = distribution_plot({"150-300": elections}, {"150-300": raft.published_curve("16", "150-300")})

@@ -18,6 +18,7 @@ def service(name, cpu=0.5, load=None, replicas=1):
     return sim.Deployment(name, {"cpu": cpu}, replicas=replicas, startup="20s", load=load or sim.Load(cpu=0.1))
 
 
+@pytest.mark.long
 def test_workloads_are_ranked_by_the_time_for_which_they_were_affected(tmp_path):
     spike = sim.RecordedLoad(pd.Series([0.1, 2, 0.1, 0.1], index=[0, 100, 220, 600]))
     parts = [service("calm"), service("quiet"), service("spiky", load=spike), service("wide", cpu=99, replicas=2)]

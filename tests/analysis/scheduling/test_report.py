@@ -90,6 +90,7 @@ def test_images_are_embedded_and_have_alt_text(html: str) -> None:
 
 
 @pytest.mark.usefixtures("undrawn")
+@pytest.mark.long
 def test_report_shows_inputs_and_results(comparison: Comparison) -> None:
     text = " ".join(_Page(render(comparison)).text.split())
     assert comparison.answer() in text

@@ -104,6 +104,7 @@ def test_nodes_of_mixed_dumps_stay_if_their_gpus_have_no_price(seed):
         assert "gpu-0" in " ".join(plan.overview)
 
 
+@pytest.mark.long
 def test_cheapest_nodes_only_drain_if_new_nodes_save_no_more():
     """One node has room for all pods, and a new node costs as much."""
     unsized = running("Deployment", "bare", "b", pod_spec("0"))

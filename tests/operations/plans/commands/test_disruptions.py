@@ -19,6 +19,7 @@ def rehearsed(cluster, *steps):
     return rehearse(baseline, steps, Settled(baseline).fail_on)
 
 
+@pytest.mark.long
 def test_drain_sorts_workloads_by_what_they_lose():
     cache = app("cache", 100, "a", spec={"volumes": [{"name": "data", "emptyDir": {}}]})
     case = case_of("xx", cache, app("web", 100, "ab"), app("db", 100, "aa"), app("idle", 0, "b"))
