@@ -43,6 +43,17 @@ NAMED_IN_PROSE = (
 )
 PROTOCOLS = ("__call__", "__enter__", "__exit__", "__getitem__", "__iter__", "__len__", "_repr_html_")
 RETURNS = "->"
+# The parameters whose default became None, to mark an omitted argument. A new entry needs a test that omitting the
+# argument does what it did, or a row under Breaks in docs/upgrading.md.
+DEFAULT_BECAME_NONE = {
+    "k8slab.infrastructure:PrometheusSource": {"timeout_s"},
+    "k8slab:Backtest.pareto": {"x"},
+    "k8slab:KubernetesOrchestrator.add_node": {"heartbeats"},
+    "k8slab:QueueComparison.caution": {"metrics"},
+    "k8slab:backtest": {"seeds"},
+    "k8slab:compare": {"seeds"},
+    "k8slab:replay": {"queues", "seeds"},
+}
 
 
 def is_ours(value):
@@ -250,11 +261,8 @@ def record(checkout, release):
     return {"release": release, "names": dict(sorted(names.items())), **lists()}
 
 
-def broken_calls(then, now):
-    """Why a call that worked with the recorded parameters might fail, or mean something else.
-
-    A default may become None, to mark an omitted argument. The recorded programs check what omitting it does.
-    """
+def broken_calls(path, then, now):
+    """Why a call that worked with the recorded parameters might fail, or mean something else."""
     if then is None:
         return
     if now is None:
@@ -262,7 +270,8 @@ def broken_calls(then, now):
         return
     before, after = ({one.partition("=")[0]: one for one in side} for side in (then, now))
     for name, text in before.items():
-        if name != "*" and (name not in after or ("=" in text and after[name] not in (text, f"{name}=None"))):
+        allowed = (text, f"{name}=None") if name in DEFAULT_BECAME_NONE.get(path, ()) else (text,)
+        if name != "*" and (name not in after or ("=" in text and after[name] not in allowed)):
             yield f"parameter {text} is {after.get(name, 'gone')}"
     for name, text in after.items():
         if name not in before and "=" not in text and not name.startswith("*"):
@@ -275,14 +284,14 @@ def broken_calls(then, now):
 def differences(path, then):
     """What the installed package no longer offers of a recorded name. Additions pass, except to a port."""
     now = describe(resolve(path))
-    yield from broken_calls(then.get("parameters"), now.get("parameters"))
+    yield from broken_calls(path, then.get("parameters"), now.get("parameters"))
     for key in ("values", "caught_as"):
         yield from (f"{key}: {one} is gone" for one in then.get(key, ()) if one not in now.get(key, ()))
     for name, recorded in then.get("members", {}).items():
         if name not in now.get("members", {}):
             yield f"{name} is gone"
         else:
-            yield from (f"{name}: {why}" for why in broken_calls(recorded, now["members"][name]))
+            yield from (f"{name}: {why}" for why in broken_calls(f"{path}.{name}", recorded, now["members"][name]))
     if then.get("port"):
         yield from (f"existing adapters lack {name}" for name in now["members"] if name not in then["members"])
 

@@ -15,6 +15,7 @@ FILES = {
     "172458c9": surface.FILE.with_name("172458c9") / "surface.json",
     "f4086616": surface.FILE.with_name("f4086616") / "surface.json",
     "21f6301c": surface.FILE.with_name("21f6301c") / "surface.json",
+    "db4cbea2": surface.FILE.with_name("db4cbea2") / "surface.json",
 }
 
 
@@ -57,7 +58,7 @@ def test_released_commands_require_no_new_arguments(released, lists):
     [
         (["a", "b=1", "c=2"], True),
         (["a=0", "b=1"], True),
-        (["a", "b=None"], True),
+        (["a", "b=None"], False),
         (["a"], False),
         (["a", "b=2"], False),
         (["a", "*", "b=1"], False),
@@ -66,4 +67,9 @@ def test_released_commands_require_no_new_arguments(released, lists):
     ],
 )
 def test_signature_check_allows_only_optional_additions(current, compatible):
-    assert any(surface.broken_calls(["a", "b=1"], current)) != compatible
+    assert any(surface.broken_calls("k8slab:compare", ["a", "b=1"], current)) != compatible
+
+
+def test_only_a_listed_default_may_become_none():
+    assert not any(surface.broken_calls("k8slab:replay", ["seeds=1"], ["seeds=None"]))
+    assert any(surface.broken_calls("k8slab:sweep", ["seeds=1"], ["seeds=None"]))
