@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from k8slab.analysis.frames.run_metrics import METRIC_GROUPS, MetricGroup
+from k8slab.domain.run_metrics import METRIC_GROUPS, MetricGroup
 
 PAGE = Path(__file__).parent / "reference" / "metrics.md"
 # The text before this line is written by hand.

@@ -15,13 +15,14 @@ import numpy.typing as npt
 
 from k8slab.analysis.frames.run_metrics import (
     AFTER_START,
-    DETECTOR_TRADEOFF,
     PER_EVENT,
     is_reported,
     outcome_of,
 )
 from k8slab.domain.arrays import Floats
-from k8slab.domain.directions import HIGHER, direction_of
+from k8slab.domain.directions import HIGHER
+from k8slab.domain.run_metrics import DETECTOR_TRADEOFF
+from k8slab.domain.study_metrics import direction_of
 
 MAX_OUTCOMES: Final = 3
 MAX_WORDS: Final = 80

@@ -30,7 +30,7 @@ def find_effects(
 
     def is_firm(metric: str) -> bool:
         known = means[metric][np.isfinite(means[metric])]
-        if len(known) < 2 or np.allclose(known, known[0], rtol=1e-12, atol=0.0):
+        if len(known) < 2 or np.allclose(known, known[0], rtol=statistics.EQUAL_SHARE, atol=0.0):
             return False
         # The test of a grid also covers the parameters that are conditions under these baselines.
         is_effect = test is not None and certainty(metric) in (Certainty.EXACT, Certainty.SIGNIFICANT)
@@ -47,17 +47,13 @@ def outcome_means(trials: Trials, user_metrics: Sequence[str]) -> dict[str, Floa
     needed = {*user_metrics, SCALING_EVENTS, *(count for count, _ in PER_EVENT.values())}
     metrics = [name for name in trials.metrics if name in needed or (outcome_of(name) and name not in other_waits)]
     has_runs = trials.finished.any(axis=1)
-    return {name: _means(trials.used_values(name))[has_runs] for name in metrics}
-
-
-def _means(values: Floats) -> Floats:
-    return np.asarray(np.ma.masked_invalid(values).mean(axis=1).filled(np.nan))
+    return {name: trials.used_means(name)[has_runs] for name in metrics}
 
 
 def certainty_of(trials: Trials, baselines: Ints, metric: str) -> Certainty:
     """Judge the gap between the lowest and the highest mean by the table of differences from these baselines."""
     values = trials.used_values(metric)
-    means = np.where(trials.omissions(metric).ranked, _means(values), np.nan)
+    means = trials.rankable_means(metric)
     if np.isfinite(means).sum() < 2:
         return Certainty.UNRANKED
     lowest = int(np.nanargmin(means))

@@ -12,14 +12,15 @@ from typing import TYPE_CHECKING, Any, Self
 from k8slab._aliases import FrameResult, TextFromAnswer
 from k8slab._html import without_math
 from k8slab.analysis.cautions import with_cautions
-from k8slab.analysis.dropped_work import with_dropped_work
-from k8slab.analysis.frames.run_metrics import definition_of, outcome_of
+from k8slab.analysis.frames.run_metrics import outcome_of
 from k8slab.analysis.latex import TextTable, latex_table
-from k8slab.analysis.trials.contrast import Contrast, Pairing, contrast_of
+from k8slab.analysis.trials.contrast import Contrast, contrast_of
 from k8slab.analysis.trials.effects import other_outcomes_text
-from k8slab.analysis.trials.focused import focused_table, pairing_note
+from k8slab.analysis.trials.guardrails import with_guardrails
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
-from k8slab.domain.directions import direction_of
+from k8slab.analysis.trials.table import focused_table, pairing_note
+from k8slab.domain.study_metrics import definition_of
 from k8slab.errors import InputError
 from k8slab.files.output import OutputFolder, write_text
 
@@ -52,7 +53,7 @@ class TrialResult(FrameResult, TextFromAnswer):
             that only one parameter has. The other parameters are conditions, within which the runs are paired.
         better : {"higher", "lower"} or mapping, optional
             The direction of those metrics that have none, or else of the first. A mapping gives it by metric.
-            Without a direction, the text is about the variant that differs most, and calls none better.
+            Your own metrics have none until then, so the text favors both ends and is about the largest difference.
 
         Returns
         -------
@@ -68,13 +69,19 @@ class TrialResult(FrameResult, TextFromAnswer):
         -----
         The tests allow for the number of variants, but not for choosing a metric after seeing the results.
         """
-        question = question_of(self).updated(metric, self._checked_baseline(baseline), better)
+        trials = self.trials
+        directed = [
+            name for name in trials.metrics if trials.record(name).direction and name not in trials.user_metrics
+        ]
+        question = question_of(self).updated(metric, self._checked_baseline(baseline), better, directed)
         if not self.trials.metrics:
             raise InputError(f"there is no metric to focus on. {self.text}")
         self.trials.select([*question.metrics, *question.better])
         result = copy(self)
-        # No cached value depends on the question, so the copy keeps them all.
-        vars(result).update(vars(self), __k8slab_question__=question)
+        if question.better == question_of(self).better:
+            # Only the records depend on the question, so the copy can keep the cached values.
+            vars(result).update(vars(self))
+        vars(result).update(__k8slab_question__=question)
         return result
 
     def _checked_baseline(self, baseline: Any) -> Any:
@@ -101,10 +108,7 @@ class TrialResult(FrameResult, TextFromAnswer):
         baseline, _ = self._asked(self._checked_baseline(baseline), metric)
         pairing = self._pairing(metric, baseline)
         pairing.trials.select(metric)
-        return Contrast(pairing, metric, self.heading(metric), self._direction(metric))
-
-    def _direction(self, metric: str) -> str | None:
-        return question_of(self).better.get(metric) or direction_of(metric)
+        return Contrast(pairing, metric)
 
     def __k8slab_other_outcomes__(self) -> list[str]:
         """Return the outcomes that differ from the baseline and do not lead; none if the metrics were stated."""
@@ -112,8 +116,9 @@ class TrialResult(FrameResult, TextFromAnswer):
             return []
         leading = self.leading_metrics or self.main_metrics[:1]
         pairing = self._pairing(leading[0], question_of(self).baseline)
-        # A metric without a definition is a user's, or measures a placement.
-        outcomes = [name for name in self.trials.metrics if outcome_of(name) or not definition_of(name)]
+        # The outcomes of runs do not cover the metrics of placements.
+        of_runs = [name for name in self.trials.metrics if definition_of(name) and name not in self.trials.user_metrics]
+        outcomes = [name for name in self.trials.metrics if outcome_of(name) or name not in of_runs]
         return [name for name in outcomes if name not in leading and pairing.trials.differs(name, pairing.baselines)]
 
     @property
@@ -147,13 +152,13 @@ class TrialResult(FrameResult, TextFromAnswer):
         return self.trials
 
     def _table_metrics(self, count: int | None = None) -> list[str]:
-        """Return the first `count` of `main_metrics`, the other `leading_metrics`, and any dropped work."""
-        return with_dropped_work(self.trials, [*self.main_metrics[:count], *self.leading_metrics])
+        """Return the first `count` of `main_metrics`, the other `leading_metrics`, and the guardrails that differ."""
+        return with_guardrails(self.trials, [*self.main_metrics[:count], *self.leading_metrics])
 
     def _focused_table(self, count: int | None = None) -> TextTable:
         """Return the default `table` of a result with a question. `count` is as in `_table_metrics`."""
         metrics = question_of(self).metrics or self._table_metrics(count)
-        return focused_table(self, with_dropped_work(self.trials, metrics))
+        return focused_table(self, with_guardrails(self.trials, metrics))
 
     def _plot_metrics(self) -> list[str]:
         """Return `leading_metrics`, and then the other `main_metrics`."""
@@ -167,9 +172,9 @@ class TrialResult(FrameResult, TextFromAnswer):
     def manifest(self) -> dict[str, Any]:
         """Return the versions, inputs and settings that determine the result."""
 
-    @abstractmethod
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
+        return self._trials_with(metric).record(metric).heading
 
     @abstractmethod
     def write_tables(self, output: OutputFolder) -> Any:

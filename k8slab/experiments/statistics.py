@@ -37,6 +37,8 @@ from k8slab.domain.arrays import Floats
 Verdict = Literal["higher", "lower", "equal", "not distinguishable", "too few seeds"]
 
 CONFIDENCE: Final = 0.95
+# Values that differ by less than this share are equal, because no model is more accurate.
+EQUAL_SHARE: Final = 1e-6
 RESAMPLES: Final = 10_000
 _MIN_BOOTSTRAP_SIZE: Final = 5
 # All 2**16 sign patterns are enumerated in 10 ms. With more seeds, that many patterns are sampled.
@@ -79,8 +81,8 @@ class Difference:
     p_value : float
         From the two-sided sign-flip test, Holm-corrected over the tested policies. NaN for an exact difference.
     verdict : {"higher", "lower", "equal", "not distinguishable", "too few seeds"}
-        "higher" or "lower" if the interval and the test agree, "equal" if the difference is zero for every seed, and
-        "too few seeds" if no outcome could have been significant.
+        "higher" or "lower" if the interval and the test agree, "equal" if the difference is under a millionth for
+        every seed, and "too few seeds" if no outcome could have been significant.
     """
 
     interval: Interval
@@ -91,6 +93,11 @@ class Difference:
     def distinguishable(self) -> bool:
         """Whether the verdict is "higher" or "lower"."""
         return self.verdict in ("higher", "lower")
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether no test was made, because missing values could reverse the difference."""
+        return self.verdict == "not distinguishable" and bool(np.isnan(self.p_value))
 
 
 def _batches(resamples: int, width: int) -> Iterator[int]:
@@ -345,8 +352,7 @@ def paired_differences(
     list of Difference
         One item per policy.
     """
-    # Mathematically equal sums can differ in their last bits.
-    all_gaps = np.where(np.isclose(values, baseline, rtol=1e-12, atol=0.0), 0.0, values - baseline)
+    all_gaps = np.where(np.isclose(values, baseline, rtol=EQUAL_SHARE, atol=0.0), 0.0, values - baseline)
     gaps = [gap[~np.isnan(gap)] for gap in all_gaps]
     tested = ~np.broadcast_to(np.asarray(exact, dtype=np.bool_), len(gaps))
     p_values = np.full(len(gaps), np.nan)

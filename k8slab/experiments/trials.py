@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import astuple, dataclass, field, replace
 from functools import cached_property
 from typing import Any, Final
@@ -10,13 +10,18 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import barred
-from k8slab.analysis.runtime.metric_text import LOWER_LIMITS, RECOVERY_TIMES, UNFINISHED_RECOVERIES, possible_range
+from k8slab.analysis.runtime.metric_text import possible_range
 from k8slab.analysis.trials.question import MetricNames
+from k8slab.analysis.trials.records import record_of
 from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.directions import as_cost
+from k8slab.domain.metric import Guardrail, Metric
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.run_metrics import OVERFILLED
+from k8slab.domain.study_metrics import SOURCES, guardrail_rank
 from k8slab.errors import UnknownName
 from k8slab.experiments import statistics
+from k8slab.experiments.omissions import Omissions
 from k8slab.units import counted, joined
 
 _SUMMARY_COLUMNS: Final = ("metric", "mean", "low", "high", "seeds")
@@ -24,79 +29,6 @@ _DIFFERENCE_COLUMNS: Final = (
     "baseline", "metric", "difference", "low", "high", "p_value", "distinguishable", "verdict", "pairs",
 )  # fmt: skip
 _MAX_METRICS_WARNED: Final = 3
-
-
-@dataclass(frozen=True, eq=False)
-class Omissions:
-    """What the means of one metric leave out. Each array is [variants, seeds].
-
-    runs       : the runs that belong to a mean, including the runs that the mean leaves out
-    used       : the runs with a finite value
-    missing    : the runs with NaN, unless there was nothing to measure
-    infinite   : the runs with an infinite value
-    failed     : the runs that failed
-    unfinished : the number of recoveries that a run's value leaves out because the run ended first
-    limits     : a run's value if these recoveries count with their elapsed time, which is a lower limit. It is the
-                 value itself if there are none, and NaN if the limit is unknown
-    barred     : bool[variants]: the means that would win through an impossible placement
-    """
-
-    runs: Mask
-    used: Mask
-    missing: Mask
-    infinite: Mask
-    failed: Mask
-    unfinished: Ints
-    limits: Floats
-    barred: Mask
-
-    @property
-    def lost(self) -> Mask:
-        """The runs that should have a value, but have no finite one."""
-        return self.missing | self.infinite | self.failed
-
-    @property
-    def ranked(self) -> Mask:
-        """bool[variants]: the means that can be ranked. A seed that all variants lost favors none of them.
-
-        A variant with unfinished recoveries is ranked only if its lower limit exceeds all complete means, because it
-        then comes after them however long the recoveries take.
-        """
-        lost_by_all = (self.lost | ~self.runs).all(axis=0)
-        lost_another_seed = (self.lost & ~lost_by_all).any(axis=1)
-        has_value = self.used.any(axis=1)
-        ranked: Mask = has_value & ~self.understated & ~lost_another_seed & ~self.barred
-        if ranked.any() and self.bounded.any():
-            means = self.mean_limits
-            ranked = ranked | (self.bounded & (means > means[ranked].max()))
-        return ranked
-
-    @property
-    def cut_off(self) -> Mask:
-        """The runs with unfinished recoveries whose lower limit is known."""
-        return (self.unfinished > 0) & np.isfinite(self.limits)
-
-    @property
-    def bounded(self) -> Mask:
-        """bool[variants]: the means that leave out nothing but unfinished recoveries, and so have a lower limit."""
-        is_incomplete = self.lost | (self.unfinished > 0)
-        return np.asarray(self.cut_off.any(axis=1) & ~(is_incomplete & ~self.cut_off).any(axis=1))
-
-    @property
-    def mean_limits(self) -> Floats:
-        """float64[variants]: the mean of `limits`, or NaN."""
-        return np.asarray(np.ma.masked_invalid(self.limits).mean(axis=1).filled(np.nan))
-
-    def differ(self, baselines: Ints) -> Mask:
-        """Return bool[variants]: whether each mean leaves out other values than the mean of its baseline does."""
-        differs = (self.lost != self.lost[baselines]) | (self.unfinished != self.unfinished[baselines])
-        differ: Mask = (differs & self.runs & self.runs[baselines]).any(axis=1)
-        return differ
-
-    @property
-    def understated(self) -> Mask:
-        """bool[variants]: the means that leave out an infinite value or an unfinished recovery."""
-        return np.asarray(self.infinite.any(axis=1) | self.unfinished.any(axis=1))
 
 
 @dataclass(frozen=True, eq=False)
@@ -111,7 +43,9 @@ class Trials:
     pairwise    : whether every run counts. Otherwise only the seeds that all variants finished count
     blocks      : if the seeds draw samples of one trace, its number of blocks
     failed      : bool[variants, seeds]: the runs that failed. The experiment itself warns of them
+    records     : by metric, what it means. Without an entry, its name decides
 
+    An outage that the end of a run cut short counts with its elapsed time, and a guardrail that a run lacks is 0.
     Statistics use the finite values. `omissions` describes the rest, and one warning per metric reports it.
     """
 
@@ -124,19 +58,26 @@ class Trials:
     pairwise: bool = False
     blocks: int = 0
     failed: Mask | None = None
+    records: Mapping[str, Metric] = field(default_factory=dict)
     # The metrics that `warn` has checked, so that each is reported only once.
     _warned: set[str] = field(default_factory=set, init=False)
-    # The cached results of `intervals`, by metric.
+    # The cached results of `omissions` and `intervals`, by metric.
+    _omissions: dict[str, Omissions] = field(default_factory=dict, init=False)
     _intervals: dict[str, pd.DataFrame] = field(default_factory=dict, init=False)
 
     @classmethod
     def by_name(
-        cls, runs: pd.DataFrame, key: str, names: Sequence[str], metrics: Iterable[str], exact: int | Sequence[bool]
+        cls,
+        runs: pd.DataFrame,
+        key: str,
+        names: Sequence[str],
+        records: Mapping[str, Metric],
+        exact: int | Sequence[bool],
     ) -> Trials:
         """Return the trials of variants that are named in the column `key`."""
         variants = pd.Index(list(names)).get_indexer(runs[key])
         seeds = runs["seed"].unique().tolist()
-        return cls(pd.DataFrame({key: list(names)}), seeds, list(metrics), runs, variants, exact)
+        return cls(pd.DataFrame({key: list(names)}), seeds, list(records), runs, variants, exact, records=records)
 
     def select(self, metrics: str | Iterable[str] | None) -> list[str]:
         """Return the named metrics, or all for None. Raises UnknownName for any other name."""
@@ -151,21 +92,67 @@ class Trials:
                 raise UnknownName("metric", name, self.metrics)
         return names
 
+    def record(self, metric: str) -> Metric:
+        """Return the label, the unit, the direction and the other facts of a column."""
+        return self.records[metric] if metric in self.records else record_of(metric, SOURCES)
+
+    def column(self, name: str) -> str:
+        """Return the column of a built-in metric, or "" if there is none. A user's metric may have taken its name."""
+        return self._built_in_columns.get(name, "")
+
+    @cached_property
+    def _built_in_columns(self) -> dict[str, str]:
+        return {record.name: column for column in self.metrics if not (record := self.record(column)).is_users}
+
+    @cached_property
+    def user_metrics(self) -> list[str]:
+        """The metrics that the user defined."""
+        return [column for column in self.metrics if self.record(column).is_users]
+
+    @cached_property
+    def guardrails(self) -> dict[str, Guardrail]:
+        """The columns that are guardrails, in the order of their definitions."""
+        columns = sorted(self.metrics, key=lambda column: guardrail_rank(self.record(column).name))
+        return {column: guardrail for column in columns if (guardrail := self.record(column).guardrail)}
+
+    @cached_property
+    def impossible(self) -> Mask:
+        """bool[variants]: whether the policy put more requests on a node than its capacity, in any run."""
+        column = self.column(OVERFILLED)
+        return np.asarray((self._raw_values(column) > 0).any(axis=1)) if column else np.zeros(len(self.keys), np.bool_)
+
+    @cached_property
+    def excluded(self) -> Mask:
+        """bool[variants]: the `impossible` variants, unless the whole study overcommits, which favors none."""
+        return self.impossible & ~self.impossible.all()
+
     def values(self, metric: str) -> Floats:
         """Return float64[variants, seeds], with NaN where there is no finite value."""
         self.warn(metric)
-        values = self._raw_values(metric)
+        values = self._counted_values(metric)
         return np.where(np.isfinite(values), values, np.nan)
 
     def used_values(self, metric: str) -> Floats:
-        """Return float64[variants, seeds], with NaN where `lower_limits` leaves out a run. It issues no warning."""
-        omissions = self.omissions(metric)
-        values = np.where(omissions.used, self._raw_values(metric), np.nan)
-        return np.where(omissions.bounded[:, np.newaxis], omissions.limits, values)
+        """Return float64[variants, seeds], with NaN where the means leave out a run. It issues no warning."""
+        return self.omissions(metric).values
+
+    def used_means(self, metric: str) -> Floats:
+        """Return float64[variants]: the mean of `used_values`, or NaN."""
+        return self.omissions(metric).means
+
+    def rankable_means(self, metric: str) -> Floats:
+        """Return `used_means`, with NaN for the variants that are not ranked."""
+        return np.where(self.omissions(metric).ranked, self.used_means(metric), np.nan)
 
     def omissions(self, metric: str) -> Omissions:
         """Return what the means of a metric leave out."""
-        values = self._raw_values(metric)
+        if metric not in self._omissions:
+            self._omissions[metric] = self._find_omissions(metric)
+        return self._omissions[metric]
+
+    def _find_omissions(self, metric: str) -> Omissions:
+        record = self.record(metric)
+        values = self._counted_values(metric)
         failed = np.zeros_like(self.finished) if self.failed is None else self.failed & np.isnan(values)
         runs = self.finished | failed
         # Unless `pairwise`, the means use only the seeds that all variants have, if there are any.
@@ -173,25 +160,46 @@ class Trials:
         if not self.pairwise and shared.any():
             runs &= shared
         missing = runs & np.isnan(values) & ~failed
-        unfinished = np.zeros(values.shape, dtype=np.int64)
-        limits = values
-        if metric in RECOVERY_TIMES and UNFINISHED_RECOVERIES in self.metrics:
-            unfinished = np.nan_to_num(self._raw_values(UNFINISHED_RECOVERIES)).astype(np.int64) * runs
-            missing &= unfinished > 0  # otherwise nothing failed, so there was no recovery to measure
-            has_limits = LOWER_LIMITS[metric] in self.metrics  # earlier releases saved none
-            limits = np.where(unfinished > 0, self._raw_values(LOWER_LIMITS[metric]) if has_limits else np.nan, values)
-        elif metric in (*LOWER_LIMITS.values(), "detection_delay_mean") or np.isnan(values).all():
-            missing[:] = False  # there was no event to measure, or the metric does not apply to these inputs
-        return Omissions(
+        unfinished = self._counts(record.outages.unfinished if record.outages else "") * runs
+        if record.needs_event:
+            missing &= unfinished > 0  # otherwise nothing happened that could be measured
+        elif np.isnan(values).all():
+            missing[:] = False  # the metric does not apply to these inputs
+        # Earlier releases saved no elapsed times.
+        has_elapsed = bool(record.outages and self.column(record.outages.elapsed))
+        omissions = Omissions(
+            values=np.where(runs & np.isfinite(values), values, np.nan),
             runs=runs,
-            used=runs & np.isfinite(values),
             missing=missing,
             infinite=runs & np.isinf(values),
             failed=runs & failed,
             unfinished=unfinished,
-            limits=np.where(runs, limits, np.nan),
-            barred=barred(self, metric, values),
+            left_out=np.zeros_like(unfinished) if has_elapsed else unfinished,
+            spurious=self._counts(record.outages.spurious if record.outages else "") * runs,
+            barred=self.excluded,
         )
+        if self.excluded.any() and record.direction:
+            # A text may still give the harm that an impossible variant has caused.
+            costs = as_cost(omissions.means, record.direction)
+            is_behind = costs > np.nanmin(costs[~self.excluded], initial=np.inf)
+            return replace(omissions, barred=self.excluded & ~is_behind)
+        return omissions
+
+    def _counts(self, name: str) -> Ints:
+        """Return int64[variants, seeds]: a built-in count, which is 0 where it is absent."""
+        column = self.column(name)
+        counts = np.nan_to_num(self._raw_values(column)) if column else np.zeros(self.finished.shape)
+        return np.ceil(counts).astype(np.int64)  # a sweep of experiments has their means
+
+    def _counted_values(self, metric: str) -> Floats:
+        """Return `_raw_values`, with the elapsed times of unfinished outages, and with 0 for absent guardrails."""
+        record = self.record(metric)
+        values = self._raw_values(metric)
+        if record.outages and (elapsed := self.column(record.outages.elapsed)):
+            return np.where(self._counts(record.outages.unfinished) > 0, self._raw_values(elapsed), values)
+        if record.is_zero_if_absent and not np.isnan(values).all():
+            return np.where(self.finished & np.isnan(values), 0.0, values)
+        return values
 
     def warn(self, metrics: str | Iterable[str] | None = None) -> None:
         """Issue one warning about the NaN and infinite values of the metrics that were not yet warned of."""
@@ -213,7 +221,7 @@ class Trials:
         """Say in how many runs a metric is NaN or infinite, or return ""."""
         omissions = self.omissions(metric)
         # A variant without any value has no mean that could mislead. It may simply lack the feature that is measured.
-        missing = (omissions.missing & ~omissions.cut_off)[omissions.used.any(axis=1)]
+        missing = omissions.missing[omissions.used.any(axis=1)]
         counts = {"NaN": int(missing.sum()), "infinite": int(omissions.infinite.sum())}
         parts = [f"{kind} in {counted(count, 'run')}" for kind, count in counts.items() if count]
         return f"{metric} is {joined(parts)}" if parts else ""
@@ -259,16 +267,11 @@ class Trials:
         columns = {name: self.intervals(name)["mean"] for name in names}
         return self._with_keys(pd.DataFrame(columns, index=range(len(self.keys))))
 
-    def lower_limits(self, metric: str) -> pd.Series:
-        """Return the mean of each variant, or its lower limit if it has one because of unfinished recoveries."""
-        omissions = self.omissions(metric)
-        return self.intervals(metric)["mean"].mask(omissions.bounded, omissions.mean_limits)
-
     def ranked_means(self, metrics: Iterable[str]) -> pd.DataFrame:
         """Return the means from which to choose a winner, by the first key. Means that cannot be ranked are NaN."""
         names = self.select(metrics)
         self.warn(names)
-        columns = {name: self.lower_limits(name).where(self.omissions(name).ranked) for name in names}
+        columns = {name: self.intervals(name)["mean"].where(self.omissions(name).ranked) for name in names}
         return pd.DataFrame(columns).set_axis(self.keys.iloc[:, 0].tolist())
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:
@@ -307,19 +310,33 @@ class Trials:
 
     def _run_tests(self, metric: str, baselines: Ints) -> dict[int, tuple[statistics.Difference, int]]:
         seeds = self._paired_seeds()
-        values = np.ma.masked_invalid(self._raw_values(metric)).filled(np.nan)[:, seeds]
+        values = np.ma.masked_invalid(self._counted_values(metric)).filled(np.nan)[:, seeds]
         # By variant, the number of seeds for which both it and its baseline have a value.
         pairs = np.isfinite(values - values[baselines]).sum(axis=1)
         has_other_baseline = baselines != np.arange(len(baselines))
         compared = np.flatnonzero(has_other_baseline & (pairs > 0))
         gaps = self._gaps(metric, values, compared, baselines)
-        found = {variant: (gap, pairs[variant]) for variant, gap in zip(compared.tolist(), gaps, strict=True)}
-        return found | self._gaps_of_limits(metric, seeds, baselines)
+        return {variant: (gaps[variant], pairs[variant]) for variant in compared.tolist()}
+
+    def test_groups(self, metric: str, variants: Iterable[int], references: Ints) -> statistics.Difference | None:
+        """Test the mean of some variants against that of as many references, without correction.
+
+        Return None if a mean is incomplete or impossible, or if no seed has all values.
+        """
+        omissions = self.omissions(metric)
+        sides = np.array([list(variants), references])
+        values = omissions.values[sides].mean(axis=1)
+        if not omissions.complete[sides].all() or self.excluded[sides].any() or np.isnan(values.sum(axis=0)).all():
+            return None
+        exact = self.seed_independent[sides].all()
+        (gap,) = statistics.paired_differences(values[:1], values[1], exact=exact, blocks=self.blocks)
+        return None if gap.distinguishable and any(map(omissions.flatters_either, *sides)) else gap
 
     def seeds_needed(self, baselines: Ints) -> int:
         """Return the fewest seeds with which a difference from a baseline can be significant; 1 if all are exact."""
         is_exact = self.seed_independent & self.seed_independent[baselines]
-        return statistics.seeds_needed(int((~is_exact & (baselines != np.arange(len(baselines)))).sum()))
+        is_tested = ~is_exact & ~self.excluded & (baselines != np.arange(len(baselines)))
+        return statistics.seeds_needed(int(is_tested.sum()))
 
     def differs(self, metric: str, baselines: Ints) -> bool:
         """Return whether any of `tests` is distinguishable. It skips the tests if none of them could pass."""
@@ -328,6 +345,7 @@ class Trials:
         is_unequal = np.nan_to_num(gaps).any(axis=1)
         is_exact = self.seed_independent & self.seed_independent[baselines]
         is_tested = np.isfinite(gaps).any(axis=1) & ~is_exact & (baselines != np.arange(len(baselines)))
+        is_tested &= self._are_ranked_pairs(metric, baselines)
         has_enough_seeds = bool(self.blocks) or len(self.seeds) >= statistics.seeds_needed(int(is_tested.sum()))
         if not (is_unequal & (is_exact | has_enough_seeds)).any():
             return False
@@ -341,43 +359,32 @@ class Trials:
         finished_by_all = self.finished[:, ascending].all(axis=0)
         return ascending[finished_by_all]
 
-    def _gaps(self, metric: str, values: Floats, compared: Ints, baselines: Ints) -> list[statistics.Difference]:
+    def _are_ranked_pairs(self, metric: str, baselines: Ints) -> Mask:
+        """Return bool[variants]: whether each variant can be ranked against its baseline."""
+        omissions = self.omissions(metric)
+        is_unranked = omissions.understated | self.excluded
+        return ~(omissions.differ(baselines) | is_unranked | is_unranked[baselines])
+
+    def _gaps(self, metric: str, values: Floats, compared: Ints, baselines: Ints) -> dict[int, statistics.Difference]:
         """Return the difference of each variant in `compared` from its baseline. `values` is by variant and seed."""
-        their_baselines = baselines[compared]
-        exact = self.seed_independent[compared] & self.seed_independent[their_baselines]
-        gaps = statistics.paired_differences(values[compared], values[their_baselines], exact=exact, blocks=self.blocks)
+        is_ranked = self._are_ranked_pairs(metric, baselines)[compared]
+        gaps: dict[int, statistics.Difference] = {}
+        # The variants that are not ranked stay out of the correction of the others' p-values.
+        for family in compared[is_ranked], compared[~is_ranked]:
+            references = baselines[family]
+            exact = self.seed_independent[family] & self.seed_independent[references]
+            tests = statistics.paired_differences(values[family], values[references], exact=exact, blocks=self.blocks)
+            gaps.update(zip(family.tolist(), tests, strict=True))
 
         # A difference is undecided if the values that the two means omit could reverse it.
         omissions = self.omissions(metric)
-        omit_other_runs = omissions.differ(baselines)[compared]
-        is_understated = omissions.understated[compared] | omissions.understated[their_baselines]
-        is_unequal = np.array([gap.verdict != "equal" for gap in gaps], dtype=np.bool_)
-        is_undecided = omit_other_runs | (is_understated & is_unequal)
-        for position in np.flatnonzero(is_undecided).tolist():
-            gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
+        omit_other_runs = omissions.differ(baselines)
+        is_understated = omissions.understated | omissions.understated[baselines]
+        for variant, gap in gaps.items():
+            is_flattered = gap.distinguishable and omissions.flatters_either(variant, baselines[variant])
+            if omit_other_runs[variant] or (is_understated[variant] and gap.verdict != "equal") or is_flattered:
+                gaps[variant] = replace(gap, p_value=np.nan, verdict="not distinguishable")
         return gaps
-
-    def _gaps_of_limits(self, metric: str, seeds: Any, baselines: Ints) -> dict[int, tuple[statistics.Difference, int]]:
-        """Return the differences that unfinished recoveries cannot reverse, with their numbers of pairs, by variant.
-
-        One side must be complete, and the lower limits of the other side must be higher. Longer recoveries would only
-        widen such a difference.
-        """
-        omissions = self.omissions(metric)
-        if not omissions.bounded.any():
-            return {}
-        limits = omissions.limits[:, seeds]
-        pairs = np.isfinite(limits - limits[baselines]).sum(axis=1)
-        compared = np.flatnonzero((baselines != np.arange(len(baselines))) & (pairs > 0))
-        exact = self.seed_independent[compared] & self.seed_independent[baselines[compared]]
-        gaps = statistics.paired_differences(limits[compared], limits[baselines[compared]], exact=exact)
-        is_complete = ~omissions.understated & ~omissions.lost.any(axis=1)
-        found = {}
-        for variant, gap in zip(compared.tolist(), gaps, strict=True):
-            slower, faster = (variant, baselines[variant]) if gap.interval.mean > 0 else (baselines[variant], variant)
-            if omissions.bounded[slower] and is_complete[faster] and gap.distinguishable:
-                found[variant] = gap, int(pairs[variant])
-        return found
 
     def differences_from(self, baseline: str | None, metric: MetricNames) -> pd.DataFrame:
         """Return `differences` from the variant with this name, by default the first."""

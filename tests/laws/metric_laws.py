@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from k8slab.analysis.frames.run_metrics import _family_of
+from k8slab.domain.study_metrics import family_of
 from tests.laws.evidence import differ
 from tests.laws.registry import law
 from tests.laws.worked_metrics import HAS_WORKED_TEST
@@ -170,6 +170,6 @@ def metrics(x):
     expected = recomputed(x)
     for name, value in x.metric.items():
         if name not in expected:
-            yield name, "" if _family_of(name) in HAS_WORKED_TEST else "no law or worked test recomputes this metric"
+            yield name, "" if family_of(name) in HAS_WORKED_TEST else "no law or worked test recomputes this metric"
         elif expected[name] is not None:
             yield name, differ(value, expected[name], TOLERANCES.get(name, 1e-5))

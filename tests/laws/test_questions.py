@@ -12,7 +12,7 @@ from matplotlib.figure import Figure
 import k8slab
 from k8slab import simulation as sim
 from k8slab._typography import typeset
-from k8slab.domain.directions import direction_of
+from k8slab.domain.study_metrics import direction_of
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 QUIET = {"workers": 1, "progress": False}

@@ -4,7 +4,8 @@ import warnings
 
 import pytest
 
-from k8slab.analysis.frames.run_metrics import DEFINITIONS, _family_of
+from k8slab.domain.run_metrics import DEFINITIONS
+from k8slab.domain.study_metrics import family_of
 from tests.laws.checking import LAWS, report
 from tests.laws.facts import facts_of
 from tests.laws.metric_laws import recomputed
@@ -38,7 +39,7 @@ def test_every_metric_is_recomputed_by_a_law_or_a_worked_test():
         if missing and "nodes" not in study:
             with warnings.catch_warnings(action="ignore"):
                 expected = recomputed(facts_of(study))
-            missing -= {_family_of(name) for name, value in expected.items() if value is not None}
+            missing -= {family_of(name) for name, value in expected.items() if value is not None}
     assert missing == set()
 
 

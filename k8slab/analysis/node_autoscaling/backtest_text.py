@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import dropped_work_text, favored
 from k8slab.analysis.methods import paragraph
 from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
@@ -22,8 +21,10 @@ from k8slab.analysis.trials.effects import (
     ranges_sentence,
     subject_of,
 )
+from k8slab.analysis.trials.guardrails import guardrail_sentence
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
-from k8slab.domain.directions import ZERO, direction_of
+from k8slab.domain.directions import ZERO
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
@@ -64,8 +65,9 @@ def answer(result: Backtest) -> str:
         caveats = _caveats(result, cheapest[0], shown) if cheapest else []
         # The text names every variant that has the lowest cost, unless all have.
         winners = [*map(result.names.index, cheapest)] if len(cheapest) < len(cost) else []
-        winners += favored(result.trials, [effect.metric for effect in shown])
-        dropped = dropped_work_text(result.trials, winners, 0, describe)
+        claims = [result.cost_metric, *(effect.metric for effect in shown)]
+        pairing = Pairing.by_name(result.trials, None)
+        dropped = guardrail_sentence([*pairing.favoring(winners), *pairing.best(claims[1:])], claims)
         return paragraph(*lead, *caveats, *omissions, _seed_note(result, [*shown, *costs]), dropped)
 
     return shortened(write, len(effects))
@@ -84,7 +86,11 @@ def default_x(result: Backtest) -> str:
 
 def elasticity_reporters(result: Backtest) -> list[str]:
     """Return the names of the `Elasticity` reporters whose metrics a backtest has."""
-    names = [column.removesuffix("_jitter") for column in result.frame.columns if direction_of(column) == ZERO]
+    names = [
+        column.removesuffix("_jitter")
+        for column in result.trials.metrics
+        if result.trials.record(column).direction == ZERO
+    ]
     # A user's own reporter may have a metric that ends in "_jitter", but not the other metrics of `Elasticity`.
     return [name for name in names if {f"{name}_under_timeshare", f"{name}_over_accuracy"} <= set(result.frame)]
 
@@ -138,7 +144,7 @@ def _seed_note(result: Backtest, effects: Sequence[Effect]) -> str:
     if effects and is_untested and result.frame["seed"].nunique() < result.seeds_needed:
         return f"Too few seeds: a significant difference needs at least {result.seeds_needed}."
     # The text also quotes costs that differ too little to lead.
-    costs = result.trials.lower_limits(result.cost_metric)
+    costs = result.trials.intervals(result.cost_metric)["mean"]
     quotes_cost = costs.min() < costs.max()
     return chance_sentence(result, effects, quotes_more=quotes_cost and result.cost_metric not in dict(effects))
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import UNREQUESTED_LOAD
+from k8slab.analysis.frames.added_metrics import UNREQUESTED_LOAD
 from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.domain.arrays import Floats, Ints

@@ -7,16 +7,14 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.analysis.frames.run_metrics import DEFINITIONS, OUTCOMES, definition_of
+from k8slab.analysis.frames.run_metrics import OUTCOMES
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.metric import unit_symbol
+from k8slab.domain.run_metrics import DEFINITIONS
+from k8slab.domain.study_metrics import definition_of
 from k8slab.units import format_duration
 
-# The metrics that leave out the recoveries that the end of a run cut off, and the metric that counts such recoveries.
-RECOVERY_TIMES: Final = ("recovery_mean", "recovery_max")
-# For each of them, the metric that counts those recoveries with their elapsed time.
-LOWER_LIMITS: Final = {metric: f"{metric}_low" for metric in RECOVERY_TIMES}
-UNFINISHED_RECOVERIES: Final = "recoveries_unfinished"
 # The words in the names of metrics that are never negative.
 _AMOUNTS: Final = frozenset({
     "wait", "waits", "waiting", "pending", "jct", "makespan", "latency", "slowdown", "cost", "utilization", "allocated",
@@ -38,12 +36,6 @@ _DECIMALS: Final = {
     **dict.fromkeys(("pods", "nodes", "node h", "core-hours", "GPU-hours"), 1),
     "money": 1,
 }
-_SYMBOLS: Final = {"percent": "%", "percentage points": "pp", "ms": "ms"}
-
-
-def unit_symbol(unit: str) -> str:
-    """Return a unit as it follows a number; empty if the label of the metric implies it."""
-    return "" if unit in _DECIMALS else _SYMBOLS.get(unit, unit)
 
 
 def format_metric(value: float, unit: str) -> str:
@@ -60,7 +52,7 @@ def format_metric(value: float, unit: str) -> str:
         return format_duration(round(value * SECOND_NS))
     if unit == "money" and 0 < abs(value) < 0.1:
         text = f"{value:.2g}"
-    elif unit in _DECIMALS or unit in _SYMBOLS:
+    elif unit in _DECIMALS or unit_symbol(unit) in ("%", "pp", "ms"):
         # The mean of a count over several seeds can have a fraction.
         decimals = 1 if unit == "count" and value % 1 else _DECIMALS.get(unit, 1)
         text = f"{value:z,.{decimals}f}"

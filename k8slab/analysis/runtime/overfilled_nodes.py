@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.analysis.dropped_work import OVERFILLED
 from k8slab.analysis.runtime.node_load import NodeChanges
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
+from k8slab.domain.run_metrics import OVERFILLED
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord

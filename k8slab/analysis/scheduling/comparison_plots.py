@@ -11,8 +11,9 @@ from matplotlib.axes import Axes
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.scheduling.metric_text import number
-from k8slab.analysis.trials.question import question_of
-from k8slab.domain.directions import LOWER, direction_of
+from k8slab.analysis.trials.records import record_of
+from k8slab.domain.directions import LOWER
+from k8slab.domain.study_metrics import NODE_COUNTS
 from k8slab.errors import InputError, UnknownName
 
 if TYPE_CHECKING:
@@ -21,14 +22,6 @@ if TYPE_CHECKING:
 _ALLOCATED: Final = "_allocated_percent"
 _ARRIVED: Final = "Arrived demand (% of allocatable)"
 _PANELS: Final = 4  # per row
-_METRICS: Final = {
-    "placed": "pods placed",
-    "placed_percent": "pods placed (%)",
-    "nodes_used": "nodes used",
-    "workload_nodes": "workload nodes",
-    "idle_node_capacity_percent": "capacity on idle nodes (% of allocatable)",
-    "imbalance_percent": "imbalance between nodes (percentage points)",
-}
 
 
 def allocation_curve(
@@ -177,8 +170,10 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
         If the metric is unknown.
     """
     summary, metric = _summary_and_metric(comparison, metric)
-    stated = None if isinstance(comparison, pd.DataFrame) else question_of(comparison).better.get(metric)
-    lower = (stated or direction_of(metric, "compare")) == LOWER
+    record = (
+        record_of(metric, ["placement"]) if isinstance(comparison, pd.DataFrame) else comparison.trials.record(metric)
+    )
+    lower = record.direction == LOWER
     rows = summary[summary["metric"] == metric].sort_values("mean", ascending=lower, kind="stable")
     impossible = () if isinstance(comparison, pd.DataFrame) else comparison.impossible
     rows = rows.sort_values("policy", key=lambda names: names.isin(impossible), kind="stable")
@@ -208,7 +203,7 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
     ax.margins(x=0.06)
     seeds = int(rows["seeds"].max())
     method = f"Mean of {seeds} seeds with 95 % confidence interval" if seeds > 1 else "One seed"
-    better = stated or _better(metric)
+    better = "if all pods are placed, lower" if lower and metric in NODE_COUNTS else record.direction
     note = f"{method}; {better} is better." if better else f"{method}."
     title = f"Policies by {metric_name(metric, unit=False)}"
     style.finish(ax, title, style.sentence(metric_name(metric)), "", note=note, grid="x")
@@ -303,22 +298,14 @@ def metric_name(metric: str, unit: bool = True) -> str:
     >>> metric_name("gpu_allocated_percent"), metric_name("stranded_cpu_percent", unit=False)
     ('GPU allocated (% of allocatable)', 'CPU stranded')
     """
-    name = _METRICS.get(metric)
-    if name is None and metric.endswith("_percent"):
-        stem = metric.removesuffix("_percent").removesuffix("_allocated")
-        word = "allocated"
-        if stem.startswith("stranded_"):
-            stem = stem.removeprefix("stranded_")
-            word = "stranded"
-        name = f"{style.resource_name(stem)} {word} (% of allocatable)"
-    name = name or metric
+    record = record_of(metric, ["placement"])
+    is_of_capacity = record.unit == "percent" and metric != "placed_percent" and not record.is_users
+    name = (
+        f"{record.label} (% of allocatable)"
+        if is_of_capacity
+        else record.heading.replace("(pp)", "(percentage points)")
+    )
     return name if unit else name.partition(" (")[0]
-
-
-def _better(metric: str) -> str | None:
-    if metric in ("nodes_used", "workload_nodes"):
-        return "if all pods are placed, lower"
-    return direction_of(metric, "compare")
 
 
 def _curve_column(curves: pd.DataFrame, resource: str | None) -> str:

@@ -3,24 +3,13 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
-from k8slab.analysis.dropped_work import EVICTED, OCCUPIED, OVERFILLED
 from k8slab.analysis.frames import percent_column, stem_of
-from k8slab.analysis.style import resource_name
+from k8slab.analysis.trials.records import record_of
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
-
-_LABELS: Final = {
-    "placed": "pods placed",
-    "placed_percent": "pods placed (%)",
-    "imbalance_percent": "imbalance (pp)",
-    "idle_node_capacity_percent": "capacity on idle nodes (%)",
-    OCCUPIED: "occupied capacity (%)",
-    OVERFILLED: "overfilled nodes",
-}
-_COUNTS: Final = ("placed", "nodes_used", "workload_nodes", EVICTED, OVERFILLED)
 
 
 def label_of(metric: str) -> str:
@@ -29,12 +18,7 @@ def label_of(metric: str) -> str:
     >>> [label_of(name) for name in ("gpu_allocated_percent", "stranded_cpu_percent", "placed", "nodes_used")]
     ['GPU allocated (%)', 'CPU stranded (%)', 'pods placed', 'nodes used']
     """
-    words = metric.removesuffix("_percent")
-    if words.startswith("stranded_"):
-        return f"{resource_name(words.removeprefix('stranded_'))} stranded (%)"
-    if words.endswith("_allocated"):
-        return f"{resource_name(words.removesuffix('_allocated'))} allocated (%)"
-    return _LABELS.get(metric, metric.replace("_", " "))
+    return record_of(metric, ["placement"]).heading
 
 
 def shown_metrics(comparison: Comparison) -> list[str]:
@@ -59,7 +43,8 @@ def number(metric: str, value: float, signed: bool = False) -> str:
     >>> number("placed", 8051.3), number("nodes_used", 12.0), number("gpu_allocated_percent", -1.234, signed=True)
     ('8,051.3', '12', '-1.23')
     """
-    text = f"{value:{'+' if signed and value else ''},.{1 if metric in _COUNTS else 2}f}"
+    decimals = 1 if record_of(metric, ["placement"]).is_count else 2
+    text = f"{value:{'+' if signed and value else ''},.{decimals}f}"
     return text.removesuffix(".0")
 
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab._collector import infrequent_gc
 from k8slab.analysis import style
-from k8slab.analysis.dropped_work import with_dropped_work
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.page import template
 from k8slab.analysis.runtime.result_names import DISPLACED
@@ -23,6 +22,7 @@ from k8slab.analysis.scheduling.comparison_notes import (
 from k8slab.analysis.scheduling.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
 from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.analysis.scheduling.report_figures import figure_sections, lead_figure
+from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.report import question_sections
 from k8slab.units import counted, joined
 
@@ -38,7 +38,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
 
     recipe : Python code that loads the inputs, for the example; by default it is derived from their `source`
     """
-    metrics = with_dropped_work(comparison.trials, shown_metrics(comparison))
+    metrics = with_guardrails(comparison.trials, shown_metrics(comparison))
     manifest = comparison.manifest()
     ranked = comparison.ranked()
     references = [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]

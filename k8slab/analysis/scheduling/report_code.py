@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.analysis.methods import has_earlier_score
 from k8slab.analysis.policy_text import is_built_in
 from k8slab.analysis.trials.question import question_of
-from k8slab.domain.directions import direction_of
 from k8slab.policies import ALL_POLICY_NAMES, as_policy
 from k8slab.units import comment
 
@@ -97,7 +96,7 @@ def _compare_call(comparison: Comparison) -> str:
         stated = {"metric": question.metrics, "baseline": baseline, "better": question.better}
         options = ", ".join(f"{name}={json.dumps(value)}" for name, value in stated.items() if value)
         call = f"comparison = comparison.focus({options})"
-        is_known = all(direction_of(name, "compare") for name in (*question.metrics, *question.better))
+        is_known = {*question.metrics, *question.better}.isdisjoint(comparison.trials.user_metrics)
         lines.append(call if is_known and baseline not in custom else f"# with your own policies and metrics: {call}")
     return "\n".join(lines)
 

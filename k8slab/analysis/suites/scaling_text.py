@@ -15,13 +15,6 @@ if TYPE_CHECKING:
 
 DEFAULT_HPA: Final = "default HPA"
 TUNED_HPA: Final = "tuned HPA"
-HEADINGS: Final = {
-    "score": "score",
-    "replica_hours_ratio": "replica-hours (multiple of the bound)",
-    "unserved_percent": "unserved load (%)",
-    "replica_hours": "replica-hours",
-    "bound_replica_hours": "bound (replica-hours)",
-}
 
 
 def answer(result: SuiteBacktest) -> str:
@@ -46,7 +39,7 @@ def answer(result: SuiteBacktest) -> str:
         f"On average, it uses {own.replica_hours_ratio:.2f} times the bound's replica-hours and leaves "
         f"{own.unserved_percent:.2f} % of the load unserved.",
         f"It wins {own.wins}, ties {own.ties} and loses {own.losses} against the best other autoscaler on each input.",
-        text.dropped_work_sentences(result),
+        text.trade_off(result),
         *(notice.message for notice in result.cautions if notice.message != doubt),
         result.manifest()["scaling"]["agreement"],
     )

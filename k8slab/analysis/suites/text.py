@@ -6,20 +6,21 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.dropped_work import UNSTARTED_WAIT, dropped_work_text, with_dropped_work
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software
-from k8slab.analysis.runtime.metric_text import metric_label
-from k8slab.analysis.scheduling.metric_text import label_of
+from k8slab.analysis.outcomes import MAX_WORDS
+from k8slab.analysis.trials.guardrails import guardrail_sentence, with_guardrails
+from k8slab.analysis.trials.pairing import Favored, Pairing
+from k8slab.analysis.trials.question import question_of
 from k8slab.application.jobs.papers import paper_sentences
-from k8slab.domain.directions import HIGHER, LOWER, direction_of
+from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.study_metrics import SUITE_SOURCES, direction_of
 from k8slab.units import comment, counted, joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.suites.result import SuiteComparison
 
-_MAX_WORDS: Final = 80
 _FAILED_RUNS: Final = (
     "A run that left out more pods or jobs than another policy, overfilled a node, or had no finite value, counted as "
     "the worst."
@@ -95,7 +96,7 @@ def metric_arguments(result: SuiteComparison) -> dict[str, str]:
     if not suite.get("other_metric"):
         return {}
     better = HIGHER if result.higher_is_better else LOWER
-    if better == direction_of(result.metric, suite["command"]):
+    if better == direction_of(result.metric, SUITE_SOURCES[suite["command"]]):
         return {"metric": result.metric}
     return {"metric": result.metric, "better": better}
 
@@ -146,22 +147,25 @@ def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) 
         extras = []
     if not cautions:
         extras.append(worst_sentence(result))
-    cautions = [dropped_work_sentences(result), _realism_sentence(result), *cautions]
+    cautions = [trade_off(result), _realism_sentence(result), *cautions]
     for sentence in extras:
-        if len(paragraph(wins, *figures, sentence, *cautions).split()) <= _MAX_WORDS:
+        if len(paragraph(wins, *figures, sentence, *cautions).split()) <= MAX_WORDS:
             figures.append(sentence)
     return paragraph(wins, *figures, *cautions)
 
 
-def dropped_work_sentences(result: SuiteComparison) -> str:
-    """Say what the leaders by either aggregate gave up, and the subject if it wins on any input."""
+def leaders(result: SuiteComparison) -> list[Favored]:
+    """Return the leaders by either aggregate, and the subject if it wins on any input."""
     rows = result.summary().set_index("policy")
     names = [result.subject] if rows["wins"][result.subject] else []
     names += [result.ranked()[0], str(rows["geomean_ratio"].round(9).idxmin())]
-    policies = result.policies
-    baseline = policies.index(result.manifest()["baseline"])
-    text = dropped_work_text(result.trials, map(policies.index, names), baseline, policies.__getitem__, [result.metric])
-    return text and f"Per run, {text[0].lower()}{text[1:]}"
+    return Pairing.by_name(result.trials, result.manifest()["baseline"]).favoring(map(result.policies.index, names))
+
+
+def trade_off(result: SuiteComparison) -> str:
+    """Say what the `leaders` gave up, unless the answer to a question has done so."""
+    text = "" if question_of(result) else guardrail_sentence(leaders(result), [result.metric])
+    return text.replace(":", " per run:", 1)
 
 
 def _realism_sentence(result: SuiteComparison) -> str:
@@ -239,10 +243,9 @@ def summary_table(result: SuiteComparison) -> TextTable:
     ]
     columns = ["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input", "geomean ratio"]
     table = TextTable(rows, columns=columns)
-    label = label_of if result.manifest()["suite"]["command"] == "compare" else metric_label
-    for metric in with_dropped_work(result.trials, [result.metric])[1:]:
+    for metric in with_guardrails(result.trials, [result.metric])[1:]:
         means = result.frame.groupby("policy")[metric].mean()
-        heading = label(metric) + (" (s)" if metric == UNSTARTED_WAIT else "")
+        heading = result.trials.record(metric).heading
         table[heading] = [number(means[name]) for name in result.ranked()]
     return table
 
@@ -255,7 +258,7 @@ def table_note(result: SuiteComparison) -> str:
         "Wins, ties and losses are against the best other policy on each input. The worst lead is on the "
         "input where a policy is behind by the largest factor. Geomean ratio: the geometric mean of the factors "
         "behind the best policy on each input.",
-        "Further columns are means per run." if len(with_dropped_work(result.trials, [result.metric])) > 1 else "",
+        "Further columns are means per run." if len(with_guardrails(result.trials, [result.metric])) > 1 else "",
         "The inputs are synthetic." if _synthetic_count(result) == len(result.inputs) else "",
     )
 

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import pandas as pd
 
-from k8slab.analysis.methods import paragraph
 from k8slab.analysis.outcomes import leads_with_tradeoff, shortened
-from k8slab.analysis.sweeps.labels import describe_combination, label_text
-from k8slab.analysis.trials.contrast import contrast_of
-from k8slab.analysis.trials.effects import Certainty, Effect, chance_sentence, subject_of
-from k8slab.analysis.trials.focused import baseline_sentences
+from k8slab.analysis.sweeps.labels import label_text
+from k8slab.analysis.trials.amounts import gap_number, with_gap_unit
+from k8slab.analysis.trials.contrast import Contrast, contrast_of
+from k8slab.analysis.trials.curves import SIGNIFICANCE, curve_finding
+from k8slab.analysis.trials.findings import Finding, named_finding, sentence
+from k8slab.analysis.trials.focused import answer_lines, opening, seeds_sentence
+from k8slab.analysis.trials.guardrails import guardrail_sentence
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
-from k8slab.units import joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.sweeps.parameter_effects import ParameterEffect
@@ -28,52 +28,83 @@ EFFECTS_METHOD: Final = (
 )
 
 
-def grid_answer(sweep: Sweep, metrics: Sequence[str], caveats: Sequence[str]) -> str:
-    """Give each parameter's effect on the first metric, and then one effect on each other metric."""
+def grid_answer(sweep: Sweep, metrics: Sequence[str], notes: Sequence[str]) -> str:
+    """Give each parameter's effect on the first metric, and then effects on the other metrics, as words allow."""
     metric = metrics[0]
     by_metric = {name: sweep._parameter_effects(name) for name in metrics}
     effects = by_metric.pop(metric)
-    found = [effect for effect in effects if effect.is_detected]
-    seeds = len(effects[0].gaps)
-    opening = f"Over {seeds:,} seeds," if seeds > 1 else "With one seed,"
-    subject = f"the {subject_of(sweep, metric)}"
-    omissions = omission_sentences(sweep.trials, metric, sweep.describe)
-    # One noisy value can hide a steady difference from the test of all values.
-    unconfirmed = {one.parameter: _unconfirmed(sweep, metric, one.parameter) for one in effects[len(found) :]}
-    idle = [effect for effect in effects[len(found) :] if not unconfirmed[effect.parameter]]
+    found = [effect for effect in effects if effect.is_detected or _holds_in_all_conditions(sweep, metric, effect)]
+    first = opening(sweep.trials, metric)
+    notes = [*omission_sentences(sweep.trials, metric, sweep.describe), *notes]
+    idle = [effect for effect in effects if effect.parameter not in [one.parameter for one in found]]
     if not found:
-        names = " or ".join(effect.parameter for effect in idle)
-        lead = f"{opening} there is no detectable effect of {names} on {subject}." if idle else ""
-        lacks_seeds = any(test.verdict == "too few seeds" for test in contrast_of(sweep, metric).tests.values())
-        advice = "More seeds may show one." if idle and lacks_seeds else ""
-        return paragraph(*unconfirmed.values(), lead, *omissions, advice, *caveats)
-    clause = partial(_clause, certainty=found[0].test.certainty)
-    first = clause(found[0], subject)
+        return answer_lines(first, [_no_effect(sweep, metric, idle)], [_lack_of_seeds(sweep, metric), *notes])
     others, required = _on_other_metrics(by_metric, found, is_tradeoff=leads_with_tradeoff(metrics))
-    clauses = [clause(effect, f"the {subject_of(sweep, name)}") for name, effect in others]
-    absent = _have(idle, "no detectable effect on it")
-    quoted = [describe_combination({effect.parameter: end}) for effect in found for end in effect.ends]
-    against = paragraph(_other_values(sweep, metric, quoted), *unconfirmed.values())
+    # The word limit drops the last entries, but not those up to the `required` ones.
+    entries = [(metric, found[0]), *others[:required], *((metric, effect) for effect in found[1:]), *others[required:]]
+    findings = [_finding(sweep, name, effect) for name, effect in entries]
 
     def write(count: int) -> str:
-        further = [f"Changing {clause(effect, 'it')}." for effect in found[1:count]]
-        smaller = _have(found[count:], "a smaller effect")
-        shown = max(count - len(found), required)
-        tested = [(metric, found[0]), *others][: 1 + shown]
-        chance = chance_sentence(sweep, [Effect(name, effect.test.certainty) for name, effect in tested])
-        if len({effect.test.certainty for effect in found}) > 1:
-            firm = [effect.parameter for effect in found if effect.test.certainty is Certainty.SIGNIFICANT]
-            chance = f"For {subject}, only the effect of {' and of '.join(firm)} is significant."
-        stated = [*found[:count], *(effect for _, effect in tested)]
-        has_exception = any(effect.changes[-1].failed_test for effect in stated)
-        if has_exception and all(effect.test.certainty is Certainty.SIGNIFICANT for effect in (*found, *stated)):
-            chance = "The amounts given are significant."
-        rest = [f"Changing {words}." for words in clauses[:shown]]
-        return paragraph(
-            f"{opening} changing {first}.", *further, smaller, absent, *omissions, *rest, chance, against, *caveats
-        )
+        shown = sorted(findings[:count], key=lambda pair: metrics.index(pair[0].metric))
+        lines = [" ".join(finding.sentences) for _, finding in shown]
+        omitted = [effect.parameter for name, effect in entries[count:] if name == metric]
+        remarks = [f"Changing {' or '.join(omitted)} has a smaller effect on it."] if omitted else []
+        remarks += [f"It does not differ clearly with {_names(idle)}."] if idle else []
+        last_of_first = sum(contrast.metric == metric for contrast, _ in shown) - 1
+        lines[last_of_first] = " ".join([lines[last_of_first], *remarks])
+        favored = [one for contrast, finding in shown for one in contrast.pairing.favoring(finding.favored)]
+        # A parameter can drop work even if its sentence is omitted.
+        favored += [one for contrast, _ in findings[count:] for one in contrast.pairing.best([contrast.metric])]
+        untested = [seeds_sentence(contrast) for contrast, finding in shown if finding.is_untested]
+        return answer_lines(first, [*lines, guardrail_sentence(favored, metrics)], [*untested[:1], *notes])
 
-    return shortened(write, len(found) + len(others))
+    return shortened(write, len(entries), 1 + required)
+
+
+def _contrast(sweep: Sweep, metric: str, effect: ParameterEffect) -> Contrast:
+    """Compare the values of a parameter with its first one."""
+    return contrast_of(sweep, metric, {effect.parameter: sweep.grid[effect.parameter][0]})
+
+
+def _finding(sweep: Sweep, metric: str, effect: ParameterEffect) -> tuple[Contrast, Finding]:
+    """Describe an effect in the sentences of a stated question."""
+    contrast = _contrast(sweep, metric, effect)
+    if curve := curve_finding(contrast, SIGNIFICANCE):
+        return contrast, curve
+    if not contrast.has_difference:  # The effect may be between two other values.
+        contrast = contrast_of(sweep, metric, {effect.parameter: effect.ends[0]})
+    return contrast, named_finding(contrast, SIGNIFICANCE, prefix=f"against {contrast.short_baseline}, ")
+
+
+def _holds_in_all_conditions(sweep: Sweep, metric: str, effect: ParameterEffect) -> bool:
+    """Return whether one value differs in every condition, which a noisy value can hide from the test of the grid."""
+    contrast = _contrast(sweep, metric, effect)
+    if not sweep.trials.differs(metric, contrast.baselines):
+        return False
+    return any(all(map(contrast.is_distinguishable, group)) for group in contrast.groups())
+
+
+def _no_effect(sweep: Sweep, metric: str, effects: Sequence[ParameterEffect]) -> str:
+    """Say that no parameter passed the test of the whole grid, and which change remains possible."""
+    record = sweep.trials.record(metric)
+    largest = effects[0]
+    interval = largest.interval
+    claim = sentence(f"{record.subject} does not differ clearly with {_names(effects)}")
+    if not interval.low < interval.high:
+        return claim
+    ends = " to ".join(gap_number(end, signed=True) for end in (min(interval.low, 0), max(interval.high, 0)))
+    values = " to ".join(map(label_text, largest.ends))
+    possible = f"a change of {with_gap_unit(record, ends)} remains possible"
+    return f"{claim} As {largest.parameter} goes from {values}, {possible}."
+
+
+def _lack_of_seeds(sweep: Sweep, metric: str) -> str:
+    contrast = contrast_of(sweep, metric)
+    return seeds_sentence(contrast) if any(test.verdict == "too few seeds" for test in contrast.tests.values()) else ""
+
+
+def _names(effects: Sequence[ParameterEffect]) -> str:
+    return " or ".join(effect.parameter for effect in effects)
 
 
 def _on_other_metrics(
@@ -96,58 +127,11 @@ def _on_other_metrics(
         if effect.is_detected and effect.parameter not in named:
             required.append((metric, effect))
     repeats = [
-        (metric, effects[0]) for metric, effects in by_metric.items() if effects and metric not in dict(required)
+        (metric, effects[0])
+        for metric, effects in by_metric.items()
+        if effects and effects[0].is_detected and metric not in dict(required)
     ]
     return [*required, *repeats], len(required)
-
-
-def _other_values(sweep: Sweep, metric: str, quoted: Sequence[str]) -> str:
-    """Compare the values that the effect of the first parameter leaves out with the baseline, within conditions."""
-    contrast = contrast_of(sweep, metric)
-    is_settled = contrast.baseline in quoted and not sweep.trials.differs(metric, contrast.baselines)
-    if is_settled or set(quoted).isdisjoint(contrast.names):
-        return ""
-    groups = contrast.groups()
-    if contrast.baseline in quoted:
-        groups = [group for group in groups if contrast.names[group[0]] not in quoted]
-        if not any(contrast.is_distinguishable(variant) for group in groups for variant in group):
-            return ""
-    return baseline_sentences(contrast, groups)
-
-
-def _unconfirmed(sweep: Sweep, metric: str, parameter: str) -> str:
-    """Give the significant differences from the first value of a parameter that has no detected effect."""
-    contrast = contrast_of(sweep, metric, {parameter: sweep.grid[parameter][0]})
-    if not sweep.trials.differs(metric, contrast.baselines):
-        return ""
-    # Each parameter and metric gives noise another chance to pass in one condition, but hardly in all.
-    if not any(all(map(contrast.is_distinguishable, group)) for group in contrast.groups()):
-        passed = [contrast.describe(variant) for variant in contrast.others if contrast.is_distinguishable(variant)]
-        return (
-            f"An effect of {parameter} on the {subject_of(sweep, metric)} may be chance: it fails the test of the "
-            f"whole grid, and passes in {len(passed):,} of {len(contrast.others):,} comparisons with "
-            f"{contrast.baseline} ({'; '.join(passed[:3])})."
-        )
-    verdicts = baseline_sentences(contrast, contrast.groups())
-    return f"{verdicts} The test of the whole grid does not confirm an effect of {parameter}."
-
-
-def _clause(effect: ParameterEffect, subject: str, certainty: Certainty) -> str:
-    """Return the words after "changing". They hedge an effect that is less certain than the first one."""
-    number = _number_format(effect)
-    start, end = map(label_text, effect.ends)
-    change = effect.changes[0]
-    verb = "raise" if change.amount > 0 else "lower"
-    verb = f"{verb}s" if effect.test.certainty in (certainty, Certainty.SIGNIFICANT) else f"may {verb}"
-    text = f"{effect.parameter} from {start} to {end} {verb} {subject}"
-    if not effect.depends_on:
-        return f"{text} by {number(abs(change.amount))} on average, to {number(change.after)}"
-    weakest = effect.changes[1]
-    amount = "no significant change" if weakest.failed_test else number(weakest.amount, signed=True)
-    return (
-        f"{text} by {number(abs(change.amount))} with {change.where}, but this depends on {joined(effect.depends_on)}: "
-        f"{amount} with {weakest.where}"
-    )
 
 
 def _number_format(effect: ParameterEffect) -> NumberFormat:
@@ -156,11 +140,6 @@ def _number_format(effect: ParameterEffect) -> NumberFormat:
     if all(mean.is_integer() for change in effect.changes for mean in (change.before, change.after)):
         size = 0
     return NumberFormat(pd.DataFrame({"mean": [size], "low": 0.0, "high": size / 10}))
-
-
-def _have(effects: Sequence[ParameterEffect], what: str) -> str:
-    names = [effect.parameter for effect in effects]
-    return f"Changing {' or '.join(names)} has {what}." if names else ""
 
 
 def effects_table(sweep: Sweep, metric: str) -> pd.DataFrame:

@@ -238,7 +238,7 @@ class _Section:
             fixed=describe_combination(
                 {name: grid[name][index] for name, index in fixed.items() if len(grid[name]) > 1}
             ),
-            unfinished=sweep.trials.omissions(metric).unfinished.sum(axis=1)[numbers],
+            unfinished=sweep.trials.omissions(metric).left_out.sum(axis=1)[numbers],
             runs=seeds,
             planned_runs=len(sweep.seeds),
         )

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 import pandas as pd
 
 from k8slab.analysis import style
-from k8slab.analysis.dropped_work import with_dropped_work
 from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, effects_table
 from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.contrast import contrast_of
+from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.report import differences_sections, means_figures, means_section, page
 from k8slab.units import counted, joined
@@ -42,7 +42,7 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
         if tables and not question_of(sweep):
             sections.append(section("Effects of the parameters", EFFECTS_METHOD, table=pd.concat(tables)))
         if not question_of(sweep) or not contrast_of(sweep).others:  # `page` adds the table of a question
-            sections.append(means_section(sweep, with_dropped_work(sweep.trials, shown)))
+            sections.append(means_section(sweep, with_guardrails(sweep.trials, shown)))
         sections += differences_sections(sweep, tested)
         sections += folded(section(_title(sweep, metric), figures=plots) for metric, plots in figures.items() if plots)
     counts = {"combinations": sweep.trials.keys, "seeds": sweep.seeds, "runs": sweep.frame, "failed": sweep.failures}

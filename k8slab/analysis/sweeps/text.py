@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Any, Final
+from collections import Counter
+from typing import TYPE_CHECKING, Final
 
-import numpy as np
-
-from k8slab.analysis.dropped_work import catch_text
 from k8slab.analysis.frames.run_metrics import outcome_of
 from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software, statistics_sentences
 from k8slab.analysis.outcomes import NO_EFFECT, leads_with_tradeoff, shortened
-from k8slab.analysis.runtime.metric_text import RECOVERY_TIMES, UNFINISHED_RECOVERIES
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, grid_answer
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
-from k8slab.analysis.trials.contrast import contrast_of
+from k8slab.analysis.trials.contrast import Contrast, contrast_of
 from k8slab.analysis.trials.effects import NO_CLEAR_EFFECT, are_doubtful, chance_sentence, ranges_sentence, subject_of
-from k8slab.analysis.trials.focused import baseline_sentences, focused_answer
+from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.guardrails import guardrail_sentence
+from k8slab.analysis.trials.impossible import impossible_text
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
+from k8slab.domain.directions import as_cost
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -28,34 +28,49 @@ if TYPE_CHECKING:
     from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_VALUES_LISTED: Final = 8
+_MAX_CAUTIONS: Final = 3
+# With more variants, a text counts their verdicts.
+_MAX_NAMED: Final = 3
+_PHRASES: Final = {
+    "higher": "significantly higher",
+    "lower": "significantly lower",
+    "too few seeds": "not distinguishable (too few seeds)",
+}
 
 
 def answer(sweep: Sweep, metric: str | None) -> str:
     """Give the effects of a full grid, or else the lowest and the highest mean, for a metric or the leading metrics."""
     effects = () if metric else sweep._effects
     violations = _violations(sweep) if len(sweep._violating_runs) else ""
+    cautions = [sweep.failure_summary(), _unfinished(sweep), *sweep.answer_cautions[:_MAX_CAUTIONS]]
     if question_of(sweep):
-        caveats = [violations, _still_recovering(sweep), sweep.failure_summary(), _unfinished(sweep)]
-        return paragraph(focused_answer(sweep.focus(metric)), *caveats)
+        return focused_answer(sweep.focus(metric), notes=[violations, *cautions])
     if effects and violations:
-        return paragraph(violations, sweep.failure_summary(), _unfinished(sweep))
-    built_in = set(sweep.metrics) - set(sweep._user_metrics)
+        return paragraph(violations, *cautions)
+    built_in = set(sweep.metrics) - set(sweep._subjects)
     has_outcomes = any(map(outcome_of, built_in)) and sweep.trials.finished.any(axis=1).sum() > 1
     over_seeds = f"Over {counted(len(sweep.seeds), 'seed')},"
     claims = [metric] if metric else sweep.leading_metrics
-    catch = catch_text(sweep.trials, claims, [len(labels) for labels in sweep.grid.values()], sweep.describe)
     if not metric and (effects or not has_outcomes):
         metric = next(iter(sweep._plot_metrics()), None)
-    caveats = [catch, sweep.failure_summary(), _unfinished(sweep)]
-    if metric not in (*RECOVERY_TIMES, UNFINISHED_RECOVERIES):
-        caveats.insert(0, _still_recovering(sweep))
+    cautions.insert(0, impossible_text(sweep.trials, sweep.describe))
+    recovering = _still_recovering(sweep, metric)
     if metric and sweep._parameter_effects(metric):
-        return grid_answer(sweep, [metric, *(effect.metric for effect in effects[1:])], caveats)
+        return grid_answer(sweep, [metric, *(effect.metric for effect in effects[1:])], [recovering, *cautions])
+    # Each parameter is judged alone, against its first value.
+    pairings = [sweep._pairing("", {name: labels[0]}) for name, labels in sweep._grid_effects.grid.items()]
+    favored = [one for pairing in pairings for one in pairing.best(claims)]
+    against = ""
+    if metric and _omits_baseline(sweep, metric):
+        contrast = contrast_of(sweep, metric)
+        against = _verdicts(contrast)
+        is_ahead = as_cost(contrast.gaps["mean"].to_numpy(), contrast.direction) < 0
+        favored += contrast.pairing.favoring(one for one in contrast.others if is_ahead[one] or not contrast.direction)
+    caveats = [against, recovering, guardrail_sentence(favored, claims), *cautions]
     lead, omissions = [], []
     if metric:
         lead = _extremes(sweep, metric)
         omissions = omission_sentences(sweep.trials, metric, sweep.describe)
-        caveats.insert(0, _against_baseline(sweep, metric))
     elif has_outcomes:
         lead = [f"{over_seeds} {NO_EFFECT}."]
     if has_outcomes and are_doubtful(effects):
@@ -72,13 +87,22 @@ def answer(sweep: Sweep, metric: str | None) -> str:
     return shortened(write, len(effects), first)
 
 
-def _against_baseline(sweep: Sweep, metric: str) -> str:
-    """Compare the variants with the baseline, unless the range of the means begins or ends with it."""
-    means = sweep.trials.lower_limits(metric)[sweep.trials.omissions(metric).ranked]
-    if means.nunique() < 2 or 0 not in means.index or 0 in (means.idxmin(), means.idxmax()):
-        return ""
-    contrast = contrast_of(sweep, metric)
-    return baseline_sentences(contrast, contrast.groups())
+def _omits_baseline(sweep: Sweep, metric: str) -> bool:
+    """Return whether the range of the means neither begins nor ends with the baseline."""
+    means = sweep.intervals(metric)["mean"][sweep.trials.omissions(metric).ranked]
+    return means.min() < means.max() and 0 in means.index and 0 not in (means.idxmin(), means.idxmax())
+
+
+def _verdicts(contrast: Contrast) -> str:
+    """Say how the other variants compare with the baseline."""
+    others = [variant for group in contrast.groups() for variant in group]
+    verdicts = {variant: _PHRASES.get(contrast.verdict(variant), contrast.verdict(variant)) for variant in others}
+    if len(others) > _MAX_NAMED or any(contrast.conditions):
+        counts = [f"{verdict} in {count:,}" for verdict, count in Counter(verdicts.values()).items()]
+        clauses = [f"the other variants are {joined(counts)} of {counted(len(others), 'comparison')}"]
+    else:
+        clauses = [f"{contrast.names[one]} differs by {contrast.difference(one)}: {verdicts[one]}" for one in others]
+    return f"Against {contrast.baseline} in {contrast.heading}, {'; '.join(clauses)}."
 
 
 def _violations(sweep: Sweep) -> str:
@@ -97,11 +121,12 @@ def _violations(sweep: Sweep) -> str:
     )
 
 
-def _still_recovering(sweep: Sweep) -> str:
-    """Mention lasting outages, which the main metric may not show."""
-    if sweep.kind != "run" or UNFINISHED_RECOVERIES not in sweep.metrics:
+def _still_recovering(sweep: Sweep, metric: str | None) -> str:
+    """Mention lasting outages, unless the text is about them already."""
+    column = sweep.trials.column("recoveries_unfinished")
+    if not column or metric == column or (metric and sweep.trials.record(metric).outages):
         return ""
-    runs = int((sweep.frame[UNFINISHED_RECOVERIES] > 0).sum())
+    runs = int((sweep.frame[column] > 0).sum())
     share = f"{runs:,} of {counted(len(sweep.frame), 'run')}"
     return f"In {share}, a workload was still recovering at the end." if runs else ""
 
@@ -112,12 +137,7 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
     number = NumberFormat(intervals)
     subject = subject_of(sweep, metric)
     omissions = sweep.trials.omissions(metric)
-    rows = intervals.assign(
-        mean=sweep.trials.lower_limits(metric),
-        seeds=intervals["seeds"].mask(omissions.bounded, np.isfinite(omissions.limits).sum(axis=1)),
-        ranked=omissions.ranked,
-        is_limit=omissions.bounded,
-    )
+    rows = intervals.assign(ranked=omissions.ranked)
     rows = rows.dropna(subset="mean").sort_values("mean", kind="stable")
     if rows.empty:
         return [f"No run has a finite value for {subject}."]
@@ -132,7 +152,7 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
     if ranked["seeds"].max() == 1:
         opening = f"With one seed, {named}"
     lowest, highest = ranked.iloc[[0, -1]].itertuples()
-    low, high = (f"{_mean_text(row, number)} with {sweep.describe(row.Index)}" for row in (lowest, highest))
+    low, high = (f"{number.cell(row)} with {sweep.describe(row.Index)}" for row in (lowest, highest))
     if lowest.mean != highest.mean:
         result = f"ranges from {low} to {high}"
     elif len(ranked) > 1:
@@ -154,13 +174,8 @@ def _count_range(counts: pd.Series, noun: str) -> str:
     return most if counts.min() == counts.max() else f"{counts.min():,} to {most}"
 
 
-def _mean_text(row: Any, number: NumberFormat) -> str:
-    return f"at least {number(row.mean)}" if row.is_limit else number.cell(row)
-
-
 def _mean_range(rows: pd.DataFrame, number: NumberFormat) -> str:
-    amounts = " to ".join(dict.fromkeys([number(rows["mean"].min()), number(rows["mean"].max())]))
-    return f"at least {amounts}" if rows["is_limit"].any() else amounts
+    return " to ".join(dict.fromkeys([number(rows["mean"].min()), number(rows["mean"].max())]))
 
 
 def _unfinished(sweep: Sweep) -> str:

@@ -3,67 +3,52 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Sequence
 from dataclasses import astuple
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import excluded
+from k8slab.analysis.trials.pairing import Pairing
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_marks
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats
 from k8slab.domain.directions import as_cost
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
     from k8slab.experiments.statistics import Difference
-    from k8slab.experiments.trials import Trials
 
 NOT_RANKED: Final = "not ranked"
-
-
-class Pairing(NamedTuple):
-    """Which variants are compared. The sequences are indexed by the number of a variant in `trials`.
-
-    baselines  : the number of its baseline
-    names      : its name; in a grid, the values of the compared parameters
-    conditions : in a grid, the values of the other parameters; otherwise empty strings
-    unreliable : the names of the variants whose difference has an unreliable interval
-    """
-
-    trials: Trials
-    baselines: Ints
-    names: Sequence[str]
-    conditions: Sequence[str]
-    unreliable: Container[str] = ()
-
-    @classmethod
-    def by_name(cls, trials: Trials, baseline: str | None) -> Pairing:
-        """Compare all variants with the one of this name, by default the first."""
-        names = trials.keys.iloc[:, 0].tolist()
-        return cls(trials, trials.baselines_named(baseline), names, [""] * len(names))
 
 
 class Contrast:
     """The means of one metric and their paired differences. Methods take the number of a variant.
 
-    direction : as from `direction_of`
-    others    : the variants that are no baseline
+    record      : the record of the metric
+    others      : the variants that are no baseline
+    means       : float64[variants]
+    is_complete : bool[variants]: whether a mean leaves out nothing, and its variant is possible
     """
 
-    def __init__(self, pairing: Pairing, metric: str, heading: str, direction: str | None) -> None:
-        self.trials, self.baselines, self.names, self.conditions, self._unreliable = pairing
+    def __init__(self, pairing: Pairing, metric: str) -> None:
+        self.pairing = pairing
+        self.trials = pairing.trials
+        self.baselines = pairing.baselines
+        self.names = pairing.names
+        self.short_names = pairing.short_names()
+        self.conditions = pairing.conditions
         self.metric = metric
-        self.heading = heading
-        self.direction = direction
+        self.record = self.trials.record(metric)
+        self.heading = self.record.heading
+        self.direction = self.record.direction
         self.baseline = self.names[self.baselines[0]]
+        self.short_baseline = self.short_names[self.baselines[0]]
         self.others = [variant for variant, baseline in enumerate(self.baselines) if variant != baseline]
         self._intervals = self.trials.intervals(metric)
-        self._means = self.trials.lower_limits(metric).to_numpy()
-        self._is_limit = self.trials.omissions(metric).bounded
-        self._is_excluded = excluded(self.trials)
+        self.means: Floats = self._intervals["mean"].to_numpy()
+        self.is_complete = self.trials.omissions(metric).complete & ~self.trials.excluded
         self._mean_format = NumberFormat(self._intervals)
 
     @cached_property
@@ -84,7 +69,7 @@ class Contrast:
 
     def describe(self, variant: int) -> str:
         """Return the name of a variant, with its condition."""
-        return self.names[variant] + (f" at {self.conditions[variant]}" if self.conditions[variant] else "")
+        return self.short_names[variant] + (f" at {self.conditions[variant]}" if self.conditions[variant] else "")
 
     def groups(self) -> list[list[int]]:
         """Return the other variants, grouped by name. The best mean over the conditions comes first.
@@ -94,34 +79,28 @@ class Contrast:
         by_name: dict[str, list[int]] = {}
         for variant in self.others:
             by_name.setdefault(self.names[variant], []).append(variant)
-        costs = (
-            as_cost(self._means, self.direction) if self.direction else -abs(self._means - self._means[self.baselines])
-        )
+        costs = as_cost(self.means, self.direction) if self.direction else -abs(self.means - self.means[self.baselines])
         is_unranked = ~self.trials.omissions(self.metric).ranked | np.isnan(costs)
         return sorted(
             by_name.values(),
-            key=lambda group: (self._is_excluded[group].any(), is_unranked[group].sum(), np.nansum(costs[group])),
+            key=lambda group: (self.trials.excluded[group].any(), is_unranked[group].sum(), np.nansum(costs[group])),
         )
 
     def ranking(self) -> list[int]:
         """Return all variants, with the best mean first and impossible placements last."""
-        order: list[int] = np.lexsort([as_cost(self._means, self.direction), self._is_excluded]).tolist()
+        order: list[int] = np.lexsort([as_cost(self.means, self.direction), self.trials.excluded]).tolist()
         return order
-
-    def mean(self, variant: int) -> str:
-        """Return the mean, or its lower limit if recoveries were unfinished."""
-        return ("at least " if self._is_limit[variant] else "") + self._mean_format(self._means[variant])
 
     def cells(self) -> list[str]:
         """Return each mean with its interval, and with what it leaves out."""
         cells = []
         for row, mark in zip(self._intervals.itertuples(), omission_marks(self.trials, self.metric), strict=True):
-            cell = self.mean(row.Index) if self._is_limit[row.Index] else self._mean_format.cell(row)
+            cell = self._mean_format.cell(row)
             cells.append(f"{cell}; {mark}" if mark else cell)
         return cells
 
-    def difference(self, variant: int, label: str = "") -> str:
-        """Return the difference with its interval, which begins with `label`; empty for a baseline."""
+    def difference(self, variant: int) -> str:
+        """Return the difference with its interval; empty for a baseline."""
         if variant == self.baselines[variant]:
             return ""
         gap = self.gaps.loc[[variant]]
@@ -130,19 +109,17 @@ class Contrast:
         if row.mean and number(abs(row.mean)) == number(0):  # Larger differences have set too few decimals.
             number = NumberFormat(gap)
         interval = number.interval(row, signed=True)
-        if label and row.mean and row.low == row.high:
-            return f"{number(row.mean, signed=True)} on every seed"
-        return number(row.mean, signed=True) + (f" ({label}{interval})" if interval else "")
+        return number(row.mean, signed=True) + (f" ({interval})" if interval else "")
 
     def verdict(self, variant: int) -> str:
         """Return the verdict of `differences`, unless a side is impossible or has no values."""
         baseline = self.baselines[variant]
         if variant == baseline:
             return "baseline"
-        if variant not in self.tests or self._is_excluded[[variant, baseline]].any():
+        if variant not in self.tests or self.trials.excluded[[variant, baseline]].any():
             return NOT_RANKED
         test = self.tests[variant]
-        if self.names[variant] in self._unreliable:
+        if self.names[variant] in self.pairing.unreliable:
             return f"{test.verdict} (unreliable interval)"
         return f"{test.verdict} (exact)" if test.distinguishable and math.isnan(test.p_value) else test.verdict
 
@@ -150,13 +127,23 @@ class Contrast:
         """Return whether the verdict is "higher" or "lower"."""
         return variant in self.tests and self.tests[variant].distinguishable and self.verdict(variant) != NOT_RANKED
 
-    def favored(self, variant: int) -> list[int]:
+    @cached_property
+    def has_difference(self) -> bool:
+        """Whether any variant is distinguishable from its baseline."""
+        return any(map(self.is_distinguishable, self.others))
+
+    def better_sides(self, variant: int, value: float, reference: float) -> list[int]:
         """Return the variant or its baseline, whichever has the better mean. Both, in a tie or without a direction."""
         sides = [variant, int(self.baselines[variant])]
-        costs = as_cost(self._means[sides], self.direction)
+        costs = as_cost(np.array([value, reference]), self.direction)
         return [sides[costs.argmin()]] if self.direction and np.ptp(costs) > 0 else sides
 
 
 def contrast_of(result: TrialResult, metric: str | None = None, baseline: Any = None) -> Contrast:
     """Return the contrast of a metric. The defaults are those of the result's question."""
     return result.__k8slab_contrast__(metric, baseline)
+
+
+def asked_contrasts(result: TrialResult, default: str | None = None) -> list[Contrast]:
+    """Return the contrast of each stated metric, or else of `default` or the metric that the result leads with."""
+    return [contrast_of(result, metric) for metric in question_of(result).metrics or [default]]

@@ -8,14 +8,14 @@ from collections.abc import Iterator, Sequence, Sized
 from dataclasses import fields, is_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.dropped_work import excluded
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import changes_text, paragraph
 from k8slab.analysis.outcomes import shortened
-from k8slab.analysis.runtime.metric_text import format_metric, metric_label, unit_symbol
+from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.effects import are_doubtful, chance_sentence
 from k8slab.analysis.trials.question import question_of
-from k8slab.analysis.trials.text import omission_marks
+from k8slab.analysis.trials.text import omission_marks, omission_sentences
+from k8slab.domain.metric import unit_symbol
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.runtime.setting_text import object_rows, value_text
@@ -131,7 +131,7 @@ def table(result: Counterfactual, metrics: Sequence[str]) -> TextTable:
     """Return one row of text per metric."""
     rows = [
         (
-            metric_label(row.Index),
+            result.trials.record(row.Index).label,
             *_mean_texts(result, row),
             _difference_text(row),
             _VERDICTS.get(row.verdict, row.verdict),
@@ -177,9 +177,13 @@ def answer(result: Counterfactual, catch: str) -> str:
     def write(count: int) -> str:
         changes = joined([_change_text(result, effect.metric) for effect in effects[:count]])
         verb = "had no clear effect, although it moved" if are_doubtful(effects) else "changed"
-        unranked = "" if excluded(result.trials).any() else "The means are incomplete, so this may be chance."
+        unranked = "" if result.trials.excluded.any() else "The means are incomplete, so this may be chance."
         chance = chance_sentence(result, effects[:count]) or unranked
-        return paragraph(f"{cause} {verb} {changes}, in {pairs}.", chance, note)
+        timed = [metric for metric, _ in effects[:count] if result._trials_with(metric).record(metric).outages]
+        unfinished = [
+            text for metric in timed[:1] for text in omission_sentences(result.trials, metric, result.names.__getitem__)
+        ]
+        return paragraph(f"{cause} {verb} {changes}, in {pairs}.", *unfinished[:1], chance, note)
 
     return shortened(write, len(effects))
 
@@ -187,16 +191,14 @@ def answer(result: Counterfactual, catch: str) -> str:
 def _change_text(result: Counterfactual, metric: str) -> str:
     """Give the mean of a metric on both sides, with what each mean leaves out."""
     trials = result._trials_with(metric)
-    means = trials.lower_limits(metric)
+    means = trials.intervals(metric)["mean"]
     texts = [format_metric(mean, result._unit_of(metric)) if math.isfinite(mean) else "none" for mean in means]
     # The unit's usual decimals can hide the change, or distort it.
     if texts[0] == texts[1] or (result._unit_of(metric) == "percent" and (means.abs() < 1).all()):
         texts = [f"{mean:.4g} {unit_symbol(result._unit_of(metric))}".rstrip() for mean in means]
-    is_limit = trials.omissions(metric).bounded
-    texts = [f"at least {text}" if bounded else text for text, bounded in zip(texts, is_limit, strict=True)]
     marks = omission_marks(trials, metric)
     first, second = (f"{text} ({mark})" if mark else text for text, mark in zip(texts, marks, strict=True))
-    return f"the {metric_label(metric)} from {first} to {second}"
+    return f"the {trials.record(metric).label} from {first} to {second}"
 
 
 def render(result: Counterfactual, difference: RunExplanation | None) -> str:

@@ -6,9 +6,8 @@ from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from k8slab.analysis.frames.run_metrics import definition_of
 from k8slab.analysis.trials.text import NumberFormat
-from k8slab.domain.directions import HIGHER, direction_of
+from k8slab.domain.directions import HIGHER
 from k8slab.units import joined
 
 if TYPE_CHECKING:
@@ -17,20 +16,6 @@ if TYPE_CHECKING:
 # With fewer seeds, the sign-flip test cannot reach a p-value of 0.05.
 SEEDS_FOR_A_TEST: Final = 6
 NO_CLEAR_EFFECT: Final = "no outcome differs clearly, although"
-# The outcomes whose headings do not fit into a sentence.
-_SUBJECTS: Final = {
-    "violations": "mean number of safety violations",
-    "placed_percent": "share of pods placed (%)",
-    "nodes_used": "mean number of nodes used",
-    "slo_missed_percent": "share of pods that miss the SLO (%)",
-    "leaders_elected": "mean number of leaders elected",
-    "messages": "mean number of messages",
-    "evictions": "mean number of evictions",
-    "unavailable_mean": "mean share of unavailable replicas (%)",
-    "unavailable_after_start_mean": "mean share of unavailable replicas after the first start (%)",
-    "response_time_missed_percent": "share of requests that miss the response time goal (%)",
-    "jain_slowdown": "fairness between tenants (Jain's index)",
-}
 
 
 class Certainty(Enum):
@@ -100,12 +85,11 @@ def other_outcomes_text(result: TrialResult) -> str:
 
 def subject_of(result: TrialResult, metric: str) -> str:
     """Return the heading of a metric as a singular noun phrase, such as "mean number of OOM kills"."""
-    if metric in _SUBJECTS:
-        return _SUBJECTS[metric]
-    definition = definition_of(metric)
-    if definition and definition.unit in ("count", "pods", "nodes", "node h", "replica-seconds"):
-        return f"mean number of {definition.label.removeprefix('mean ')}"
-    return result.heading(metric)
+    record = result._trials_with(metric).record(metric)
+    if record.is_users or not (record.is_count or record.noun):
+        return record.heading
+    noun = record.subject.removeprefix("the ")
+    return f"mean {noun}" if record.is_count else noun + (f" ({record.symbol})" if record.symbol else "")
 
 
 def ranges_sentence(
@@ -121,14 +105,14 @@ def ranges_sentence(
         intervals = result.trials.intervals(metric)
         number = NumberFormat(intervals)
         omissions = result.trials.omissions(metric)
-        means = result.trials.lower_limits(metric)[omissions.ranked]
+        means = intervals["mean"][omissions.ranked]
         if means.empty:
             clauses.append(f"the {subject_of(result, metric)} is incomplete and cannot be ranked")
             continue
         ends = dict.fromkeys([int(means.idxmin()), int(means.idxmax())])
-        amounts = {end: ("at least " if omissions.bounded[end] else "") + number(means[end]) for end in ends}
+        amounts = {end: number(means[end]) for end in ends}
         texts = [amount + (f" with {describe(end)}" if describe(end) else "") for end, amount in amounts.items()]
-        if direction_of(metric) == HIGHER:
+        if result.trials.record(metric).direction == HIGHER:
             texts.reverse()
         clauses.append(f"the {subject_of(result, metric)} is {' and '.join(texts)}")
     text = f"{opening} {'; '.join(clauses)}.".lstrip()

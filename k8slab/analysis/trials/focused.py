@@ -1,188 +1,96 @@
-"""The text and the table that answer a stated question."""
+"""The text that answers a stated question: an opening, a line for each metric, the guardrails, and notes."""
 
 from __future__ import annotations
 
-import math
-from collections import Counter
-from collections.abc import Sequence
-from itertools import islice
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.dropped_work import dropped_work_text, favored, impossible_text, losses
-from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import paragraph
-from k8slab.analysis.trials.contrast import Contrast, contrast_of
-from k8slab.analysis.trials.effects import subject_of
+from k8slab.analysis.trials.amounts import level
+from k8slab.analysis.trials.contrast import Contrast, asked_contrasts
+from k8slab.analysis.trials.curves import SIGNIFICANCE, condition_sentence, curve_finding
+from k8slab.analysis.trials.findings import Finding, named_finding, sentence
+from k8slab.analysis.trials.guardrails import guardrail_sentence
+from k8slab.analysis.trials.impossible import impossible_text
+from k8slab.analysis.trials.pairing import Favored
 from k8slab.analysis.trials.question import question_of
-from k8slab.analysis.trials.text import key_cells, omission_sentences
+from k8slab.analysis.trials.text import omission_sentences
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
+    from k8slab.experiments.trials import Trials
 
-# With more variants or conditions, a text counts their verdicts.
-_MAX_NAMED: Final = 3
-_PHRASES: Final = {
-    "higher": "significantly higher",
-    "lower": "significantly lower",
-    "too few seeds": "not distinguishable (too few seeds)",
-}
+# If the tests against the baseline find nothing, each further test gives noise another chance, so it must be stricter.
+_FURTHER_SIGNIFICANCE: Final = 0.01
 
 
-def asked_contrasts(result: TrialResult, default: str | None = None) -> list[Contrast]:
-    """Return the contrast of each stated metric, or else of `default` or the metric that the result leads with."""
-    return [contrast_of(result, metric) for metric in question_of(result).metrics or [default]]
+def focused_answer(
+    result: TrialResult, ranking: Sequence[str] = (), notes: Iterable[str] = (), favored: Iterable[Favored] = ()
+) -> str:
+    """Return the lines that answer the question of a result.
 
-
-def focused_answer(result: TrialResult, ranking: Sequence[str] = ()) -> str:
-    """Compare the best other variant with the baseline in each metric, and say what the winners gave up.
-
-    A `ranking` of the variants' names decides which is best, instead of the first metric.
+    ranking : the names of the variants, best first, if not the first metric decides that
+    notes   : the result's own cautions
+    favored : the variants that the result favors apart from this text
     """
     contrasts = asked_contrasts(result)
     main = contrasts[0]
-    trials = main.trials
-    seeds = int(trials.omissions(main.metric).runs.any(axis=0).sum())
-    opening = f"Over {counted(seeds, 'sample' if trials.blocks else 'seed')}, the"
-    impossible = impossible_text(trials, main.describe)
-    if not main.others:
-        means = [f"{subject_of(result, one.metric)} is {joined(one.cells())}" for one in contrasts]
-        return paragraph(f"{opening} {'; the '.join(means)}. There is no other variant to compare.", impossible)
-
-    ranks = {name: rank for rank, name in enumerate(ranking)}
-    best, *rest = sorted(main.groups(), key=lambda group: ranks.get(main.names[group[0]], len(ranks)))
-    metrics = [contrast.metric for contrast in contrasts]
-    sentences = []
-    mentioned: set[int] = set()
-
-    def dropped_work(variants: list[int]) -> str:
-        new = [variant for variant in variants if variant not in mentioned]
-        mentioned.update(new)
-        return dropped_work_text(trials, new, main.baselines, main.describe, metrics)
-
+    lines = []
+    winners: list[Favored] = []
+    names_baseline = is_untested = False
     for contrast in contrasts:
-        first, *further = _quoted(contrast, best)
-        subject = f"{opening if contrast is main else 'The'} {subject_of(result, contrast.metric)}"
-        sentences.append(_pair_sentence(contrast, first, subject))
-        sentences += [f"At {main.conditions[one]}, it is {_gap(contrast, one)}." for one in further]
-        if len(best) > _MAX_NAMED:
-            sentences.append(_verdicts(contrast, [best]))
-        winners = [side for one in (first, *further) for side in contrast.favored(one)]
-        winners += _winners_with_losses(contrast, [best])
-        sentences.append(dropped_work(winners))
-        if contrast is main:
-            sentences += [_verdicts(main, rest), dropped_work(_winners_with_losses(main, rest))]
-        sentences += omission_sentences(contrast.trials, contrast.metric, main.describe)
-    if any(test.verdict == "too few seeds" for contrast in contrasts for test in contrast.tests.values()):
-        sentences.append(f"A significant difference needs at least {trials.seeds_needed(main.baselines)} seeds.")
-    if rest and not main.direction:
-        sentences.append(f'{main.names[best[0]]} differs most; to rank the variants, pass better="higher" or "lower".')
-    return paragraph(*sentences, impossible)
-
-
-def _quoted(contrast: Contrast, group: list[int]) -> list[int]:
-    """Return a variant in all its conditions, or only in those with the lowest and the highest difference."""
-    gaps = contrast.gaps["mean"][group].dropna()
-    if len(group) <= _MAX_NAMED or gaps.empty:
-        return group[:_MAX_NAMED]
-    return sorted({int(gaps.idxmin()), int(gaps.idxmax())})
-
-
-def _pair_sentence(contrast: Contrast, variant: int, subject: str) -> str:
-    where = f" at {contrast.conditions[variant]}" if contrast.conditions[variant] else ""
-    return (
-        f"{subject}{where} is {contrast.mean(variant)} with {contrast.names[variant]} and "
-        f"{contrast.mean(contrast.baselines[variant])} with the baseline {contrast.baseline}; the paired difference is "
-        f"{_gap(contrast, variant, '95 % CI ')}."
+        significance = further_significance(contrast)
+        finding = curve_finding(contrast, significance) if contrast.others else _levels(contrast)
+        if finding is None:
+            finding = named_finding(contrast, significance, ranking)
+            names_baseline = True
+            # The condition matters most if the variants do not differ, or if the user has singled out no parameter.
+            if len(finding.sentences) == 1 and (not contrast.has_difference or question_of(result).baseline is None):
+                finding.sentences.append(condition_sentence(contrast, _FURTHER_SIGNIFICANCE))
+        lines.append(" ".join(filter(None, finding.sentences)))
+        winners += contrast.pairing.favoring(finding.favored)
+        is_untested |= finding.is_untested
+    metrics = [contrast.metric for contrast in contrasts]
+    own_notes = [text for one in contrasts for text in omission_sentences(one.trials, one.metric, one.describe)]
+    own_notes += [seeds_sentence(main) if is_untested else "", impossible_text(main.trials, main.describe)]
+    return answer_lines(
+        opening(main.trials, main.metric, main.short_baseline if names_baseline else ""),
+        [*lines, guardrail_sentence([*winners, *favored], metrics, are_stated=True)],
+        [*own_notes, *notes],
     )
 
 
-def _gap(contrast: Contrast, variant: int, label: str = "") -> str:
-    """Give a difference and its verdict, and whether that is better."""
-    verdict = contrast.verdict(variant)
-    text = f"{contrast.difference(variant, label)}: {_PHRASES.get(verdict, verdict)}"
-    sides = contrast.favored(variant)
-    if contrast.is_distinguishable(variant) and len(sides) == 1:
-        text += ", which is better" if variant in sides else ", which is worse"
-    test = contrast.tests.get(variant)
-    if test and verdict == "not distinguishable" and not test.interval.holds(0):
-        # The interval alone would suggest a difference.
-        if not math.isnan(test.p_value):
-            text += f" (corrected p = {test.p_value:.2g})"
-        elif not contrast.trials.omissions(contrast.metric).ranked[[variant, contrast.baselines[variant]]].all():
-            text += ", because an incomplete mean cannot win"
-    return text
+def further_significance(contrast: Contrast) -> float:
+    """Return the p-value that a trend, or an average over the conditions, must reach."""
+    lacks_seeds = any(test.verdict == "too few seeds" for test in contrast.tests.values())
+    return SIGNIFICANCE if contrast.has_difference or lacks_seeds else _FURTHER_SIGNIFICANCE
 
 
-def baseline_sentences(contrast: Contrast, groups: Sequence[list[int]]) -> str:
-    """Give the verdicts of some `Contrast.groups` in a default answer, and what those that win gave up."""
-    covered = favored(contrast.trials, [contrast.metric])  # The answer itself says what these gave up.
-    winners = [one for one in _winners_with_losses(contrast, groups) if one not in covered]
-    dropped = dropped_work_text(contrast.trials, winners, contrast.baselines, contrast.describe)
-    return paragraph(_verdicts(contrast, groups, f" in {contrast.heading}"), dropped)
+def seeds_sentence(contrast: Contrast) -> str:
+    """Say how many seeds a test needs."""
+    return f"A significant difference needs at least {contrast.trials.seeds_needed(contrast.baselines)} seeds."
 
 
-def _winners_with_losses(contrast: Contrast, groups: Sequence[list[int]]) -> list[int]:
-    """Return each variant that `_verdicts` names, in the first condition in which it leads and gave up work."""
-    if len(groups) > _MAX_NAMED:
-        return []
-    winners: list[int] = []
-    for group in groups:
-        leading = (one for one in group if one in contrast.favored(one))
-        winners += islice(
-            (one for one in leading if losses(contrast.trials, one, contrast.baselines, [contrast.metric])), 1
-        )
-    return winners
+def opening(trials: Trials, metric: str, baseline: str = "") -> str:
+    """Say what the numbers are, and name the baseline if there is one."""
+    seeds = int(trials.omissions(metric).runs.any(axis=0).sum())
+    scope = f"on average over {counted(seeds, 'sample' if trials.blocks else 'seed')}" if seeds > 1 else "with one seed"
+    return f"Against {baseline}, {scope}:" if baseline else f"{scope.capitalize()}:"
 
 
-def _verdicts(contrast: Contrast, groups: Sequence[list[int]], scope: str = "") -> str:
-    """Say how these `Contrast.groups` compare with the baseline, which `scope` follows; empty if there are none."""
-
-    def counts(variants: Sequence[int], noun: str) -> str:
-        verdicts = Counter(map(contrast.verdict, variants))
-        parts = [f"{_PHRASES.get(verdict, verdict)} in {count:,}" for verdict, count in verdicts.items()]
-        return f"{joined(parts)} of {counted(len(variants), noun)}"
-
-    if len(groups) > _MAX_NAMED:
-        clauses = [f"the other variants are {counts([one for group in groups for one in group], 'comparison')}"]
-    elif any(contrast.conditions):
-        clauses = [f"{contrast.names[group[0]]} is {counts(group, 'condition')}" for group in groups]
-    else:
-        clauses = [f"{contrast.names[variant]} differs by {_gap(contrast, variant)}" for (variant,) in groups]
-    return f"Against {contrast.baseline}{scope}, {'; '.join(clauses)}." if clauses else ""
+def answer_lines(first: str, lines: Iterable[str], notes: Iterable[str]) -> str:
+    """Put each part of an answer on its own line, without empty and repeated ones."""
+    marked = (f"Note: {note}" for note in dict.fromkeys(notes) if note)
+    return "\n".join(filter(None, [first, *lines, *marked]))
 
 
-def focused_table(result: TrialResult, metrics: Sequence[str]) -> TextTable:
-    """Return the means of `metrics`, with the difference and the verdict in each metric of the question."""
-    contrasts = asked_contrasts(result)
-    keys = contrasts[0].trials.keys
-    columns = []
-    for metric in metrics:
-        contrast = contrast_of(result, metric)
-        columns.append((contrast.heading, contrast.cells()))
-        if metric in question_of(result).metrics:
-            columns += _difference_columns(contrast, names_metric=len(contrasts) > 1)
-    if not question_of(result).metrics:  # The columns of the default table keep their positions.
-        columns += _difference_columns(contrasts[0], names_metric=True)
-    rows = [[*names, *(cells[variant] for _, cells in columns)] for variant, names in enumerate(key_cells(keys))]
-    return TextTable(rows, columns=[*keys, *(heading for heading, _ in columns)])
-
-
-def _difference_columns(contrast: Contrast, *, names_metric: bool) -> list[tuple[str, list[str]]]:
-    prefix = f"{contrast.heading}: " if names_metric else ""
-    variants = range(len(contrast.names))
-    return [
-        (f"{prefix}difference", list(map(contrast.difference, variants))),
-        (f"{prefix}verdict", list(map(contrast.verdict, variants))),
+def _levels(contrast: Contrast) -> Finding:
+    """Give the means of a study in which every variant is a baseline."""
+    means = [
+        level(contrast.record, mean) + (f" at {condition}" if condition else "")
+        for mean, condition in zip(contrast.means, contrast.conditions, strict=True)
     ]
-
-
-def pairing_note(contrast: Contrast) -> str:
-    """Say how to read a table of differences."""
-    if not contrast.others:
-        return ""
-    scope = " in the same condition" if any(contrast.conditions) else ""
-    return (
-        f"A difference is the row minus {contrast.baseline}{scope}, paired by seed. Parentheses give 95 % confidence "
-        "intervals. Verdicts have Holm's correction within each metric; the intervals do not."
-    )
+    subject = contrast.record.subject
+    ends = [means[contrast.means.argmin()], means[contrast.means.argmax()]]
+    text = sentence(f"{subject} is {joined(means)}", f"{subject} ranges from {' to '.join(ends)}")
+    return Finding([text, "There is no other variant to compare."], [])

@@ -76,7 +76,7 @@ class TrialPlots(PlotNamespace):
         note = seeds_note(intervals["seeds"].to_numpy(), "sample" if trials.blocks else "seed")
         note += ", with 95 % confidence intervals. Gray points are runs." if values.shape[1] > 1 else "."
         note = self._annotate(ax, metric) or note
-        note += unfinished_note(int(trials.omissions(metric).unfinished.sum()))
+        note += unfinished_note(int(trials.omissions(metric).left_out.sum()))
         labels = zip(ax.get_yticklabels(), omission_marks(trials, metric), strict=True)
         ax.set_yticks(rows, [label.get_text() + (f" ({mark})" if mark else "") for label, mark in labels])
         return style.finish(ax, heading, heading, "", note=note, grid="x")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from k8slab.domain.directions import HIGHER, LOWER, direction_of
+from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.errors import InputError, K8slabError, UnknownName
 
 if TYPE_CHECKING:
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 MetricNames = str | Iterable[str] | None
 Better = str | Mapping[str, str] | None
 Result = TypeVar("Result", bound="TrialResult")
+# The key of a single direction in `Question.better`, until the runs show which metrics have none of their own.
+_UNASSIGNED: Final = ""
 
 
 @dataclass(frozen=True)
@@ -34,10 +36,15 @@ class Question:
     def __bool__(self) -> bool:
         return bool(self.metrics) or self.baseline is not None
 
-    def updated(self, metric: MetricNames, baseline: Any, better: Better) -> Question:
-        """Return the question with the parts that are not None. Raises InputError if one has the wrong form."""
+    def updated(
+        self, metric: MetricNames, baseline: Any, better: Better, directed: Container[str] | None = None
+    ) -> Question:
+        """Return the question with the parts that are not None. Raises InputError if one has the wrong form.
+
+        directed : the metrics that have a direction of their own; None before the runs
+        """
         metrics = self.metrics if metric is None else _metric_names(metric)
-        directions = {} if better is None else _directions(better, metrics)
+        directions = {} if better is None else _directions(better, metrics, directed)
         return Question(metrics, self.baseline if baseline is None else baseline, {**self.better, **directions})
 
     def check_baseline(self, names: Sequence[str]) -> None:
@@ -82,13 +89,16 @@ def _metric_names(metric: MetricNames) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names))
 
 
-def _directions(better: str | Mapping[str, str], metrics: Sequence[str]) -> Mapping[str, str]:
+def _directions(
+    better: str | Mapping[str, str], metrics: Sequence[str], directed: Container[str] | None
+) -> Mapping[str, str]:
     """Return `better` by metric. A single direction is for the metrics that have none, or else for the first."""
     if better and not metrics:
         raise InputError("better gives the direction of a metric; name the metric too")
-    if not isinstance(better, Mapping):
-        better = dict.fromkeys([name for name in metrics if not direction_of(name)] or metrics[:1], better)
-    for direction in better.values():
+    directions = dict(better) if isinstance(better, Mapping) else {_UNASSIGNED: better}
+    for direction in directions.values():
         if direction not in (HIGHER, LOWER):
             raise InputError(f"better is {direction!r}; expected {HIGHER!r} or {LOWER!r}")
-    return better
+    if directed is None or _UNASSIGNED not in directions:
+        return directions
+    return dict.fromkeys([name for name in metrics if name not in directed] or metrics[:1], directions[_UNASSIGNED])

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 import pandas as pd
 
 from k8slab.analysis.page import embed_plot, section, template
-from k8slab.analysis.trials.contrast import Contrast, contrast_of
+from k8slab.analysis.trials.contrast import Contrast, asked_contrasts, contrast_of
 from k8slab.analysis.trials.effects import other_outcomes_text
-from k8slab.analysis.trials.focused import asked_contrasts, pairing_note
 from k8slab.analysis.trials.plots import differences_height
 from k8slab.analysis.trials.question import question_of
+from k8slab.analysis.trials.table import pairing_note
 from k8slab.analysis.trials.text import key_cells
 
 if TYPE_CHECKING:

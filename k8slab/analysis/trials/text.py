@@ -9,21 +9,15 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.runtime.metric_text import RECOVERY_TIMES, metric_label, unit_symbol
 from k8slab.analysis.sweeps.labels import label_text
 from k8slab.domain.arrays import Ints
-from k8slab.units import counted
+from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.experiments.result import TrialResult
     from k8slab.experiments.trials import Trials
-
-
-def run_heading(metric: str, unit: str) -> str:
-    """Return the display name of a simulation's metric, with its unit."""
-    return metric_label(metric) + (f" ({unit_symbol(unit)})" if unit_symbol(unit) else "")
 
 
 def seeds_note(seeds: Ints, noun: str = "seed") -> str:
@@ -36,7 +30,7 @@ def omission_marks(trials: Trials, metric: str) -> list[str]:
     """Return a few words for each variant's mean, such as "7 of 20 runs". A complete mean has an empty mark."""
     omissions = trials.omissions(metric)
     marks = []
-    for used, runs, unfinished in zip(omissions.used, omissions.runs, omissions.unfinished, strict=True):
+    for used, runs, unfinished in zip(omissions.used, omissions.runs, omissions.left_out, strict=True):
         # After an interruption, the combinations of a sweep have different seeds.
         total = len(trials.seeds) if trials.pairwise else int(runs.sum())
         parts = [f"{used.sum():,} of {total:,} runs"] if 0 < used.sum() < total else []
@@ -46,30 +40,24 @@ def omission_marks(trials: Trials, metric: str) -> list[str]:
     return ["impossible" if is_barred else mark for mark, is_barred in zip(marks, omissions.barred, strict=True)]
 
 
-def omission_sentences(
-    trials: Trials, metric: str, describe: Callable[[int], str], subject: str = "", *, as_limits: bool = True
-) -> list[str]:
-    """Say which recoveries and runs the means leave out, apart from failed runs, which an experiment reports itself.
+def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], str], subject: str = "") -> list[str]:
+    """Say which outages are unfinished, and which runs the means leave out. An experiment reports failed runs itself.
 
-    describe  : gives the name of the variant with this number
-    subject   : the name of the metric, if the sentence before does not have it
-    as_limits : whether the text gives `Trials.lower_limits`, as answers do. Tables give the means
+    describe : gives the name of the variant with this number
+    subject  : the name of the metric, if the sentence before does not have it
     """
     omissions = trials.omissions(metric)
+    outages = trials.record(metric).outages
     sentences = []
-    if omissions.unfinished.any():
-        where = _where(trials, omissions.unfinished.sum(axis=1), describe)
-        count = int(omissions.unfinished.sum())
-        if as_limits and omissions.bounded[omissions.unfinished.any(axis=1)].all():
-            ending = "its run, and counts with its" if count == 1 else "their runs, and count with their"
-            subject_text = f"1 recovery{where} was" if count == 1 else f"{count:,} recoveries{where} were"
-            sentences.append(f"{subject_text} still under way at the end of {ending} elapsed time.")
-        else:
-            sentences.append(f"{_unfinished_text(count, where)} left out.")
+    if omissions.left_out.any():
+        where = _where(trials, omissions.left_out.sum(axis=1), describe)
+        sentences.append(f"{_unfinished_text(int(omissions.left_out.sum()), where)} left out.")
+    elif outages and omissions.unfinished.any():
+        sentences.append(_elapsed_sentence(omissions.unfinished.sum(axis=1), outages.nouns, describe))
     # The masks of `omissions` have a row per variant and a column per seed.
-    lacking = ((omissions.missing & ~omissions.cut_off) | omissions.infinite).sum(axis=1)
+    lacking = (omissions.missing | omissions.infinite).sum(axis=1)
     # A variant without a mean because no recovery ended needs no second sentence.
-    lacking[omissions.unfinished.any(axis=1) & ~omissions.used.any(axis=1)] = 0
+    lacking[omissions.left_out.any(axis=1) & ~omissions.used.any(axis=1)] = 0
     if lacking.any():
         runs = counted(int(omissions.runs[lacking > 0].sum()), "run")
         value = "finite value" if omissions.infinite.any() else "value"
@@ -81,9 +69,25 @@ def omission_sentences(
     has_mean = omissions.used.any(axis=1)
     is_unused = omissions.runs & ~omissions.used
     without_failure = (is_unused & ~omissions.lost)[has_mean]
-    if metric in RECOVERY_TIMES and without_failure.any():
+    if outages and without_failure.any():
         sentences.append(f"The means also omit {counted(int(without_failure.sum()), 'run')} without a lost replica.")
     return sentences
+
+
+def _elapsed_sentence(counts: Ints, nouns: tuple[str, str], describe: Callable[[int], str]) -> str:
+    """Count the unfinished outages, and name the variants that have them, or else the one that has the most."""
+    total = int(counts.sum())
+    affected = np.flatnonzero(counts).tolist()
+    where = ""
+    if len(affected) == 1 and describe(affected[0]):
+        where = f" with {describe(affected[0])}"
+    elif len(affected) == 2:
+        where = f" ({joined(f'{counts[variant]:,} with {describe(variant)}' for variant in affected)})"
+    elif (counts == counts.max()).sum() < len(affected):
+        where = f" (up to {counts.max():,}, with {describe(int(counts.argmax()))})"
+    if total == 1:
+        return f"1 {nouns[0]}{where} was unfinished at the end, and counts with its elapsed time."
+    return f"{total:,} {nouns[1]}{where} were unfinished at the end, and count with their elapsed time."
 
 
 def omission_cautions(result: TrialResult, metrics: Iterable[str]) -> list[str]:
@@ -92,9 +96,7 @@ def omission_cautions(result: TrialResult, metrics: Iterable[str]) -> list[str]:
     return [
         sentence
         for metric in metrics
-        for sentence in omission_sentences(
-            result.trials, metric, names.__getitem__, result.heading(metric), as_limits=False
-        )
+        for sentence in omission_sentences(result.trials, metric, names.__getitem__, result.heading(metric))
     ]
 
 
@@ -134,8 +136,8 @@ class NumberFormat:
         """Return a number as text."""
         if not math.isfinite(value):
             return "n/a"
-        sign = "+" if signed and value else ""
-        return f"{value:{sign}z,.{self.decimals}f}"
+        # A difference keeps its sign even if it rounds to zero.
+        return f"{value:{'+' if signed and value else 'z'},.{self.decimals}f}"
 
     def interval(self, row: Any, *, signed: bool = False) -> str:
         """Return the confidence interval of a row; empty if it has no width."""

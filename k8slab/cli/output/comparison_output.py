@@ -58,9 +58,9 @@ def print_summary(result: Comparison, report: Path | None) -> None:
 
 
 def _ranking(result: Comparison) -> Table:
-    from k8slab.analysis.dropped_work import with_dropped_work
     from k8slab.analysis.scheduling.comparison_notes import gap_texts
     from k8slab.analysis.scheduling.metric_text import cell_text, label_of, number, verdict_text
+    from k8slab.analysis.trials.guardrails import with_guardrails
 
     metric = result.headline
     current = result.current
@@ -68,7 +68,7 @@ def _ranking(result: Comparison) -> Table:
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for heading in ("policy", f"{label_of(metric)}, CI", "gap", "placed", f"vs {reference}"):
         table.add_column(plain(heading), justify="right" if heading in ("gap", "placed") else "left", no_wrap=True)
-    added = [name for name in with_dropped_work(result.trials, [metric]) if name not in (metric, "placed")]
+    added = [name for name in with_guardrails(result.trials, [metric]) if name not in (metric, "placed")]
     for name in added:
         table.add_column(label_of(name).replace(" ", "\n", 1), justify="right", no_wrap=True)
     summary = {(row.policy, row.metric): row for row in result.trials.summary().round(6).itertuples()}

@@ -61,13 +61,13 @@ def print_replay_json(
 
 def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resampled: bool) -> None:
     """Print the trace's credit, the metrics of each queue, Kueue's queues and the confidence intervals."""
-    from k8slab.analysis.dropped_work import with_dropped_work
     from k8slab.analysis.jobs.report import metric_table
     from k8slab.analysis.jobs.sample_tables import narrow_table
     from k8slab.analysis.jobs.shown_waits import with_total_wait
     from k8slab.analysis.kueue.reporter import queue_tables
-    from k8slab.analysis.trials.focused import focused_table
+    from k8slab.analysis.trials.guardrails import with_guardrails
     from k8slab.analysis.trials.question import question_of
+    from k8slab.analysis.trials.table import focused_table
 
     Console().print(plain(f"{credit}\n"))
     metrics = [*with_total_wait(_SHOWN_METRICS, comparison.frame)]
@@ -75,7 +75,7 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
         metrics += ["job_preemptions", "overhead_mean"]
     utilization = [name for name in comparison.main_metrics if name.endswith("_utilization")]
     metrics += ["deadline_misses", *utilization, "jain_slowdown"]
-    print_table(metric_table(comparison, with_dropped_work(comparison.trials, metrics)))
+    print_table(metric_table(comparison, with_guardrails(comparison.trials, metrics)))
     by_queue = comparison.kueue_frames.get("kueue_queues")
     if by_queue is not None:
         for table in filter(len, queue_tables(by_queue)):

@@ -13,8 +13,9 @@ from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.suites.draws import Draws
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.workload import Workload
-from k8slab.domain.directions import DIRECTIONS, HIGHER, LOWER, direction_of
+from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.notices import Notice, collected_warnings
+from k8slab.domain.study_metrics import SOURCES, SUITE_SOURCES, direction_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted
 from k8slab.validation import check_seed
@@ -155,10 +156,13 @@ class Suite:
             raise InputError(f"metric has type {type(metric).__name__}; expected the name of one metric")
         if better is None and metric == self.metric:
             return self
-        direction = direction_of(metric, self.command) if better is None else better
+        source = SUITE_SOURCES[self.command]
+        direction = direction_of(metric, source) if better is None else better
         if direction is None:
             hint = "For another column, say with better whether higher or lower is better."
-            raise UnknownName("metric", metric, DIRECTIONS[self.command], hint)
+            raise UnknownName(
+                "metric", metric, [name for name, record in SOURCES[source].items() if record.direction], hint
+            )
         if direction not in (HIGHER, LOWER):
             raise InputError(f"better is {better!r}; expected {HIGHER!r} or {LOWER!r}")
         return replace(self, metric=metric, higher_is_better=direction == HIGHER, has_other_metric=True)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.dropped_work import dropped_work_text, favored
 from k8slab.analysis.jobs.sample_tables import format_ratio
 from k8slab.analysis.jobs.shown_waits import mean_wait, omitted_wait_sentence
 from k8slab.analysis.jobs.small_pool import is_pool_too_small
@@ -17,6 +16,8 @@ from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.effects import chance_sentence, ranges_sentence
+from k8slab.analysis.trials.guardrails import guardrail_sentence
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.text import omission_sentences
 from k8slab.experiments.jobs.doubts import Doubt
 from k8slab.experiments.jobs.ranking import OrderDoubt, Rank
@@ -89,8 +90,9 @@ def answer(result: QueueComparison) -> str:
         stated = [effect for effect in result._effects if effect not in effects[count:]]
         quotes_more = len(queues) > 2 or "jct_mean" not in dict(stated)
         chance = chance_sentence(result, stated, quotes_more=quotes_more) if is_random else ""
-        winners = [*favored(trials, ["jct_mean", *(effect.metric for effect in shown)]), *ahead]
-        dropped = dropped_work_text(trials, winners, 0, queues.__getitem__)
+        claims = ["jct_mean", *(effect.metric for effect in shown)]
+        pairing = Pairing.by_name(trials, None)
+        dropped = guardrail_sentence([*pairing.best(claims), *pairing.favoring(ahead)], claims)
         if shown and shown[0] == result._effects[0] and not ranks:
             return paragraph(moved, times, chance, dropped, caveats)
         return paragraph(times, moved, chance, dropped, caveats)

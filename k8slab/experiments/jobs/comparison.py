@@ -16,21 +16,21 @@ import numpy as np
 import pandas as pd
 
 from k8slab._html import without_math
-from k8slab.analysis.dropped_work import UNSTARTED_WAIT, with_added_last
 from k8slab.analysis.explain.evidence import encode_evidence
+from k8slab.analysis.frames.added_metrics import UNSTARTED_WAIT, with_added_last
 from k8slab.analysis.frames.run_metrics import is_reported
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.jobs.sample_tables import narrow_table, replay_cautions, table_note, wide_table
 from k8slab.analysis.jobs.shown_waits import mean_wait, waits_again, with_total_wait
 from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
-from k8slab.analysis.methods import paragraph, replay_methods, replay_sentences
+from k8slab.analysis.methods import replay_methods, replay_sentences
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.input_summary import input_rows
-from k8slab.analysis.trials.contrast import Pairing
 from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import question_of
-from k8slab.analysis.trials.text import run_heading
+from k8slab.analysis.trials.records import records_of
 from k8slab.datasets import Workload
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import GPU, is_gpu
@@ -162,8 +162,14 @@ class QueueComparison(TrialResult):
         """The runs by queue policy and seed."""
         # The number of seeds after which a mean is exact, if all of them give equal runs.
         exact = 1 if self._about["deterministic"] else statistics.seeds_needed(1)
-        # The metrics follow the columns `queue` and `seed`.
-        trials = Trials.by_name(self.frame, "queue", list(self.metrics), self.frame.columns[2:], exact)
+        records = records_of(
+            self.frame.columns[2:],  # the metrics follow `queue` and `seed`
+            ["run"],
+            question_of(self).better,
+            users=[name for name in self._about.get("custom_metrics", ()) if not is_reported(name)],
+            units={name: unit for metrics in self.metrics.values() for name, (_, unit) in metrics.items()},
+        )
+        trials = Trials.by_name(self.frame, "queue", list(self.metrics), records, exact)
         blocks = self._about.get("blocks")
         # A mean over samples of the trace is never exact.
         return replace(trials, blocks=blocks, exact=[False] * len(self.metrics)) if blocks else trials
@@ -181,12 +187,7 @@ class QueueComparison(TrialResult):
 
     @cached_property
     def _effects(self) -> Sequence[Effect]:
-        custom = self._about.get("custom_metrics", ())
-        return find_effects(self.trials, [name for name in custom if not is_reported(name)])
-
-    def heading(self, metric: str) -> str:
-        """Return the display name of a metric, with its unit."""
-        return run_heading(metric, next(iter(self.metrics.values()))[metric][1])
+        return find_effects(self.trials, self.trials.user_metrics)
 
     @property
     def plot(self) -> ReplayPlots:
@@ -411,7 +412,7 @@ class QueueComparison(TrialResult):
             `ranking` against the first queue, that queue's mean JCT, and whether the size of the means is uncertain.
         """
         if question_of(self):
-            return paragraph(focused_answer(self), *focused_caveats(self, self.leading_metrics or ["jct_mean"]))
+            return focused_answer(self, notes=focused_caveats(self, self.leading_metrics or ["jct_mean"]))
         return answer(self)
 
     def cdf(self, metric: str = "jct", *, ax: Axes | None = None, label: str | None = None, color: Any = None) -> Axes:

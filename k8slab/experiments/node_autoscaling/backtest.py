@@ -12,12 +12,11 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import RUNNING, dropped_work_columns, favored, with_added_last
+from k8slab.analysis.frames.added_metrics import with_added_last
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.methods import backtest_methods
 from k8slab.analysis.node_autoscaling.backtest_metrics import (
-    LABELS,
     METRICS,
     OVERLOAD,
     REQUESTED,
@@ -30,13 +29,16 @@ from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.input_summary import summarize_inputs
 from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.guardrails import with_guardrails
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
-from k8slab.analysis.trials.text import run_heading
+from k8slab.analysis.trials.records import records_of
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.directions import LOWER, as_cost, direction_of
+from k8slab.domain.directions import as_cost
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
+from k8slab.domain.study_metrics import FEWER_RUNNING
 from k8slab.errors import InputError
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.effects import find_effects
@@ -68,6 +70,7 @@ Autoscalers = Any | Sequence[Any]
 
 # The columns of a backtest itself. A reporter's metric with one of these names is left out.
 _OWN_COLUMNS = ("autoscaler", "seed", *UNITS)
+_RUNNING = "running_mean"
 
 
 class _Outcome(NamedTuple):
@@ -342,7 +345,15 @@ class Backtest(TrialResult):
     @cached_property
     def trials(self) -> Trials:
         """The runs by autoscaler and seed. Two identical runs show that the seed has no effect."""
-        return Trials.by_name(self.frame, "autoscaler", self.names, self._units, exact=2)
+        records = records_of(
+            self._units,
+            ["backtest"],
+            question_of(self).better,
+            users=[name for name in self._custom_units if not is_reported(name)],
+            units=self._units,
+            guardrails={} if OVERLOAD in self.frame else {_RUNNING: FEWER_RUNNING},
+        )
+        return Trials.by_name(self.frame, "autoscaler", self.names, records, exact=2)
 
     @cached_property
     def _units(self) -> dict[str, str]:
@@ -355,7 +366,7 @@ class Backtest(TrialResult):
 
     @cached_property
     def _effects(self) -> Sequence[Effect]:
-        return find_effects(self.trials, [name for name in self._custom_units if not is_reported(name)])
+        return find_effects(self.trials, self.trials.user_metrics)
 
     @property
     def main_metrics(self) -> list[str]:
@@ -372,10 +383,6 @@ class Backtest(TrialResult):
     def _custom_units(self) -> Mapping[str, str]:
         units: Mapping[str, str] = (self.setup or {}).get("custom_units", {})
         return units
-
-    def heading(self, metric: str) -> str:
-        """Return the display name of a metric, with its unit."""
-        return "{} ({})".format(*LABELS[metric]) if metric in LABELS else run_heading(metric, self._units[metric])
 
     def summary(self) -> pd.DataFrame:
         """Return the mean of each metric over the seeds.
@@ -397,7 +404,7 @@ class Backtest(TrialResult):
         """Return the autoscalers on the Pareto front of two mean metrics.
 
         A built-in metric has its own direction: higher is better for `useful_work_percent`, for example, and a value
-        closer to 0 for `elasticity_jitter`. For a metric of your own, lower is better.
+        closer to 0 for `elasticity_jitter`. For a metric of your own, lower is better unless `better` says otherwise.
         An autoscaler with missing values is not on the front.
 
         Parameters
@@ -423,9 +430,7 @@ class Backtest(TrialResult):
         x, y = (self.cost_metric if metric == "cost" else metric for metric in (x, y))
         means = self.trials.ranked_means([x, y]).dropna()
         for metric in means:
-            is_users = metric in self._custom_units and not is_reported(metric)
-            direction = question_of(self).better.get(metric, LOWER if is_users else direction_of(metric))
-            means[metric] = as_cost(means[metric].to_numpy(), direction)
+            means[metric] = as_cost(means[metric].to_numpy(), self.trials.record(metric).direction)
         points = {str(name): (float(row[x]), float(row[y])) for name, row in means.iterrows()}
         # A point is dominated by another point that is at least as good in both metrics.
         return [
@@ -435,12 +440,13 @@ class Backtest(TrialResult):
         ]
 
     def _default_front(self, y: str) -> list[str]:
-        front = self.pareto("pending_p95" if favored(self.trials, ["pending_p95"]) else default_x(self), y)
+        waits_differ = bool(Pairing.by_name(self.trials, None).best(["pending_p95"]))
+        front = self.pareto("pending_p95" if waits_differ else default_x(self), y)
         # An evicted pod is replaced, and its replacement is among the waits.
-        undone = [name for name in dropped_work_columns(self.trials) if name != "evictions"]
+        undone = [name for name in with_guardrails(self.trials, []) if name != "evictions"]
         for metric in undone:
             means = self.trials.ranked_means([metric])[metric]
-            if metric == RUNNING:  # This metric has no direction of its own, and so no front.
+            if metric == _RUNNING:  # This metric has no direction of its own, and so no front.
                 front += means.nlargest(1).index.tolist()
                 continue
             moved = candidate_outcomes({metric: [means[front].min(), means.min()]})
@@ -463,8 +469,8 @@ class Backtest(TrialResult):
         str
             A few sentences.
         """
-        text = focused_answer(self) if question_of(self) else answer(self)
-        return " ".join([text, *(self.setup or {}).get("answer_cautions", ())])
+        cautions = (self.setup or {}).get("answer_cautions", ())
+        return focused_answer(self, notes=cautions) if question_of(self) else " ".join([answer(self), *cautions])
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""

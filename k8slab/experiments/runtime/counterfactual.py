@@ -14,19 +14,22 @@ import pandas as pd
 
 from k8slab._html import without_math
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import ZERO_IF_ABSENT, catch_text
-from k8slab.analysis.frames.run_metrics import AFTER_START, INCIDENTS, RELEASED_DEFAULTS, definition_of, outcome_of
+from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS, is_reported, outcome_of
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, omitted_wait_sentence, waits_again
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import run_methods
+from k8slab.analysis.methods import paragraph, run_methods
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
-from k8slab.analysis.runtime.metric_text import LOWER_LIMITS
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials import counterfactual as text
 from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.guardrails import guardrail_sentence
+from k8slab.analysis.trials.impossible import impossible_text
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import question_of
-from k8slab.analysis.trials.text import run_heading
+from k8slab.analysis.trials.records import records_of
+from k8slab.domain.metric import Metric
+from k8slab.domain.run_metrics import INCIDENTS, OVERFILLED
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.effects import find_effects
 from k8slab.experiments.execution.copies import copy_for_run
@@ -52,7 +55,7 @@ Pair = tuple["Metrics", "Metrics"]
 # The columns of the pods whose differences `pods` reports.
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
 # These metrics restate others, and mostly change with them. The lists of metrics leave them out; `frame` has them.
-_RESTATEMENTS: Final = (*AFTER_START.values(), *LOWER_LIMITS.values())
+_RESTATEMENTS: Final = (*AFTER_START.values(), "recovery_mean_low", "recovery_max_low")
 
 
 def span_of(run: Run) -> str:
@@ -184,11 +187,29 @@ class Counterfactual(TrialResult):
 
     @cached_property
     def trials(self) -> Trials:
-        """The metrics that all runs have, by side and seed. Two identical runs show that the seed has no effect."""
+        """The metrics that all runs have and the guardrails, by side and seed.
+
+        Two identical runs show that the seed has no effect.
+        """
         first_metrics, _ = self.pairs[0]
         metrics = [name for name in first_metrics if all(name in side for pair in self.pairs for side in pair)]
-        partial = [name for name in ZERO_IF_ABSENT if any(name in side for pair in self.pairs for side in pair)]
+        partial = [
+            name for name, record in self._records.items() if record.is_zero_if_absent or record.name == OVERFILLED
+        ]
         return self._trials_of(list(dict.fromkeys([*metrics, *partial])))
+
+    @cached_property
+    def _records(self) -> dict[str, Metric]:
+        """The record of each metric that any run has."""
+        units = {name: unit for pair in self.pairs for side in pair for name, (_, unit) in side.items()}
+        users = [name for name in units if name in self._custom_metrics or DISPLACED + name in units]
+        return records_of(units, ["run"], question_of(self).better, users=users, units=units)
+
+    @cached_property
+    def _custom_metrics(self) -> list[str]:
+        """The metrics of the user's reporters. A result that an earlier release saved does not list them."""
+        runs = [self.base, self.other] if hasattr(self, "base") else []
+        return [name for run in runs for name in run.custom_metrics if not is_reported(name)]
 
     def _trials_of(self, metrics: Sequence[str]) -> Trials:
         """Return the trials of some metrics. A run that lacks one of them counts as 0."""
@@ -197,7 +218,8 @@ class Counterfactual(TrialResult):
             for seed, pair in zip(self.seeds, self.pairs, strict=True)
             for variant, side in zip(self.names, pair, strict=True)
         ]
-        return Trials.by_name(pd.DataFrame(runs), "variant", self.names, metrics, exact=2)
+        records = {name: self._records[name] for name in metrics}
+        return Trials.by_name(pd.DataFrame(runs), "variant", self.names, records, exact=2)
 
     @cached_property
     def _outcome_trials(self) -> Trials:
@@ -219,8 +241,7 @@ class Counterfactual(TrialResult):
     def _effects(self) -> Sequence[Effect]:
         if list(self.changes) == ["seed"]:
             return ()
-        user_metrics = [name for name in self.trials.metrics if not definition_of(name.removeprefix(DISPLACED))]
-        return find_effects(self._outcome_trials, user_metrics)
+        return find_effects(self._outcome_trials, self.trials.user_metrics)
 
     @cached_property
     def exact(self) -> bool:
@@ -291,7 +312,7 @@ class Counterfactual(TrialResult):
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
-        return run_heading(metric, self._unit_of(metric))
+        return self._records[metric].heading
 
     def _unit_of(self, metric: str) -> str:
         return ChainMap(*(side for pair in self.pairs for side in pair))[metric][1]
@@ -318,9 +339,12 @@ class Counterfactual(TrialResult):
     def answer(self) -> str:
         """Name the settings that differ and the outcomes that they changed, and say whether that may be chance."""
         if question_of(self):
-            return " ".join([focused_answer(self), *self._doubts])
+            return focused_answer(self, notes=self._doubts)
         claims = [effect.metric for effect in self._effects]
-        catch = catch_text(self._outcome_trials, claims, [len(self.names)], self.names.__getitem__)
+        catch = paragraph(
+            guardrail_sentence(Pairing.by_name(self._outcome_trials, None).best(claims), claims),
+            impossible_text(self.trials, self.names.__getitem__),
+        )
         return " ".join([text.answer(self, catch), *self._doubts])
 
     def first_difference(self) -> RunExplanation:
@@ -408,6 +432,8 @@ class Counterfactual(TrialResult):
         units = dict(zip(self.frame["metric"], self.frame["unit"], strict=True))
         attributes = {"units": units, "methods": self._methods, "notices": self.notices, "cautions": self._run_cautions}
         attributes["answer_cautions"] = self._doubts
+        if self._custom_metrics:
+            attributes["custom_metrics"] = self._custom_metrics
         if self._first_difference is not None:
             attributes["first_difference"] = self._first_difference.to_json()
         return list(
@@ -417,7 +443,16 @@ class Counterfactual(TrialResult):
         )
 
     # A result that `from_saved` made has no runs from which to compute these.
-    _kept_on_loading = ("notices", "_run_cautions", "_doubts", "_methods", "_manifest", "_first_difference", "_pods")
+    _kept_on_loading = (
+        "notices",
+        "_run_cautions",
+        "_doubts",
+        "_methods",
+        "_manifest",
+        "_first_difference",
+        "_pods",
+        "_custom_metrics",
+    )
 
     @classmethod
     def from_saved(cls, reader: ResultReader) -> Counterfactual:
@@ -434,6 +469,7 @@ class Counterfactual(TrialResult):
             notices=saved["notices"],
             _run_cautions=saved.get("cautions", saved["notices"]),
             _doubts=saved.get("answer_cautions", []),
+            _custom_metrics=saved.get("custom_metrics", []),
             _methods=saved["methods"],
             _manifest=reader.manifest,
             _first_difference=RunExplanation.from_json(saved["first_difference"])
@@ -478,7 +514,7 @@ class Counterfactual(TrialResult):
             "seeds": list(self.seeds),
             "until_ns": self.base.until_ns,
             "changes": {name: list(texts) for name, texts in changes.items()},
-            "uncompared_metrics": sorted((base_metrics.keys() ^ other_metrics.keys()) - set(ZERO_IF_ABSENT)),
+            "uncompared_metrics": sorted((base_metrics.keys() ^ other_metrics.keys()) - set(self.trials.metrics)),
             "base": base,
             "other": self.other.manifest(),
         }

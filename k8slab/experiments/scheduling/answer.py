@@ -7,9 +7,13 @@ from typing import TYPE_CHECKING, Final
 
 import pandas as pd
 
-from k8slab.analysis.dropped_work import NODE_COUNTS, dropped_work_text, impossible_text
 from k8slab.analysis.style import resource_name
+from k8slab.analysis.trials.guardrails import guardrail_sentence
+from k8slab.analysis.trials.impossible import impossible_text
+from k8slab.analysis.trials.pairing import Pairing
+from k8slab.domain.study_metrics import NODE_COUNTS
 from k8slab.experiments.statistics import behind_best, seeds_needed
+from k8slab.experiments.trials import Trials
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -27,7 +31,7 @@ def answer(comparison: Comparison) -> str:
     best = comparison.ranked()[0]
     sentences = [
         *_ranking(comparison, best),
-        _dropped_work(comparison, best),
+        _trade_off(comparison, best),
         _nodes_of_full_placement(comparison, best),
         _current(comparison),
         _unschedulable(comparison, best),
@@ -47,22 +51,24 @@ def _without_impossible(comparison: Comparison) -> str:
     return f"{caution} Of the rest: {answer(others)}"
 
 
-def _dropped_work(comparison: Comparison, best: str) -> str:
+def _trade_off(comparison: Comparison, best: str) -> str:
     """Say what the winner gave up, and any policy with the same mean."""
     names = [policy.name for policy in comparison.policies]
     means = comparison.summary(comparison.headline).set_index("policy")["mean"].drop(_placing_fewer(comparison, best))
     winners = map(names.index, means.index[means == means[best]])
-    baseline = names.index(comparison.baseline)
-    return dropped_work_text(comparison.trials, winners, baseline, names.__getitem__, [comparison.headline])
+    pairing = Pairing.by_name(comparison.trials, comparison.baseline)
+    return guardrail_sentence(pairing.favoring([names.index(best), *winners]), [comparison.headline])
 
 
 def _ranking(comparison: Comparison, best: str) -> list[str]:
     if len(comparison.ranked()) == 1:
         return [f"{_result(comparison, best)}."]
-    gaps = comparison.differences(best, comparison.headline).set_index("policy")
-    if len(gaps) == 0:
+    if not comparison.paired_seeds:
         return [f"{_lead(comparison, best)} so far; no seed has been run with every policy yet."]
     excluded = _placing_fewer(comparison, best)
+    gaps = _gaps(comparison, best, excluded)
+    if gaps.empty:
+        return [f"{_lead(comparison, best)}."]
     if (gaps["verdict"] == "equal").all() and not excluded:
         placed = _placed(comparison)
         if placed.min() == placed.max():
@@ -83,13 +89,21 @@ def _ranking(comparison: Comparison, best: str) -> list[str]:
     names = [best, *gaps.index[tested]]
     wide = comparison.frame.pivot_table(comparison.headline, "seed", "policy").dropna()[names]
     gaps.loc[tested, "distinguishable"] &= behind_best(wide.to_numpy(float).T, 0)[1:]
-    gaps = gaps.drop(index=excluded)
     return [
         f"{_lead(comparison, best)}{_ties(gaps)}.",
         _against_baseline(comparison, gaps),
         _most_pods(comparison, best),
         "" if tested.any() else "The seed has no effect on these runs, so the differences are exact.",
     ]
+
+
+def _gaps(comparison: Comparison, best: str, excluded: list[str]) -> pd.DataFrame:
+    """Return the differences from the winner. The policies that are not ranked stay out of the tests."""
+    names = [policy.name for policy in comparison.policies if policy.name not in excluded]
+    runs = comparison.frame[comparison.frame["policy"].isin(names)]
+    exact = [name in comparison.seed_independent for name in names]
+    trials = Trials.by_name(runs, "policy", names, comparison.trials.records, exact)
+    return trials.differences_from(best, comparison.headline).set_index("policy")
 
 
 def _lead(comparison: Comparison, best: str) -> str:

@@ -13,11 +13,12 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab._suggestions import caller_level
-from k8slab.analysis.dropped_work import OVERFILLED, with_added_last
+from k8slab.analysis.frames.added_metrics import with_added_last
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
 from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
+from k8slab.domain.run_metrics import OVERFILLED
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.execution.executor import check_workers

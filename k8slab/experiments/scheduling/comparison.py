@@ -19,16 +19,19 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import NODE_COUNTS, OVERFILLED, added_after
 from k8slab.analysis.frames import percent_column
+from k8slab.analysis.frames.added_metrics import added_after
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
-from k8slab.analysis.trials.contrast import Pairing, contrast_of
+from k8slab.analysis.trials.contrast import contrast_of
 from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, question_of
+from k8slab.analysis.trials.records import records_of
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
+from k8slab.domain.study_metrics import LESS_ALLOCATED, NODE_COUNTS
 from k8slab.errors import PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
@@ -141,8 +144,16 @@ class Comparison(TrialResult):
     def trials(self) -> Trials:
         """The runs by policy and seed."""
         exact = [name in self.seed_independent for name in self._names]
-        metrics = [*self.metrics, *self._added_columns]
-        return replace(Trials.by_name(self.frame, "policy", self._names, metrics, exact), seeds=self.seeds)
+        # The user's metrics stand between the last built-in one of the first release and the path.
+        columns = list(self.frame)
+        records = records_of(
+            [*self.metrics, *self._added_columns],
+            ["placement"],
+            question_of(self).better,
+            users=columns[columns.index("imbalance_percent") + 1 : columns.index("path")],
+            guardrails={percent_column(self.dominant, "allocated"): LESS_ALLOCATED},
+        )
+        return replace(Trials.by_name(self.frame, "policy", self._names, records, exact), seeds=self.seeds)
 
     @property
     def main_metrics(self) -> list[str]:
@@ -181,8 +192,9 @@ class Comparison(TrialResult):
     @functools.cached_property
     def impossible(self) -> tuple[str, ...]:
         """The policies that put more requests on a node than its capacity. They come last, and have no gap."""
-        overfilled = self._added_columns.filter(like=OVERFILLED).to_numpy().any(axis=1)
-        return tuple(self.frame.loc[overfilled, "policy"].unique())
+        return tuple(
+            name for name, is_impossible in zip(self._names, self.trials.impossible, strict=True) if is_impossible
+        )
 
     @property
     def _added_columns(self) -> pd.DataFrame:
@@ -297,7 +309,7 @@ class Comparison(TrialResult):
             # Add the current placement as one more policy, which has the same metrics for every seed.
             runs = pd.concat([self.frame, pd.DataFrame({"policy": CURRENT, "seed": self.seeds, **current})])
             exact = [*trials.seed_independent, True]
-            trials = Trials.by_name(runs, "policy", [*self._names, CURRENT], trials.metrics, exact)
+            trials = Trials.by_name(runs, "policy", [*self._names, CURRENT], trials.records, exact)
         return trials
 
     @functools.cached_property
@@ -377,9 +389,10 @@ class Comparison(TrialResult):
         """
         from k8slab.experiments.scheduling.answer import answer
 
-        ranking = () if question_of(self).metrics else self.ranked()
-        text = focused_answer(self, ranking) if question_of(self) else answer(self)
-        return paragraph(text, earlier_score_sentence(self.policies))
+        caution = earlier_score_sentence(self.policies)
+        if question_of(self):
+            return focused_answer(self, () if question_of(self).metrics else self.ranked(), [caution])
+        return paragraph(answer(self), caution)
 
     @property
     def plot(self) -> ComparisonPlots:
@@ -552,12 +565,6 @@ class Comparison(TrialResult):
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""
         return comparison_methods(self)
-
-    def heading(self, metric: str) -> str:
-        """Return the display name of a metric, with its unit."""
-        from k8slab.analysis.scheduling.metric_text import label_of
-
-        return label_of(metric)
 
     def __repr__(self) -> str:
         return (

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import EVICTED, OCCUPIED, OVERFILLED
 from k8slab.analysis.frames import percent_column, stem_of
 from k8slab.analysis.runtime.node_load import NodeChanges
 from k8slab.analysis.runtime.overfilled_nodes import count_overfilled, overfill_notice
@@ -19,6 +18,8 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import to_read
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import PODS
+from k8slab.domain.run_metrics import OVERFILLED
+from k8slab.domain.study_metrics import EVICTED, OCCUPIED
 from k8slab.errors import InputError, K8slabError, PluginError
 from k8slab.experiments.scheduling.orders import is_per_node
 from k8slab.kernels import utilization as kernels

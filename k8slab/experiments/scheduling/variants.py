@@ -15,7 +15,7 @@ import pandas as pd
 
 from k8slab._aliases import FrameResult
 from k8slab._html import without_math
-from k8slab.analysis.dropped_work import with_added_last
+from k8slab.analysis.frames.added_metrics import with_added_last
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.job_columns import ignored_pod_groups

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from k8slab.analysis.dropped_work import OCCUPIED, OVERFILLED
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.input_sentences import placement_sentences
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
@@ -14,6 +13,8 @@ from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.suites.suite import DOMINANT_ALLOCATION, Suite
 from k8slab.domain.notices import Notice
+from k8slab.domain.run_metrics import OVERFILLED
+from k8slab.domain.study_metrics import OCCUPIED
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.scheduling.comparison_runs import Runner, Task, uses_seed
@@ -94,7 +95,7 @@ class PlacementRuns:
             completed=None if measures_allocation else [row["placed"] for row in rows],
             notices=notices,
             sources=[cluster.source, workload.source],
-            heading="dominant resource allocated (%)" if metric == DOMINANT_ALLOCATION else label_of(metric),
+            heading=label_of(metric),
             input_sentences=placement_sentences(cluster, workload, policies),
             impossible=overfilling,
         )

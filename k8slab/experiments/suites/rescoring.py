@@ -6,11 +6,13 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from k8slab.analysis.trials.question import Question
-from k8slab.domain.directions import HIGHER, LOWER, direction_of
+from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     import pandas as pd
+
+    from k8slab.experiments.trials import Trials
 
 
 def counts_placed_work(metric: str) -> bool:
@@ -18,11 +20,11 @@ def counts_placed_work(metric: str) -> bool:
     return metric.endswith("_allocated_percent") or metric in ("placed", "placed_percent")
 
 
-def rescored(suite: Mapping[str, Any], runs: pd.DataFrame, question: Question) -> Mapping[str, Any]:
+def rescored(suite: Mapping[str, Any], runs: pd.DataFrame, question: Question, trials: Trials) -> Mapping[str, Any]:
     """Return the manifest's entry for a suite that ranks by the first metric of a question."""
     metric = next(iter(question.metrics), suite["metric"])
     current = HIGHER if suite["higher_is_better"] else LOWER
-    direction = question.better.get(metric) or (current if metric == suite["metric"] else direction_of(metric))
+    direction = question.better.get(metric) or trials.record(metric).direction
     if (metric, direction) == (suite["metric"], current):
         return suite
     if suite["command"] == "backtest":

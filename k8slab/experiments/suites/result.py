@@ -14,18 +14,21 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import OVERFILLED, added_after, impossible_text
-from k8slab.analysis.frames.run_metrics import definition_of
+from k8slab.analysis.frames.added_metrics import added_after
+from k8slab.analysis.frames.run_metrics import is_reported
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence
-from k8slab.analysis.scheduling.metric_text import label_of
 from k8slab.analysis.suites import text
-from k8slab.analysis.trials.contrast import Pairing
 from k8slab.analysis.trials.focused import focused_answer
+from k8slab.analysis.trials.impossible import impossible_text
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, question_of
-from k8slab.analysis.trials.text import run_heading
+from k8slab.analysis.trials.records import records_of
+from k8slab.datasets.suites.suite import DOMINANT_ALLOCATION
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.notices import Notice
+from k8slab.domain.run_metrics import OVERFILLED
+from k8slab.domain.study_metrics import LESS_ALLOCATED, SUITE_SOURCES
 from k8slab.errors import UnknownName
 from k8slab.experiments import statistics
 from k8slab.experiments.result import TrialResult
@@ -228,11 +231,13 @@ class SuiteComparison(TrialResult):
         """
         result = copy(super().focus(metric, baseline, better))  # A copy has none of the cached scores.
         question = question_of(result)
-        suite = rescored(self._plan["suite"], self.frame, question)
+        suite = rescored(self._plan["suite"], self.frame, question, self.trials)
         vars(result).update(
             metric=suite["metric"],
             higher_is_better=suite["higher_is_better"],
-            _metric_heading=result.heading(suite["metric"]),
+            _metric_heading=self._metric_heading
+            if suite["metric"] == self.metric
+            else self.trials.record(suite["metric"]).heading,
             _plan={**self._plan, "suite": suite, "baseline": question.baseline or self._plan["baseline"]},
         )
         return result
@@ -240,13 +245,13 @@ class SuiteComparison(TrialResult):
     def _pairing(self, metric: str, baseline: Any) -> Pairing:
         return super()._pairing(metric, baseline or self._plan["baseline"])
 
-    def _direction(self, metric: str) -> str | None:
-        own = HIGHER if self.higher_is_better else LOWER
-        return own if metric == self.metric else super()._direction(metric)
-
     def _after_focused_answer(self, answer: str) -> str:
         """Return the suite's own answer, after the answer to the question if there is one."""
-        return f"{focused_answer(self)} These are means over all inputs. {answer}" if question_of(self) else answer
+        if not question_of(self):
+            return answer
+        return (
+            f"{focused_answer(self, notes=['These are means over all inputs.'], favored=text.leaders(self))}\n{answer}"
+        )
 
     @cached_property
     def trials(self) -> Trials:
@@ -259,7 +264,14 @@ class SuiteComparison(TrialResult):
         groups = runs.groupby(["seed", "policy"], sort=False)[metrics]
         has_all_inputs = groups.count() == len(self.inputs)
         means = groups.mean().where(has_all_inputs).reset_index()
-        trials = Trials.by_name(means, "policy", self.policies, metrics, self._exact.all(axis=1).tolist())
+        records = records_of(
+            metrics,
+            [SUITE_SOURCES[self._plan["suite"]["command"]]],
+            {**question_of(self).better, self.metric: HIGHER if self.higher_is_better else LOWER},
+            users=[name for name in self._plan.get("custom_metrics", ()) if not is_reported(name)],
+            guardrails={DOMINANT_ALLOCATION: LESS_ALLOCATED},
+        )
+        trials = Trials.by_name(means, "policy", self.policies, records, self._exact.all(axis=1).tolist())
         return replace(trials, seeds=self.seeds, failed=self._cube("failed").any(axis=1))
 
     def differences(self, baseline: Any = None, metric: str | None = None) -> pd.DataFrame:
@@ -472,10 +484,7 @@ class SuiteComparison(TrialResult):
         """Return the display name of a metric."""
         if metric == self.metric:
             return self._metric_heading
-        if not question_of(self):
-            return metric
-        definition = definition_of(metric)
-        return run_heading(metric, definition.unit) if definition else label_of(metric)
+        return super().heading(metric) if question_of(self) else metric
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return `summary` as text.

@@ -16,7 +16,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab import limits
-from k8slab.analysis.dropped_work import with_added_last
+from k8slab.analysis.frames.added_metrics import with_added_last
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.jobs.shown_waits import OMITTED_WAIT
 from k8slab.analysis.methods import short_source

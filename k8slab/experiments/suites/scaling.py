@@ -11,7 +11,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.node_autoscaling.overload import overload_percent
-from k8slab.analysis.suites.scaling_text import DEFAULT_HPA, HEADINGS, TUNED_HPA
+from k8slab.analysis.suites.scaling_text import DEFAULT_HPA, TUNED_HPA
 from k8slab.application.custom_controllers.protocol import is_controller
 from k8slab.application.custom_controllers.runner import ControllerRunner
 from k8slab.datasets import Cluster
@@ -190,13 +190,11 @@ class ScalingRuns:
             notices += [replace(notice, message=f"{variant}: {notice}") for notice in run.end_notices]
             curves.append(_curves(run, load).assign(input=name, policy=variant))
         sources = [GENERATED] if self.suite.inputs[name].is_synthetic else []
-        return Runs(
-            rows, exact, completed=None, notices=notices, sources=sources, heading=HEADINGS[SCORE], curves=curves
-        )
+        return Runs(rows, exact, completed=None, notices=notices, sources=sources, heading=SCORE, curves=curves)
 
 
 def _metrics(run: Run, load: ServiceLoad, bound_hours: float) -> dict[str, float]:
-    """Return the columns of HEADINGS. A replica counts from the decision to add it until the decision to remove it."""
+    """Return the metrics of a run. A replica counts from the decision to add it until the decision to remove it."""
     scaling = run.frames.scaling
     edges_ns = np.concatenate([[0], scaling["time_ns"], [run.until_ns]])
     replicas = np.append(load.initial_replicas, scaling["desired"])

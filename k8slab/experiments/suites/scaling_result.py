@@ -78,7 +78,7 @@ class SuiteBacktest(SuiteComparison):
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric."""
-        return scaling_text.HEADINGS.get(metric, metric)
+        return self.trials.record(metric).heading
 
     def _summary_table(self) -> tuple[TextTable, str]:
         return scaling_text.summary_table(self), scaling_text.table_note(self)

@@ -15,12 +15,14 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.dropped_work import dropped_work_columns, impossible_text
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
 from k8slab.analysis.input_sentences import placement_sentences
 from k8slab.analysis.methods import setup_sentences, short_source
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
+from k8slab.analysis.trials.guardrails import with_guardrails
+from k8slab.analysis.trials.impossible import impossible_text
+from k8slab.domain.metric import unit_symbol
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError
 from k8slab.experiments.progress import hidden_progress
@@ -202,18 +204,13 @@ def _measure_variants(result: TrialResult) -> Outcome:
             means = trials.intervals(metric)["mean"].mask(trials.omissions(metric).lost.any(axis=1))
         for prefix, mean in zip(prefixes, means, strict=True):
             outcome.metrics[prefix + metric] = float(mean)
-            outcome.units[prefix + metric] = _unit(result.heading(metric))
+            outcome.units[prefix + metric] = unit_symbol(trials.record(metric).unit)
     outcome.featured = [prefix + metric for metric in result.main_metrics for prefix in prefixes]
     if len(variants) > 1:  # The sweep does not recognize dropped work under these names.
-        columns = ", ".join(f"*.{name}" for name in dropped_work_columns(trials))
+        columns = ", ".join(f"*.{name}" for name in with_guardrails(trials, []))
         dropped = f"In some runs, a variant left work undone; compare the metrics {columns}." if columns else ""
         outcome.answer_cautions = list(filter(None, [impossible_text(trials, variants.__getitem__), dropped]))
     return outcome
-
-
-def _unit(heading: str) -> str:
-    """Return the unit of a heading such as "mean JCT (s)", or "" if it has none."""
-    return heading.rpartition(" (")[2].removesuffix(")") if heading.endswith(")") else ""
 
 
 def _measure_placement(placement: Placement) -> Outcome:

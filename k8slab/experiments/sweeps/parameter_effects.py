@@ -274,7 +274,7 @@ def _terms(values: Floats) -> list[Floats]:
         interactions.append(deviations - main_effects[-1])
     terms = main_effects + (interactions if len(shape) > 2 else interactions[:1])
     # Rounding errors would be the same for every seed, and so pass the test.
-    rounding = 1e-12 * np.abs(values).max()
+    rounding = statistics.EQUAL_SHARE / 2 * np.abs(values).min() + 1e-12 * np.abs(values).max()
     return [np.where(np.abs(term) > rounding, term, 0.0).reshape(-1, seeds).T for term in terms]
 
 

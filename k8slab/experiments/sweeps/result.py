@@ -14,20 +14,20 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames.run_metrics import (
-    LAB_HEADINGS,
     PER_EVENT,
     RELEASED_DEFAULTS,
-    definition_of,
     is_reported,
-    outcome_of,
 )
 from k8slab.analysis.jobs.shown_waits import omitted_wait_sentence, with_total_wait
 from k8slab.analysis.outcomes import MAX_OUTCOMES
 from k8slab.analysis.sweeps.labels import Label, describe_combination
-from k8slab.analysis.trials.contrast import Pairing
 from k8slab.analysis.trials.effects import Certainty, Effect
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import question_of
+from k8slab.analysis.trials.records import records_of
 from k8slab.domain.arrays import Ints
+from k8slab.domain.metric import Metric
+from k8slab.domain.study_metrics import LESS_ALLOCATED
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments import statistics
 from k8slab.experiments.effects import certainty_of, find_effects
@@ -93,6 +93,8 @@ class Sweep(TrialResult):
         The rules of Raft that any run violated.
     answer_cautions : tuple of str, default ()
         The warnings about competing autoscalers, assumed usage and dropped work. The answer gives the first three.
+    custom_metrics : tuple of str, default ()
+        The names in the argument `metrics` of `sweep`.
     """
 
     name: str
@@ -113,6 +115,7 @@ class Sweep(TrialResult):
     cautions: tuple[str, ...] = ()
     violated_rules: tuple[str, ...] = ()
     answer_cautions: tuple[str, ...] = ()
+    custom_metrics: tuple[str, ...] = ()
 
     # -- statistics
 
@@ -130,7 +133,42 @@ class Sweep(TrialResult):
         failed[self._combinations, seed_positions] = ~succeeded
         # This many identical runs show that the seed does not affect a combination.
         exact = statistics.seeds_needed(1)
-        return Trials(keys, self.seeds, self.metrics, runs, combinations, exact, pairwise=True, failed=failed)
+        return Trials(
+            keys,
+            self.seeds,
+            self.metrics,
+            runs,
+            combinations,
+            exact,
+            pairwise=True,
+            failed=failed,
+            records=self._records(),
+        )
+
+    def _records(self) -> dict[str, Metric]:
+        """Return the record of each metric."""
+        names = {f"{name}_result": name for name in self.grid}
+        own_names = {names.get(column, column) for column in self.metrics}
+        sources = ["run"]
+        guardrails = {}
+        if self.kind == "run":
+            defaults = (*RELEASED_DEFAULTS["sweep"], *RELEASED_DEFAULTS["sweep of jobs"])
+            users = [name for name in self.featured if names.get(name, name) not in defaults and not is_reported(name)]
+        elif own_names.issuperset(FEATURED_OF_PLACEMENTS):
+            sources, users = ["placement"], []
+            # Other parameters may change the capacity, to which an allocation is relative.
+            if self.kind == "placement" and list(self.grid) == ["policy"]:
+                guardrails = {self._allocated: LESS_ALLOCATED}
+        elif self._is_of_labs:
+            sources, users = ["lab"], []
+        else:
+            # A built-in metric has a unit, as in `Run.metrics` or the result of a replay.
+            sources, users = ["run", "backtest"], [name for name in self.metrics if name not in self.units]
+        users += self.custom_metrics
+        better = question_of(self).better
+        return records_of(
+            self.metrics, sources, better, users=users, units=self.units, names=names, guardrails=guardrails
+        )
 
     @property
     def metrics(self) -> list[str]:
@@ -154,9 +192,9 @@ class Sweep(TrialResult):
         ]
         effects = find_effects(
             self.trials,
-            self._user_metrics,
+            self._subjects,
             self._certainty,
-            omitted=set(partial) - set(self._user_metrics),
+            omitted=set(partial) - set(self._subjects),
             baselines=self._baselines(self._default_baseline),
         )
         if not len(self._violating_runs):
@@ -173,7 +211,7 @@ class Sweep(TrialResult):
 
     @cached_property
     def _grid_effects(self) -> GridEffects:
-        return GridEffects(self.trials, self.grid, self._user_metrics)
+        return GridEffects(self.trials, self.grid, self._subjects)
 
     def _parameter_effects(self, metric: str) -> list[ParameterEffect]:
         """Return the effects on a metric if several parameters vary and their grid is full."""
@@ -191,34 +229,29 @@ class Sweep(TrialResult):
         return np.flatnonzero(self.frame["violations"] > 0 if is_checked else [])
 
     @cached_property
-    def _user_metrics(self) -> list[str]:
-        """The metrics that are taken as the subject of the sweep, because k8slab does not know what they mean."""
-        if self.kind == "run":
-            defaults = (*RELEASED_DEFAULTS["sweep"], *RELEASED_DEFAULTS["sweep of jobs"])
-            return [name for name in self.featured if name not in defaults and not is_reported(name)]
-        if self.kind == "placement":
-            # As in `compare`, the allocation of the scarcest resource decides if the workload does not fit.
-            *custom, allocated = (name for name in self.featured if name not in FEATURED_OF_PLACEMENTS)
-            fits = workload_fits(self._pod_counts, self.trials.variants)
-            if fits.all():
-                return custom
-            means = self.trials.runs[allocated].groupby(self.trials.variants).mean()[~fits]
-            # If the combinations that do not fit allocate the same, the finding is which of them fit.
-            is_about_fit = fits.any() and means.min() == means.max()
-            return [*custom, "placed_percent", allocated] if is_about_fit else [*custom, allocated]
-        if self._is_of_labs:
-            return [name for name in self.metrics if not outcome_of(name) and name != "ended_ns"]
-        # A built-in metric has a unit, as in `Run.metrics` or the result of a replay.
-        names = dict.fromkeys([*self.featured, *self.metrics])
-        return [name for name in names if not (name in self.units and definition_of(name))]
+    def _subjects(self) -> list[str]:
+        """The metrics that lead before the outcomes: the user's, and the measure of a full cluster."""
+        users = [name for name in dict.fromkeys([*self.featured, *self.metrics]) if name in self.trials.user_metrics]
+        if self.kind != "placement":
+            return self.metrics if self.trials.column("placed") and not self.units else users
+        # As in `compare`, the allocation of the scarcest resource decides if the workload does not fit.
+        fits = workload_fits(self._pod_counts, self.trials.variants)
+        if fits.all():
+            return users
+        means = self.trials.runs[self._allocated].groupby(self.trials.variants).mean()[~fits]
+        # If the combinations that do not fit allocate the same, the finding is which of them fit.
+        is_about_fit = fits.any() and means.min() == means.max()
+        return [*users, "placed_percent", self._allocated] if is_about_fit else [*users, self._allocated]
+
+    @property
+    def _allocated(self) -> str:
+        """In a sweep of placements, the column with the allocation of the scarcest resource."""
+        return [name for name in self.featured if name.removesuffix("_result") not in FEATURED_OF_PLACEMENTS][-1]
 
     @property
     def _pod_counts(self) -> pd.DataFrame:
         """The columns `pods` and `placed` of the successful placements, even if a parameter has taken such a name."""
-        runs = self.trials.runs
-        return pd.DataFrame(
-            {name: runs[f"{name}_result" if name in self.grid else name] for name in ("pods", "placed")}
-        )
+        return pd.DataFrame({name: self.trials.runs[self.trials.column(name)] for name in ("pods", "placed")})
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:
         """Return the mean of each combination over the seeds, with a 95 % bootstrap confidence interval.
@@ -296,7 +329,9 @@ class Sweep(TrialResult):
         rows = [dict(zip(self.grid, labels, strict=True)) for labels in product(*self.grid.values())]
         names = [describe_combination({name: row[name] for name in baseline}) for row in rows]
         conditions = [describe_combination({name: row[name] for name in others}) for row in rows]
-        return Pairing(self.trials, self._baselines(baseline), names, conditions)
+        return Pairing(
+            self.trials, self._baselines(baseline), names, conditions, compared=tuple(baseline), given=tuple(others)
+        )
 
     def effects(self, metric: str | None = None) -> pd.DataFrame:
         """Return the effect of each parameter on a metric, averaged over the other parameters and paired by seed.
@@ -393,12 +428,12 @@ class Sweep(TrialResult):
         Returns
         -------
         str
-            The `effects` of several parameters, or else the combinations with the lowest and the highest mean. It also
-            says whether that may be chance, and gives any failures.
+            The answer to a stated question, the `effects` of several parameters, or else the combinations with the
+            lowest and the highest mean. It also says whether that may be chance, and gives any failures.
         """
         from k8slab.analysis.sweeps.text import answer
 
-        return " ".join([answer(self, metric), *self.answer_cautions[:3]])
+        return answer(self, metric)
 
     def failure_summary(self) -> str:
         """Return the number of failed runs and the first error; empty if no run failed."""
@@ -422,18 +457,6 @@ class Sweep(TrialResult):
         from k8slab.analysis.sweeps.text import methods
 
         return methods(self)
-
-    def heading(self, metric: str) -> str:
-        """Return the display name of a metric, with its unit."""
-        from k8slab.analysis.scheduling.metric_text import label_of
-        from k8slab.analysis.trials.text import run_heading
-
-        if metric in self.units or metric.endswith("_told"):
-            return run_heading(metric, self.units.get(metric, ""))
-        label = label_of(metric) if self.kind == "placement" else metric.replace("_", " ")
-        if self._is_of_labs or metric != "availability_percent":  # only this name could mean something else
-            label = LAB_HEADINGS.get(metric, label)
-        return f"{label.removesuffix(' percent')} (%)" if label.endswith(" percent") else label
 
     def to_html(self, path: str | Path, *, metrics: Iterable[str] | None = None) -> Path:
         """Write the report as one self-contained HTML file.
@@ -490,6 +513,7 @@ class Sweep(TrialResult):
         attributes |= {"input_sentences": list(self.input_sentences), "cautions": list(self.cautions)}
         attributes |= {"violated_rules": list(self.violated_rules)} if self.violated_rules else {}
         attributes |= {"answer_cautions": list(self.answer_cautions)} if self.answer_cautions else {}
+        attributes |= {"custom_metrics": list(self.custom_metrics)} if self.custom_metrics else {}
         return list(
             ResultWriter(output, "sweep", question_of(self)).write(frames, self.manifest(), **attributes).values()
         )
@@ -521,6 +545,7 @@ class Sweep(TrialResult):
             tuple(attributes.get("cautions", ())),
             tuple(attributes.get("violated_rules", ())),
             tuple(attributes.get("answer_cautions", ())),
+            tuple(attributes.get("custom_metrics", ())),
         )
 
     def __repr__(self) -> str:

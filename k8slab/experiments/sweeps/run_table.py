@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.dropped_work import ADDED_METRICS, ZERO_IF_ABSENT
+from k8slab.analysis.frames.added_metrics import ADDED_METRICS, FILLED_WITH_ZERO
 from k8slab.analysis.sweeps.labels import Label
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.experiments.sweeps.grid import ERROR, RESERVED
@@ -83,7 +83,7 @@ class RunTable:
         columns = self._key_columns(runs)
         for name in sorted(self._columns, key=lambda name: (name in ADDED_METRICS, self._first_seen[name])):
             values = self._columns[name][runs]
-            if name in ZERO_IF_ABSENT:
+            if name in FILLED_WITH_ZERO:
                 values[np.isnan(values) & ~np.isin(runs, list(self._failures))] = 0
             whole = name not in self._fractional and not np.isnan(values).any()
             columns[name] = values.astype(np.int64) if whole else values

@@ -299,6 +299,7 @@ class _Runs:
             fingerprint=self._sha256,
             versions=manifests.versions(),
             queue_parameter=plan.queue_parameter,
+            custom_metrics=tuple(plan.metrics),
         )
 
     def _record(self, run: int, outcome: Outcome) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from k8slab.analysis.outcomes import MAX_WORDS
 from k8slab.operations.plans.commands.shell import filled
 
 MAX_LINES: Final = 10
-MAX_WORDS: Final = 80
 _MAX_NAMED_IN_TEXT: Final = 5
 
 

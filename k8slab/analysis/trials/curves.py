@@ -1,0 +1,154 @@
+"""The sentences that describe a metric as a function of a numeric parameter.
+
+A curve rises or falls if its ends differ significantly, and no step significantly goes the other way. It turns if one
+inner value differs significantly from both ends, and both parts obey the same rule.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.sweeps.labels import label_text
+from k8slab.analysis.trials.amounts import change, level, number
+from k8slab.analysis.trials.contrast import Contrast
+from k8slab.analysis.trials.findings import Finding, sentence
+from k8slab.domain.arrays import Ints
+from k8slab.domain.directions import as_cost
+
+SIGNIFICANCE: Final = 0.05
+_MIN_POINTS: Final = 3
+
+
+class _Shape(NamedTuple):
+    """The course of the means in one condition.
+
+    points : the variants at the first end, at the turning point if there is one, and at the last end
+    verbs  : "rises" or "falls", for the part between each two points
+    """
+
+    points: tuple[int, ...]
+    verbs: tuple[str, ...]
+
+
+def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
+    """Describe the curve over the compared parameter. Return None if it is not numeric, or the tests support no curve.
+
+    significance : the p-value that the tests must reach
+    """
+    pairing = contrast.pairing
+    curves = _ordered(contrast, pairing.compared, pairing.by_condition().T)
+    if curves is None:
+        return None
+    shapes = [_shape(contrast, curve, significance) for curve in curves]
+    if not _agree(shapes) and not contrast.has_difference:
+        # A claim about only some conditions has had one chance in each.
+        shapes = [_shape(contrast, curve, significance / len(curves)) for curve in curves]
+    found = sorted(filter(None, shapes), key=lambda shape: -np.ptp(contrast.means[list(shape.points)]))
+    if not found:
+        return None
+    lead = found[0]
+    parameter = pairing.compared[0]
+    first, last = (_value(contrast, parameter, end) for end in curves[0, [0, -1]])
+    claim = f"As {parameter} goes from {first} to {last}, {contrast.record.subject}"
+    where = f" at {contrast.conditions[lead.points[0]]}" if len(curves) > 1 else ""
+    course, short_course = _courses(contrast, lead)
+    alike = sum(shape.verbs == lead.verbs for shape in found)
+    if where and len(lead.verbs) == 1:
+        scope = "every condition" if alike == len(curves) else f"{alike:,} of {len(curves):,} conditions"
+        course, short_course = (text.replace(" from ", f" in {scope}, from ", 1) for text in (course, short_course))
+    sentences = [sentence(f"{claim} {course}{where}", f"{claim} {short_course}{where}", f"{claim} {short_course}")]
+    if other := next((shape for shape in found if shape.verbs != lead.verbs), None):
+        versions = (f"At {contrast.conditions[other.points[0]]}, it {text}" for text in _courses(contrast, other))
+        sentences.append(sentence(*versions))
+    elif where and len(lead.verbs) > 1:
+        sentences.append(f"It turns in {alike:,} of {len(curves):,} conditions.")
+    elif not where and (baseline := int(contrast.baselines[0])) not in lead.points:
+        mean = level(contrast.record, contrast.means[baseline])
+        sentences.append(f"The baseline, {_value(contrast, parameter, baseline)}, gives {mean}.")
+    return Finding(sentences, [variant for shape in (lead, other) if shape for variant in _best(contrast, shape)])
+
+
+def condition_sentence(contrast: Contrast, significance: float) -> str:
+    """Say how all variants change with a numeric condition; empty unless they all rise, or all fall."""
+    pairing = contrast.pairing
+    curves = _ordered(contrast, pairing.given, pairing.by_condition())
+    if curves is None:
+        return ""
+    shapes = [_shape(contrast, curve, significance) for curve in curves]
+    if not _agree(shapes) or shapes[0] is None or len(shapes[0].verbs) > 1:
+        return ""
+    parameter = pairing.given[0]
+    ends = curves[:, [0, -1]]
+    first, last = (_value(contrast, parameter, end) for end in ends[0])
+    start, end = contrast.means[contrast.baselines[ends[0]]]
+    return sentence(
+        f"With {'both' if len(curves) == 2 else 'all'}, it {shapes[0].verbs[0]} as {parameter} goes from {first} to "
+        f"{last}: from {number(start)} to {level(contrast.record, end)} with {contrast.short_baseline}"
+    )
+
+
+def _ordered(contrast: Contrast, parameters: tuple[str, ...], curves: Ints) -> Ints | None:
+    """Sort the variants in each row by the only parameter. Return None unless it has enough numeric values."""
+    scale = contrast.pairing.scale(parameters[0]) if len(parameters) == 1 else None
+    if scale is None or curves.shape[1] < _MIN_POINTS:
+        return None
+    return curves[:, np.argsort(scale[curves[0]], kind="stable")]
+
+
+def _agree(shapes: list[_Shape | None]) -> bool:
+    return all(shapes) and len({shape.verbs for shape in shapes if shape}) == 1
+
+
+def _shape(contrast: Contrast, curve: Ints, significance: float) -> _Shape | None:
+    """Return the course that the paired tests support, or None."""
+    trials = contrast.trials
+    if not contrast.is_complete[curve].all():
+        return None
+    means = contrast.means[curve]
+    last = len(curve) - 1
+    # A turning point or a reversal is the most extreme of several. No p-value is below that of seeds that all agree.
+    corrected = max(significance / (last - 1), 2 / 2 ** len(trials.seeds))
+
+    def differ(start: int, end: int, limit: float) -> bool:
+        test = trials.test_groups(contrast.metric, curve[[end]], curve[[start]])
+        return test is not None and test.distinguishable and not test.p_value > limit
+
+    def verb(start: int, end: int, limit: float) -> str:
+        sign = np.sign(means[end] - means[start])
+        # A part may reverse over several small steps, so each point is compared with the most extreme one before it.
+        peaks = {point: start + int((sign * means[start : point + 1]).argmax()) for point in range(start + 1, end + 1)}
+        reversals = (differ(peak, point, corrected) for point, peak in peaks.items() if peak != point)
+        if not differ(start, end, limit) or any(reversals):
+            return ""
+        return "rises" if sign > 0 else "falls"
+
+    for turn in int(means.argmin()), int(means.argmax()):
+        if 0 < turn < last and all(verbs := (verb(0, turn, corrected), verb(turn, last, corrected))):
+            return _Shape(tuple(curve[[0, turn, last]].tolist()), verbs)
+    whole = verb(0, last, significance)
+    return _Shape(tuple(curve[[0, last]].tolist()), (whole,)) if whole else None
+
+
+def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:
+    """Return the words after the subject, with and without the change in percent."""
+    record = contrast.record
+    start, end, *after = contrast.means[list(shape.points)]
+    course = f"{shape.verbs[0]} from {number(start)} to {level(record, end)}"
+    signed = f" ({change(record, end - start, start, signed=True)})" if start else ""
+    turn = ""
+    if after:
+        turn = f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {level(record, after[0])}"
+    return course + signed + turn, course + turn
+
+
+def _best(contrast: Contrast, shape: _Shape) -> list[int]:
+    """Return the best of the points that a sentence names, or all without a direction."""
+    if not contrast.record.direction:
+        return list(shape.points)
+    return [shape.points[as_cost(contrast.means[list(shape.points)], contrast.record.direction).argmin()]]
+
+
+def _value(contrast: Contrast, parameter: str, variant: int) -> str:
+    return label_text(contrast.trials.keys[parameter].tolist()[variant])

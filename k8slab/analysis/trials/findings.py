@@ -1,0 +1,299 @@
+"""The sentences that compare named variants with their baseline in one metric.
+
+The first sentence is about the leading variant. The second is about the others, or about what remains possible.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.trials.amounts import change, gap_number, level, number, percent_change, with_gap_unit
+from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast
+from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.units import joined
+
+if TYPE_CHECKING:
+    from k8slab.experiments.statistics import Difference
+
+MAX_SENTENCE_WORDS: Final = 30
+# With more variants, a sentence counts them.
+_MAX_NAMED: Final = 3
+
+
+class Finding(NamedTuple):
+    """One or two sentences about a metric, and the variants that they favor.
+
+    is_untested : whether the seeds are too few for what they say
+    """
+
+    sentences: list[str]
+    favored: list[int]
+    is_untested: bool = False
+
+
+class _State(Enum):
+    """What a test says. The states that make a better lead come first."""
+
+    SIGNIFICANT = auto()
+    UNTESTED = auto()  # the seeds are too few
+    UNCLEAR = auto()
+    EQUAL = auto()
+    UNDECIDED = auto()  # a side is impossible or incomplete
+
+
+class _Gap(NamedTuple):
+    """The difference of a variant from its baseline. `where` is " at" and the condition, or empty."""
+
+    variant: int
+    name: str
+    where: str
+    value: float
+    reference: float
+    mean: float
+    low: float
+    high: float
+    state: _State
+
+    @property
+    def side(self) -> str:
+        return HIGHER if self.mean > 0 else LOWER
+
+    @property
+    def rank(self) -> tuple[int, float]:
+        """Sorts the firmest gap first, and then the largest. An unclear gap counts with what remains possible."""
+        size = max(abs(self.low), abs(self.high)) if self.state is _State.UNCLEAR else abs(self.mean)
+        return self.state.value, -float(np.nan_to_num(size))
+
+
+def sentence(*versions: str) -> str:
+    """Return the first version that meets the word limit, or else the last, as a sentence."""
+    text = next((text for text in versions if len(text.split()) <= MAX_SENTENCE_WORDS), versions[-1])
+    # A user's metric keeps its spelling.
+    return f"The {text.removeprefix('the ')}." if text.startswith("the ") else f"{text}."
+
+
+def named_finding(
+    contrast: Contrast, level_of_average: float, ranking: Sequence[str] = (), prefix: str = ""
+) -> Finding:
+    """Compare the other variants with the baseline.
+
+    level_of_average : if no single condition shows a difference, the p-value that their average must reach
+    ranking          : the names of the variants, best first, if not the metric decides that
+    prefix           : the words before the first sentence
+    """
+    ranks = {name: rank for rank, name in enumerate(ranking)}
+    groups = sorted(contrast.groups(), key=lambda group: ranks.get(contrast.names[group[0]], len(ranks)))
+    gaps = [[_gap(contrast, [variant], contrast.tests.get(variant)) for variant in group] for group in groups]
+    if len(groups[0]) > 1 and not contrast.has_difference:
+        averages = [[_average(contrast, group, level_of_average / len(groups))] for group in groups]
+        if any(gap.state is _State.SIGNIFICANT for (gap,) in averages):
+            gaps = averages
+            prefix = f"{prefix}averaged over {joined(contrast.pairing.given)}, "
+    return _Writer(contrast, prefix[:1].upper() + prefix[1:], is_ranked=bool(ranking)).finding(gaps)
+
+
+def _average(contrast: Contrast, group: list[int], significance: float) -> _Gap:
+    """Return the gap of one name over all conditions."""
+    test = contrast.trials.test_groups(contrast.metric, group, contrast.baselines[group])
+    gap = _gap(contrast, group, test)
+    is_weak = test is not None and test.distinguishable and test.p_value > significance
+    return gap._replace(state=_State.UNCLEAR) if is_weak else gap
+
+
+def _gap(contrast: Contrast, variants: list[int], test: Difference | None) -> _Gap:
+    first = variants[0]
+    if test is None or contrast.verdict(first) == NOT_RANKED or test.is_undecided:
+        state = _State.UNDECIDED
+    elif test.distinguishable:
+        state = _State.SIGNIFICANT
+    else:
+        state = {"equal": _State.EQUAL, "too few seeds": _State.UNTESTED}.get(test.verdict, _State.UNCLEAR)
+    condition = contrast.conditions[first] if len(variants) == 1 else ""
+    mean, low, high = (test.interval.mean, test.interval.low, test.interval.high) if test else (math.nan,) * 3
+    if state is _State.UNTESTED and not mean:
+        state = _State.UNCLEAR
+    return _Gap(
+        variant=first,
+        name=contrast.short_names[first],
+        where=f" at {condition}" if condition else "",
+        value=float(contrast.means[variants].mean()),
+        reference=float(contrast.means[contrast.baselines[variants]].mean()),
+        mean=mean,
+        low=low,
+        high=high,
+        state=state,
+    )
+
+
+def _leading(gaps: Sequence[_Gap]) -> _Gap:
+    return min(gaps, key=lambda gap: gap.rank)
+
+
+class _Writer:
+    """Writes the finding of one contrast. A *group* has the gaps of one name, one for each condition."""
+
+    def __init__(self, contrast: Contrast, prefix: str, *, is_ranked: bool) -> None:
+        self._contrast = contrast
+        self._record = contrast.record
+        self._subject = prefix + contrast.record.subject
+        self._is_ranked = is_ranked
+
+    def finding(self, groups: list[list[_Gap]]) -> Finding:
+        """Write about the groups, of which the best comes first."""
+        gaps = [gap for group in groups for gap in group]
+        firmest = _leading(gaps)
+        if firmest.state in (_State.UNCLEAR, _State.EQUAL):
+            compared = [group for group in groups if _leading(group).state is not _State.UNDECIDED]
+            first = self._no_difference(compared)
+            rest = [group for group in groups if group not in compared]
+            shown = [_leading(group) for group in compared]
+        elif len(groups) > 1 and self._all_lose(gaps):
+            best = f"{'highest' if self._record.direction == HIGHER else 'lowest'} with {self._contrast.short_baseline}"
+            first = sentence(f"{self._subject} is {best}, at {level(self._record, firmest.reference)}")
+            rest, shown = groups, []
+        else:
+            firm = [group for group in groups if _leading(group).state is firmest.state]
+            winning = [group for group in firm if self._is_ranked or self._is_better(_leading(group))]
+            lead = winning[0] if winning else min(firm, key=lambda group: _leading(group).rank)
+            first = self._lead(lead)
+            rest = [group for group in groups if group is not lead]
+            shown = sorted((gap for gap in lead if gap.state is firmest.state), key=lambda gap: gap.rank)
+        others = [_leading(group) for group in rest]
+        # A small significant difference must not hide a larger, uncertain one.
+        larger = [gap for gap in gaps if gap.state is _State.UNCLEAR and abs(gap.mean) > abs(firmest.mean)]
+        hidden = _leading(larger) if larger and firmest.state is _State.SIGNIFICANT else None
+        second = self._second(others, hidden)
+        named = [*shown, *(others if len(others) <= _MAX_NAMED else [_leading(others)])]
+        favored = [variant for gap in named for variant in self._favored(gap)]
+        return Finding([first, second] if second else [first], favored, firmest.state is _State.UNTESTED)
+
+    def _is_better(self, gap: _Gap) -> bool:
+        return bool(self._record.direction) and self._favored(gap) == [gap.variant]
+
+    def _all_lose(self, gaps: Sequence[_Gap]) -> bool:
+        """Return whether the baseline is significantly ahead of all others, in a study without conditions."""
+        are_firm = all(gap.state is _State.SIGNIFICANT and not gap.where for gap in gaps)
+        return are_firm and self._record.direction in (HIGHER, LOWER) and not any(map(self._is_better, gaps))
+
+    def _favored(self, gap: _Gap) -> list[int]:
+        """Return the better side. A variant that does not differ clearly also appears as good as its baseline."""
+        sides = self._contrast.better_sides(gap.variant, gap.value, gap.reference)
+        return [gap.variant, *sides] if gap.state is _State.UNCLEAR else sides
+
+    def _lead(self, group: list[_Gap]) -> str:
+        gap = _leading(group)
+        subject = self._subject
+        levels = self._levels(gap)
+        if gap.state is _State.UNDECIDED:
+            return sentence(
+                f"{subject} is {level(self._record, gap.value)} with {gap.name}{gap.where}, against "
+                f"{level(self._record, gap.reference)}, but these means cannot be ranked",
+                f"{subject} cannot be ranked with {gap.name}",
+            )
+        claim = f"{subject} is {self._relation(gap)}"
+        if gap.state is _State.UNTESTED:
+            return sentence(f"{claim} ({levels}), which may be chance", f"{claim}, which may be chance")
+        if len(group) == 1:
+            return sentence(f"{claim}: {levels}{self._interval(gap)}", f"{claim}: {levels}", claim)
+        firm = [one for one in group if one.state is _State.SIGNIFICANT]
+        if opposite := [one for one in firm if one.side != gap.side]:
+            other = _leading(opposite)
+            contrary = f"{self._change(other)} {other.side}{other.where}"
+            return sentence(f"{claim} ({levels}), but {contrary} ({self._levels(other)})", f"{claim}, but {contrary}")
+        if len(firm) == len(group):
+            claim = f"{subject} is {self._range(firm)} {gap.side} with {gap.name} in every condition"
+            return sentence(f"{claim} ({levels}{gap.where})", claim)
+        verdict = gap.side if math.isnan(gap.low) else f"significantly {gap.side}"
+        claim = f"{subject} is {verdict} with {gap.name} in {len(firm):,} of {len(group):,} conditions"
+        where = f"{claim},{' most' if len(firm) > 1 else ''}{gap.where}"
+        signed = self._change(gap, signed=True)
+        return sentence(f"{where}: {levels} ({signed})", f"{where} ({signed})", f"{claim} ({signed})")
+
+    def _no_difference(self, groups: list[list[_Gap]]) -> str:
+        gap = _leading([gap for group in groups for gap in group])
+        names = [group[0].name for group in groups]
+        counted = f"the {len(names):,} other variants"
+        if gap.state is _State.EQUAL:
+            claim = f"{self._subject} is the same with {joined(names) if len(names) <= _MAX_NAMED else counted}"
+            if not gap.where:
+                return sentence(f"{claim}: {level(self._record, gap.value)}")
+            is_complete = all(one.state is _State.EQUAL for group in groups for one in group)
+            return sentence(f"{claim} in every condition{'' if is_complete else ' that can be ranked'}")
+        claim = f"{self._subject} does not differ clearly with"
+        possible = f"a change of {self._possible(gap)} remains possible"
+        if len(names) == 1:
+            if gap.where:
+                return sentence(f"{claim} {gap.name};{gap.where}, {possible}", f"{claim} {gap.name}; {possible}")
+            return sentence(f"{claim} {gap.name} ({self._levels(gap)}); {possible}", f"{claim} {gap.name}; {possible}")
+        listed = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) <= _MAX_NAMED else counted
+        return sentence(f"{claim} {listed}; with {gap.name}{gap.where}, {possible}", f"{claim} {counted}; {possible}")
+
+    def _second(self, others: list[_Gap], hidden: _Gap | None) -> str:
+        """Write about the leading gap of each other name, and about a gap that the significant ones would hide."""
+        possible = (
+            f"with {hidden.name}{hidden.where}, a change of {self._possible(hidden)} remains possible" if hidden else ""
+        )
+        if not others:
+            return sentence(possible.replace("with", "With", 1)) if hidden else ""
+        ending = f"; {possible}" if hidden else ""
+        listed = f"It is {joined(map(self._relation, others))}{'' if hidden in others else ending}"
+        largest = _leading(others)
+        counts = []
+        for side in LOWER, HIGHER:
+            if count := sum(gap.state is _State.SIGNIFICANT and gap.side == side for gap in others):
+                counts.append(f"{side} with {count:,}")
+        summary = f"It is {joined(counts)} of the {len(others):,} other variants" if counts else ""
+        detail = f"{self._relation(largest)}{'' if hidden == largest else ending}"
+        if summary:
+            versions = [f"{summary}; at most, it is {detail}", f"{summary}{ending}"]
+        else:
+            versions = [f"Of the {len(others):,} other variants, none differs clearly; it is {detail}"]
+        if len(others) == 1:
+            return sentence(listed, f"It is {self._relation(largest)}")
+        return sentence(listed, *versions) if len(others) <= _MAX_NAMED else sentence(*versions)
+
+    def _relation(self, gap: _Gap) -> str:
+        """Return the words after "it is"."""
+        match gap.state:
+            case _State.UNDECIDED:
+                return f"not ranked with {gap.name}"
+            case _State.EQUAL:
+                return f"the same with {gap.name}"
+            case _State.UNCLEAR:
+                return f"not clearly different with {gap.name} ({self._possible(gap)}{gap.where})"
+        return f"{self._change(gap)} {gap.side} with {gap.name}{gap.where}"
+
+    def _change(self, gap: _Gap, *, signed: bool = False) -> str:
+        return change(self._record, gap.mean, gap.reference, signed=signed)
+
+    def _range(self, gaps: Sequence[_Gap]) -> str:
+        """Return the smallest and the largest change, in percent if all have one."""
+        sizes = np.abs([percent_change(self._record, gap.mean, gap.reference) for gap in gaps])
+        is_relative = not np.isnan(sizes).any()
+        if not is_relative:
+            sizes = np.abs([gap.mean for gap in gaps])
+        text = " to ".join(dict.fromkeys([gap_number(sizes.min()), gap_number(sizes.max())]))
+        return f"{text} %" if is_relative else with_gap_unit(self._record, text)
+
+    def _levels(self, gap: _Gap) -> str:
+        if number(gap.value) == number(gap.reference):
+            return f"both about {level(self._record, gap.value)}"
+        return f"{number(gap.value)} against {level(self._record, gap.reference)}"
+
+    def _interval(self, gap: _Gap) -> str:
+        if math.isnan(gap.low):
+            return ""
+        ends = dict.fromkeys(map(gap_number, sorted([abs(gap.low), abs(gap.high)])))
+        text = " to ".join(ends)
+        amount = f"{text} points" if self._record.is_share else with_gap_unit(self._record, text)
+        return f" (95 % CI {amount} {gap.side})"
+
+    def _possible(self, gap: _Gap) -> str:
+        """Return the interval of a gap. It includes 0, which the test has not ruled out."""
+        ends = (gap_number(end, signed=True) for end in (min(gap.low, 0), max(gap.high, 0)))
+        return with_gap_unit(self._record, " to ".join(ends))

@@ -1,0 +1,182 @@
+"""What the favored variants of an experiment gave up.
+
+A design can improve a metric by not doing its work: by refusing pods, evicting them, starving jobs or leaving load
+unserved. The records of the metrics say which are guardrails. The writer of a text says which variants it favors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.trials.amounts import gap_number
+from k8slab.analysis.trials.pairing import Favored, Pairing
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.directions import as_cost
+from k8slab.domain.metric import Guardrail, Metric
+from k8slab.domain.run_metrics import OVERFILLED
+from k8slab.units import joined
+
+if TYPE_CHECKING:
+    from k8slab.experiments.trials import Trials
+
+# A smaller difference is a rounding error.
+_TOLERANCE: Final = 1e-6
+# A text leaves a smaller loss in a share to the table.
+_LEAST_POINTS: Final = 0.1
+# The seeds agree on a loss if those that gain make up for less than this share of it.
+_MAX_GAINED: Final = 0.1
+_MAX_NAMED: Final = 3
+
+
+class _Loss(NamedTuple):
+    """The amount by which a variant is worse in one column than the variant `reference`, in its worst condition."""
+
+    column: str
+    amount: float
+    variant: int
+    reference: int
+
+
+def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
+    """Return the columns of a default table: `metrics`, and every guardrail that differs between the variants."""
+    claims = list(metrics)
+    shown = []
+    for metric in claims:
+        name = trials.record(metric).name
+        shown += [metric, *(column for column, guardrail in trials.guardrails.items() if name in guardrail.beside)]
+    for column, guardrail in trials.guardrails.items():
+        means = _means(_undone(trials, column))
+        known = means[np.isfinite(means)]
+        differs = len(known) > 1 and np.ptp(known) > max(_TOLERANCE, guardrail.least_share * np.abs(known).max())
+        same_work = [other for other in shown if _work(trials.record(other)) == guardrail.work]
+        is_repeated = any(np.allclose(means, _means(_undone(trials, other))) for other in same_work)
+        if (differs and not guardrail.beside and not is_repeated) or (guardrail.is_always_shown and known.any()):
+            shown.append(column)
+    overfilled = [trials.column(OVERFILLED)] if trials.impossible.any() else []
+    return list(dict.fromkeys([*shown, *overfilled]))
+
+
+def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are_stated: bool = False) -> str:
+    """Give the largest losses of the favored variants in one sentence; empty if they have none.
+
+    claims     : the metrics in which they are favored
+    are_stated : whether the text compares these metrics in full, so that the sentence need not repeat them
+    """
+    statements = {}
+    has_direction = False
+    for pairing, variant in favored:
+        name = pairing.names[variant]
+        if len(statements) < _MAX_NAMED and name not in statements:
+            losses = _losses(pairing, name, claims, claims if are_stated else ())
+            statements |= {name: _statement(pairing, losses)} if losses else {}
+            has_direction |= any(pairing.trials.record(claim).direction for claim in claims)
+    label = "Trade-off" if has_direction else "Side effect"
+    return f"{label}: {'; '.join(statements.values())}." if statements else ""
+
+
+def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence[str]) -> list[_Loss]:
+    """Return the largest loss of the variants of one name in each kind of work."""
+    trials = pairing.trials
+    variants, references = _pairs(pairing, name)
+    claimed = {trials.record(claim).name for claim in claims if not trials.record(claim).is_users}
+    # A note gives the number of unfinished outages behind a stated metric.
+    noted = [outages.unfinished for metric in stated if (outages := trials.record(metric).outages)]
+    by_work: dict[str, _Loss] = {}
+    for column, guardrail in trials.guardrails.items():
+        is_unused = any(map(trials.column, guardrail.unless)) or (
+            guardrail.beside and claimed.isdisjoint(guardrail.beside)
+        )
+        if is_unused or guardrail.work in by_work or column in stated or trials.record(column).name in noted:
+            continue
+        record = trials.record(column)
+        undone = _undone(trials, column)
+        gaps = undone[variants] - undone[references]
+        amounts = _means(gaps)
+        least = _LEAST_POINTS if record.is_share else _TOLERANCE
+        matters = (amounts >= least) & (amounts >= guardrail.least_share * np.abs(_means(undone[references])))
+        for metric in stated:
+            other = trials.record(metric)
+            if _work(other) == guardrail.work or (other.is_share and record.is_share):
+                # The text has given this loss under another name.
+                costs = _undone(trials, metric)
+                matters &= np.abs(amounts - _means(costs[variants] - costs[references])) >= least
+        matters &= _exceeds_noise(gaps)
+        if matters.any():
+            worst = int(np.where(matters, amounts, 0).argmax())
+            amount = amounts[worst] if guardrail.is_relative else _means(undone)[variants[worst]]
+            by_work[guardrail.work] = _Loss(column, float(amount), int(variants[worst]), int(references[worst]))
+    return list(by_work.values())
+
+
+def _pairs(pairing: Pairing, name: str) -> tuple[Ints, Ints]:
+    """Pair each variant of one name with its baseline.
+
+    The baseline itself is paired with all others of its condition. Otherwise a design could hide its losses by coming
+    first. The same holds if the baseline is impossible.
+    """
+    baselines = pairing.baselines
+    excluded = pairing.trials.excluded
+    pairs = []
+    for variant in np.flatnonzero(np.equal(pairing.names, name) & ~excluded).tolist():
+        references = [baselines[variant]]
+        if baselines[variant] == variant or excluded[baselines[variant]]:
+            references = np.flatnonzero((baselines == baselines[variant]) & ~excluded).tolist()
+        pairs += [(variant, reference) for reference in references]
+    variants, references_of_variants = np.array(pairs, dtype=np.int64).reshape(-1, 2).T
+    return variants, references_of_variants
+
+
+def _exceeds_noise(gaps: Floats) -> Mask:
+    """Return whether the seeds of each row agree on a loss, or its mean exceeds twice its standard error.
+
+    A test of significance would miss a loss that few seeds were run for, or that only a few seeds have.
+    """
+    known = np.ma.masked_invalid(gaps)
+    gained, lost = ((sign * known).clip(min=0).sum(axis=1) for sign in (-1, 1))
+    standard_error = known.std(axis=1) / np.sqrt(np.maximum(known.count(axis=1) - 1, 1))
+    return np.asarray(((gained <= _MAX_GAINED * lost) | (known.mean(axis=1) > 2 * standard_error)).filled(False))
+
+
+def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> str:
+    """Say what one variant gave up, against each reference and in each condition in which it gave up most."""
+    names = pairing.short_names()
+    parts = []
+    ordered = sorted(losses, key=lambda loss: [names[one.reference] for one in losses].index(names[loss.reference]))
+    for reference, group in groupby(ordered, key=lambda loss: names[loss.reference]):
+        found = list(group)
+        conditions = {pairing.conditions[loss.variant] for loss in found}
+        clauses = [_clause(pairing.trials, loss, is_largest=any(conditions)) for loss in found]
+        where = f" (at {conditions.pop()})" if len(conditions) == 1 and any(conditions) else ""
+        parts.append(f"against {reference}, {names[found[0].variant]} {joined(clauses)}{where}")
+    return "; ".join(parts)
+
+
+def _clause(trials: Trials, loss: _Loss, *, is_largest: bool) -> str:
+    amount = format_metric(loss.amount, "s") if trials.record(loss.column).unit == "s" else gap_number(loss.amount)
+    endings = {"s": "", "ies": "y"} if amount == "1" else {"s": "s", "ies": "ies"}
+    return trials.guardrails[loss.column].loss.format(amount=f"up to {amount}" if is_largest else amount, **endings)
+
+
+def _undone(trials: Trials, column: str) -> Floats:
+    """Return float64[variants, seeds]: the work that was not done, apart from an amount that all variants share."""
+    record = trials.record(column)
+    values = trials.used_values(column)
+    guardrail: Guardrail | None = record.guardrail
+    if guardrail is None or not guardrail.counts_delivered:
+        return values if guardrail else as_cost(values, record.direction)
+    # The variants of a sweep can have different workloads.
+    asked = trials.column(guardrail.asked)
+    return trials.used_values(asked) - values if asked else -values
+
+
+def _work(record: Metric) -> str:
+    return record.guardrail.work if record.guardrail else ""
+
+
+def _means(values: Floats) -> Floats:
+    return np.asarray(np.ma.masked_invalid(values).mean(axis=1).filled(np.nan))

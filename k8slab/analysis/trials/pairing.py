@@ -1,0 +1,103 @@
+"""Which variants of a result are compared with each other."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Iterable, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.directions import HIGHER, LOWER, as_cost
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import QuantityError
+from k8slab.units import duration_ns
+
+if TYPE_CHECKING:
+    from k8slab.experiments.trials import Trials
+
+# A value that can stand without the name of its parameter.
+_NAME: Final = re.compile(r"(?!(?:on|off|yes|no|none|true|false)$)[^\W\d].+", re.IGNORECASE)
+
+
+class Favored(NamedTuple):
+    """A variant that a text presents as the better one, in all conditions of a pairing."""
+
+    pairing: Pairing
+    variant: int
+
+
+class Pairing(NamedTuple):
+    """Which variants are compared. The sequences are indexed by the number of a variant in `trials`.
+
+    baselines  : the number of its baseline
+    names      : its name; in a grid, the values of the compared parameters
+    conditions : in a grid, the values of the other parameters; otherwise empty strings
+    unreliable : the names of the variants whose difference has an unreliable interval
+    compared   : in a grid, the parameters of `names`
+    given      : in a grid, the parameters of `conditions`
+    """
+
+    trials: Trials
+    baselines: Ints
+    names: Sequence[str]
+    conditions: Sequence[str]
+    unreliable: Container[str] = ()
+    compared: tuple[str, ...] = ()
+    given: tuple[str, ...] = ()
+
+    @classmethod
+    def by_name(cls, trials: Trials, baseline: str | None) -> Pairing:
+        """Compare all variants with the one of this name, by default the first."""
+        names = trials.keys.iloc[:, 0].tolist()
+        return cls(trials, trials.baselines_named(baseline), names, [""] * len(names))
+
+    def by_condition(self) -> Ints:
+        """Return int64[names, conditions]: the numbers of the variants."""
+        rows: dict[str, list[int]] = {}
+        for variant, name in enumerate(self.names):
+            rows.setdefault(name, []).append(variant)
+        return np.array(list(rows.values()))
+
+    def short_names(self) -> Sequence[str]:
+        """Return `names` without the name of the parameter, if its values are names themselves, such as of policies."""
+        values = self.trials.keys[self.compared[0]].tolist() if len(self.compared) == 1 else [None]
+        return values if all(isinstance(value, str) and _NAME.fullmatch(value) for value in values) else self.names
+
+    def scale(self, parameter: str) -> Floats | None:
+        """Return each variant's value of a parameter, or None unless all are numbers, or durations such as "30s".
+
+        Durations are in seconds.
+        """
+        values = self.trials.keys[parameter].tolist()
+        if all(isinstance(value, int | float) and not isinstance(value, bool) for value in values):
+            return np.array(values, dtype=np.float64) if np.isfinite(values).all() else None
+        if not all(isinstance(value, str) and value[-1:].isalpha() for value in values):
+            return None
+        try:
+            return np.array(list(map(duration_ns, values))) / SECOND_NS
+        except QuantityError:
+            return None
+
+    def favoring(self, variants: Iterable[int]) -> list[Favored]:
+        """Return these variants as those that a text favors."""
+        return [Favored(self, int(variant)) for variant in variants]
+
+    def best(self, metrics: Iterable[str]) -> list[Favored]:
+        """Return the best names in each metric that differs, on average and in the condition in which it differs most.
+
+        Of a tie, it has the first and the last. Without a direction, both ends count.
+        """
+        numbers = self.by_condition()
+        rows = []
+        for metric in metrics:
+            means = np.ma.masked_invalid(self.trials.rankable_means(metric)[numbers])
+            direction = self.trials.record(metric).direction
+            for by_name in means.mean(axis=1), means[:, means.ptp(axis=0).argmax()]:
+                if by_name.count() < 2 or not by_name.ptp():
+                    continue
+                for end in [direction] if direction else [LOWER, HIGHER]:
+                    costs = as_cost(by_name.filled(np.nan), end)
+                    rows += np.flatnonzero(costs == np.nanmin(costs))[[0, -1]].tolist()
+        return self.favoring(numbers[rows, 0])

@@ -1,0 +1,510 @@
+"""The record of each built-in metric of a run. `docs/metrics.py` writes the reference page from them.
+
+`<resource>` in a name or a label stands for a resource, such as cpu, memory or gpu. `<name>` stands for the name of a
+reporter. Lower values are better, unless a row gives another `direction`.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from k8slab.domain.directions import HIGHER, LOWER, ZERO
+from k8slab.domain.metric import Guardrail, Metric, Outages
+
+
+class MetricGroup(NamedTuple):
+    """The metrics of one topic, and the runs that have them."""
+
+    title: str
+    runs: str
+    metrics: tuple[Metric, ...]
+
+
+OVERFILLED: Final = "nodes_overfilled_by_policy"
+POINTS: Final = "{amount} percentage point{s}"
+UNSERVED_LOAD: Final = Guardrail("load", f"leaves {POINTS} more of the load unserved")
+EVICTION: Final = Guardrail("running pods", "evicts {amount} more running pod{s}")
+# For results of earlier releases. If nodes can fail, the evicted pods may not have been running.
+_ANY_EVICTION: Final = EVICTION._replace(unless=("pods_disrupted", "undetected_outages"))
+
+_STATISTICS: Final = {"mean": "mean", "p50": "median", "p95": "p95", "p99": "p99", "max": "maximum"}
+_JOB_STATISTICS: Final = ("mean", "p50", "p95", "max")
+
+
+def _count(
+    name: str, label: str, meaning: str, direction: str | None = LOWER, guardrail: Guardrail | None = None
+) -> Metric:
+    return Metric(name, label, "count", meaning, direction, guardrail=guardrail)
+
+
+def _statistics(metric: Metric, suffixes: tuple[str, ...]) -> list[Metric]:
+    """Return a metric for each statistic of a quantity. The first states the meaning, and the others refer to it."""
+    definitions = []
+    for suffix in suffixes:
+        word = _STATISTICS[suffix]
+        meaning = metric.meaning if suffix == suffixes[0] else f"The {word} of the same quantity"
+        definitions.append(Metric(f"{metric.name}_{suffix}", f"{word} {metric.label}", metric.unit, meaning))
+    return definitions
+
+
+def _rows_of(frame: str, label: str) -> Metric:
+    return _count(f"{frame}_told", label, f"The number of rows in `frames.{frame}`", direction=None)
+
+
+_PODS: Final = (
+    _count(
+        "pods_arrived", "pods arrived", "Pods that existed at the start or were created during the run", direction=None
+    ),
+    _count("pods_placed", "pods scheduled", "Pods that were bound to a node at least once", direction=HIGHER),
+    _count("pods_ended", "pods terminated", "Pods that finished, failed or were deleted", direction=None),
+    _count(
+        "pods_never_placed",
+        "pods never scheduled",
+        "Pods that arrived and were never bound",
+        guardrail=Guardrail("unplaced pods", "leaves {amount} more pod{s} unscheduled"),
+    ),
+    _count("restarts", "container restarts", "Restarts on the same node"),
+    _count(
+        "pods_evicted",
+        "pods evicted",
+        "Evictions and preemptions by any controller, apart from rollouts",
+        guardrail=_ANY_EVICTION,
+    ),
+    _count(
+        "pods_requeued",
+        "pods requeued",
+        "Times that a pod lost its node and became pending again. The pods' column `evictions` counts these.",
+    ),
+    _count(
+        "pods_refused",
+        "admission rejections",
+        "Rejections by quotas or limit ranges. Only with namespaces.",
+        guardrail=Guardrail("refused pods", "has {amount} more admission rejection{s}"),
+    ),
+    _count("attempts", "scheduling attempts", "Times that the scheduler tried to place a pod", direction=None),
+    *_statistics(
+        Metric("pending", "wait time", "s", "The total time that a pod was pending, over all pods"),
+        tuple(_STATISTICS),
+    ),
+    Metric(
+        "running_mean", "mean running pods", "pods", "The number of running pods, averaged over time", direction=None
+    ),
+    Metric("waiting_mean", "mean pending pods", "pods", "The number of pending pods, averaged over time"),
+)
+
+_UTILIZATION: Final = (
+    Metric("nodes_ready_mean", "mean ready nodes", "nodes", "The number of ready nodes, averaged over time"),
+    Metric(
+        "<resource>_requested_mean",
+        "mean <resource> requested",
+        "percent",
+        "Requests over the allocatable amount of the nodes that are ready and not cordoned, averaged over time",
+        noun="share of <resource> requested",
+    ),
+    Metric(
+        "<resource>_used_mean",
+        "mean <resource> used",
+        "percent",
+        "The same for usage",
+        direction=None,
+        noun="share of <resource> used",
+    ),
+    Metric(
+        "nodes_occupied_mean",
+        "mean nodes in use",
+        "nodes",
+        "The number of nodes that hold a pod, apart from those of DaemonSets, averaged over time",
+    ),
+    _count(OVERFILLED, "overfilled nodes", "Nodes with requests above capacity. Omitted if 0."),
+)
+
+_INCIDENTS: Final = (
+    _count(
+        "failed_jobs",
+        "failed jobs",
+        "Jobs, and pods without a workload, that failed and are not retried",
+        guardrail=Guardrail("unfinished work", "has {amount} more failed job{s}"),
+    ),
+    _count("blocked_drains", "blocked drains", "Drains that did not finish because of a disruption budget"),
+    _count(
+        "false_alarms",
+        "false alarms",
+        "Times that the failure detector suspected a node that was up",
+        guardrail=Guardrail("false alarms", "raises {amount} more false alarm{s}"),
+    ),
+)
+INCIDENTS: Final = tuple(metric.name for metric in _INCIDENTS)
+
+_DETECTION: Final = (
+    Metric(
+        "detection_delay_mean",
+        "mean detection delay",
+        "s",
+        "From a node's failure until the detector suspects it, over the detected outages. NaN without any.",
+        needs_event=True,
+    ),
+    _count("undetected_outages", "undetected outages", "Node outages that the detector never suspected"),
+)
+# A failure detector improves one of these at the expense of the other, so a result gives them together.
+DETECTOR_TRADEOFF: Final = ("detection_delay_mean", "false_alarms")
+
+_WORKLOADS: Final = (
+    Metric(
+        "unavailable_mean",
+        "mean unavailable replicas",
+        "percent",
+        "The share of desired replicas that were not serving",
+        noun="share of unavailable replicas",
+    ),
+    Metric(
+        "overload_percent",
+        "CPU demand above requests",
+        "percent",
+        "The share of the loads' CPU demand that exceeded the requests of the serving pods. Only with a load.",
+        guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
+    ),
+    Metric(
+        "unavailable_after_start_mean",
+        "mean unavailable replicas after the first start",
+        "percent",
+        "`unavailable_mean` if the initial replicas count as serving while they start",
+        noun="share of unavailable replicas after the first start",
+    ),
+    Metric(
+        "overload_after_start_percent",
+        "CPU demand above requests after the first start",
+        "percent",
+        "The same for `overload_percent`",
+    ),
+    Metric(
+        "unrequested_load_percent",
+        "load without CPU requests",
+        "percent",
+        "The demand that `overload_percent` leaves out. Omitted if 0.",
+        guardrail=Guardrail("unrequested load", f"requests no CPU for {POINTS} more of the load", is_always_shown=True),
+    ),
+    Metric(
+        "misrouted_traffic_percent",
+        "misrouted traffic",
+        "percent",
+        "The share of traffic that went to ready pods that did not serve",
+        guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
+    ),
+    _count("rollouts_complete", "rollouts complete", "Rollouts that finished. Only with updates.", direction=HIGHER),
+    _count("rollouts_stuck", "rollouts stuck", "Rollouts that stopped making progress. Only with updates."),
+)
+
+_RECOVERY: Final = (
+    Metric(
+        "recovery_mean",
+        "mean time to recover",
+        "s",
+        "From a failure until the lost replicas serve again, over the completed recoveries. NaN without any.",
+        outages=Outages(("recovery", "recoveries"), "recoveries_unfinished", "recovery_mean_low"),
+        needs_event=True,
+    ),
+    Metric(
+        "recovery_max",
+        "longest time to recover",
+        "s",
+        "The maximum of the same quantity",
+        outages=Outages(("recovery", "recoveries"), "recoveries_unfinished", "recovery_max_low"),
+        needs_event=True,
+    ),
+    _count("recoveries_completed", "completed recoveries", "The rows of `run.recoveries` that ended", direction=None),
+    _count(
+        "recoveries_unfinished",
+        "unfinished recoveries",
+        "The rows that had not ended when the run did",
+        guardrail=Guardrail("recoveries", "leaves {amount} more recover{ies} unfinished"),
+    ),
+    Metric(
+        "lost_replica_seconds",
+        "replica-seconds lost to failures",
+        "replica-seconds",
+        "The lost replicas, integrated over time, of all rows",
+    ),
+    Metric(
+        "recovery_mean_low",
+        "lower limit of the mean time to recover",
+        "s",
+        "The mean over all rows. An unfinished recovery counts with its elapsed time.",
+        needs_event=True,
+    ),
+    Metric(
+        "recovery_max_low",
+        "lower limit of the longest time to recover",
+        "s",
+        "The maximum of the same quantity",
+        needs_event=True,
+    ),
+)
+
+_ELASTICITY: Final = (
+    Metric(
+        "<name>elasticity_under_accuracy",
+        "<name>under-provisioning accuracy",
+        "replicas",
+        "The time average of max(demand - supply, 0)",
+    ),
+    Metric(
+        "<name>elasticity_over_accuracy",
+        "<name>over-provisioning accuracy",
+        "replicas",
+        "The time average of max(supply - demand, 0)",
+    ),
+    Metric(
+        "<name>elasticity_under_timeshare",
+        "<name>under-provisioning timeshare",
+        "percent",
+        "The share of the time with supply below demand",
+    ),
+    Metric(
+        "<name>elasticity_over_timeshare",
+        "<name>over-provisioning timeshare",
+        "percent",
+        "The share of the time with supply above demand",
+    ),
+    Metric(
+        "<name>elasticity_jitter",
+        "<name>jitter",
+        "replicas/min",
+        "The replicas that the supply adds or removes per minute, minus the same for the demand",
+        direction=ZERO,
+    ),
+)
+
+_NODE_AUTOSCALING: Final = (
+    Metric("node_hours", "node-hours", "node h", "The time from launch to removal, summed over all nodes"),
+    Metric("cost", "node cost (currency units)", "money", "Each node's hours times its price, summed"),
+    _count("nodes_launched", "nodes launched", "Nodes that an autoscaler requested"),
+    _count("nodes_removed", "nodes removed", "Nodes that were deleted"),
+    _count("launches_failed", "failed node launches", "Requested nodes that the cloud did not deliver"),
+)
+
+_SPOT: Final = (
+    Metric("cost_spot", "cost of spot nodes (currency units)", "money", "The spot nodes' part of `cost`"),
+    Metric("cost_on_demand", "cost of on-demand nodes (currency units)", "money", "The rest of `cost`"),
+    _count("spot_interruptions", "spot interruptions", "Nodes that received an interruption warning"),
+    _count("spot_pods_lost", "pods lost to spot interruptions", "Pods that left an interrupted node or stopped on it"),
+    _count("spot_pods_killed", "pods killed with a spot node", "Pods that were still on a node at its termination"),
+    Metric("spot_work_lost", "work lost to spot interruptions", "s", "The run time that jobs had to repeat"),
+)
+
+_USAGE: Final = (
+    _count("oom_kills", "OOM kills", "Containers that were killed above their memory limit"),
+    _count(
+        "memory_evictions",
+        "pods evicted for memory",
+        "Pods that a node evicted because it was short of memory",
+        guardrail=EVICTION,
+    ),
+    Metric(
+        "cpu_throttled_percent",
+        "CPU demand throttled",
+        "percent",
+        "The share of the CPU demand that pods did not get",
+        noun="throttled share of the CPU demand",
+        guardrail=Guardrail("throttled load", f"throttles {POINTS} more of the CPU demand"),
+    ),
+)
+
+_DESCHEDULER: Final = (
+    _count("pods_descheduled", "pods descheduled", "Pods that the descheduler evicted"),
+    _count(
+        "pods_moved_back",
+        "descheduled pods back on the same node",
+        "Descheduled pods whose replacement went to the same node",
+    ),
+)
+
+_JOBS: Final = (
+    _count("jobs_submitted", "jobs submitted", "Jobs that were submitted", direction=None),
+    _count("jobs_completed", "jobs completed", "Jobs that ran to their end", direction=HIGHER),
+    _count(
+        "jobs_unfinished",
+        "jobs unfinished",
+        "All other jobs, including the jobs that are too large",
+        guardrail=Guardrail("unfinished work", "leaves {amount} more job{s} unfinished"),
+    ),
+    _count("jobs_too_large", "jobs too large for the cluster", "Jobs that do not fit even if no other job runs"),
+    *_statistics(
+        Metric("wait", "first-start wait", "s", "First start minus submit time, of the jobs that started"),
+        _JOB_STATISTICS,
+    ),
+    Metric(
+        "unstarted_wait_max",
+        "longest wait of jobs never started",
+        "s",
+        "Only in replays with such jobs",
+        guardrail=Guardrail(
+            "starved jobs", "never starts a job that has waited {amount}", is_always_shown=True, is_relative=False
+        ),
+    ),
+    Metric("total_wait_mean", "mean total wait", "s", "All the time without nodes, over the jobs that started"),
+    *_statistics(
+        Metric("jct", "JCT", "s", "Job completion time: end minus submit time, over the completed jobs"),
+        _JOB_STATISTICS,
+    ),
+    *_statistics(
+        Metric("bounded_slowdown", "bounded slowdown", "ratio", "max(1, JCT / max(run time, 10 s))"),
+        _JOB_STATISTICS,
+    ),
+    Metric("makespan", "makespan", "s", "Last completion minus first submission"),
+    Metric(
+        "<resource>_utilization",
+        "<resource> utilization",
+        "percent",
+        "Requests over the capacity of ready, uncordoned nodes, from the first submission to the last end. If the time "
+        "limit left jobs unfinished, to the end of the run.",
+        direction=HIGHER,
+    ),
+    Metric(
+        "jain_slowdown",
+        "Jain's index of tenant slowdowns",
+        "index",
+        "1 if all tenants have the same mean bounded slowdown. NaN if one completed no job.",
+        direction=HIGHER,
+        noun="fairness between tenants",
+    ),
+    Metric(
+        "jain_share",
+        "Jain's index of tenant shares",
+        "index",
+        "1 if all tenants have the same mean weighted dominant share. If all jobs complete, it reflects only demand.",
+        direction=HIGHER,
+    ),
+    Metric(
+        "finish_time_fairness_mean",
+        "mean finish-time fairness",
+        "ratio",
+        "JCT over the job's run time on an equal share of the cluster. Above 1 is worse than an equal share.",
+    ),
+    Metric("finish_time_fairness_max", "worst finish-time fairness", "ratio", "The maximum of the same quantity"),
+    _count(
+        "deadline_misses",
+        "missed deadlines",
+        "Jobs that did not complete by their `deadline`, unless the run ended before it. Only with deadlines.",
+    ),
+    _count("job_requeues", "job requeues", "Returns to the queue"),
+    _count(
+        "job_preemptions",
+        "job preemptions",
+        "Returns that the queue or a pod of higher priority caused",
+        guardrail=Guardrail("preempted jobs", "preempts jobs {amount} more time{s}"),
+    ),
+    Metric("overhead_mean", "mean restart overhead", "s", "A job's start, restart and checkpoint costs"),
+    Metric(
+        "lost_cpu_hours",
+        "lost work (core-hours)",
+        "core-hours",
+        "Lost work times CPU requests. The time on a machine that is down is not work.",
+    ),
+    Metric("lost_gpu_hours", "lost work (GPU-hours)", "GPU-hours", "The same for GPUs"),
+    Metric(
+        "useful_work_percent",
+        "useful work",
+        "percent",
+        "The share of the jobs' GPU time, or else CPU time, that went to neither overhead, lost work nor stalls",
+        direction=HIGHER,
+    ),
+)
+
+_KUEUE: Final = (
+    Metric("quota_wait_mean", "mean wait for quota", "s", "The time that a job waited for admission"),
+    Metric("node_wait_mean", "mean wait for nodes", "s", "The time that an admitted job waited for nodes"),
+    _count("jobs_without_quota", "jobs without quota", "Jobs that still waited for admission at the end"),
+    _count("kueue_preemptions", "preemptions by Kueue", "Preemptions for any of Kueue's reasons"),
+)
+
+_STORE: Final = (
+    _count("commits", "store commits", "Writes that the Raft store committed", direction=None),
+    Metric("commit_latency_p50", "median commit latency", "ms", "The time from a write to its commit"),
+    Metric("commit_latency_p99", "p99 commit latency", "ms", "The p99 of the same quantity"),
+    _count("leader_losses", "store leader losses", "Times that the store lost its leader"),
+    Metric("leaderless", "time without a store leader", "s", "The total length of these intervals"),
+)
+
+_MEASURES: Final = (
+    *_statistics(
+        Metric("<name>response_time", "<name>response time", "ms", "The response time of a request"),
+        ("mean", "p95", "p99"),
+    ),
+    Metric(
+        "<name>response_time_missed_percent",
+        "requests that miss the <name>response time goal",
+        "percent",
+        "The share of requests that took longer than the goal",
+        noun="share of requests that miss the <name>response time goal",
+    ),
+    Metric(
+        "<name>response_time_unchecked_percent",
+        "requests outside the checked range of the <name>response time model",
+        "percent",
+        "The share of requests for which the queueing model is less accurate",
+        noun="share of requests outside the range of the <name>response time model",
+    ),
+    Metric(
+        "<name>response_time_throttled_periods_percent",
+        "throttled periods behind the <name>response time",
+        "percent",
+        "The share of the replicas' periods with work in which a CPU quota ran out",
+        noun="share of throttled periods behind the <name>response time",
+    ),
+    Metric(
+        "<name>response_time_p99_low",
+        "lowest likely p99 <name>response time",
+        "ms",
+        "The lowest p99 over the usual values of `sigma` and `balancer`, where these are not given",
+    ),
+    Metric("<name>response_time_p99_high", "highest likely p99 <name>response time", "ms", "The highest such p99"),
+    Metric("energy", "energy", "kWh", "The energy that the nodes used"),
+    Metric("carbon", "carbon", "kg CO2e", "The emissions of the energy. Only with a carbon intensity."),
+    Metric(
+        "traffic_within_nodes", "traffic within nodes", "GB", "Bytes between pods on the same node", direction=HIGHER
+    ),
+    Metric("traffic_between_nodes", "traffic between nodes", "GB", "Bytes between the nodes of one zone"),
+    Metric("traffic_between_zones", "traffic between zones", "GB", "Bytes between zones"),
+    Metric("traffic_cost", "traffic cost", "money", "The cost of the traffic. Only with a price."),
+)
+
+_EVENTS: Final = (
+    _rows_of("events", "events such as FailedScheduling"),
+    _rows_of("scaling", "pod autoscaler events"),
+    _rows_of("node_scaling", "node autoscaler events"),
+    _rows_of("disruptions", "Karpenter disruption events"),
+    _rows_of("right_sizing", "vertical autoscaler events"),
+    _rows_of("descheduling", "descheduler events"),
+    _rows_of("healing", "self-healing events"),
+    _rows_of("health", "health condition changes"),
+    _rows_of("faults", "injected faults"),
+)
+
+METRIC_GROUPS: Final = (
+    MetricGroup("Pods", "Every run has these metrics.", _PODS),
+    MetricGroup("Utilization", "Every run has these metrics.", _UTILIZATION),
+    MetricGroup("Incidents", "Every run has these metrics.", _INCIDENTS),
+    MetricGroup("Detection", "Runs with `faults` or `health` have these metrics.", _DETECTION),
+    MetricGroup("Workloads", "Runs with Deployments or StatefulSets have these metrics.", _WORKLOADS),
+    MetricGroup("Recovery", "Runs in which a Deployment or a StatefulSet can fail have these metrics.", _RECOVERY),
+    MetricGroup("Elasticity", "The reporter `Elasticity` adds these metrics.", _ELASTICITY),
+    MetricGroup("Node autoscaling", "Runs with a node autoscaler have these metrics.", _NODE_AUTOSCALING),
+    MetricGroup("Spot nodes", "Runs with spot nodes or spot interruptions have these metrics.", _SPOT),
+    MetricGroup("Usage", "Runs with `usage` have these metrics.", _USAGE),
+    MetricGroup("Descheduler", "Runs in which the descheduler acts have these metrics.", _DESCHEDULER),
+    MetricGroup(
+        "Jobs", "Replays, runs to completion, and runs with gangs or a queue policy have these metrics.", _JOBS
+    ),
+    MetricGroup("Kueue", "Runs under Kueue have these metrics.", _KUEUE),
+    MetricGroup("Store", "Runs with a `Store` have these metrics.", _STORE),
+    MetricGroup(
+        "Response time, energy and traffic",
+        "The reporters `ResponseTime`, `Energy` and `Traffic` add these metrics.",
+        _MEASURES,
+    ),
+    MetricGroup("Event counts", "Every run has these metrics.", _EVENTS),
+)
+
+DEFINITIONS: Final = {metric.name: metric for group in METRIC_GROUPS for metric in group.metrics}
+# The metrics of the reporters of k8slab, which a run lists among its custom metrics.
+REPORTED: Final = frozenset(metric.name for metric in (*_ELASTICITY, *_MEASURES))

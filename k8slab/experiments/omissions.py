@@ -1,0 +1,100 @@
+"""What the means of a metric leave out, and which of them can therefore be ranked."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints, Mask
+
+# A lead stands if this share of it remains without the seeds in which short outages may have caused it.
+_STANDING_LEAD: Final = 0.5
+
+
+@dataclass(frozen=True, eq=False)
+class Omissions:
+    """The values behind the means of one metric. Each array is [variants, seeds].
+
+    values     : the finite values of `runs`, and otherwise NaN
+    runs       : the runs that belong to a mean, including the runs that the mean leaves out
+    missing    : the runs with NaN, unless there was nothing to measure
+    infinite   : the runs with an infinite value
+    failed     : the runs that failed
+    unfinished : the number of outages that the end of the run cut short
+    left_out   : the number of these that a value leaves out, because their elapsed time is unknown
+    spurious   : the number of outages that the design caused itself by a false alarm
+    barred     : bool[variants]: the means that would win through an impossible placement
+    """
+
+    values: Floats
+    runs: Mask
+    missing: Mask
+    infinite: Mask
+    failed: Mask
+    unfinished: Ints
+    left_out: Ints
+    spurious: Ints
+    barred: Mask
+
+    @property
+    def used(self) -> Mask:
+        """The runs with a finite value."""
+        return np.isfinite(self.values)
+
+    @property
+    def lost(self) -> Mask:
+        """The runs that should have a value, but have no finite one."""
+        return self.missing | self.infinite | self.failed
+
+    @cached_property
+    def means(self) -> Floats:
+        """float64[variants]: the mean of `values`, or NaN."""
+        return np.asarray(np.ma.masked_invalid(self.values).mean(axis=1).filled(np.nan))
+
+    @property
+    def understated(self) -> Mask:
+        """bool[variants]: the means that leave out an infinite value or an unfinished outage."""
+        return np.asarray(self.infinite.any(axis=1) | self.left_out.any(axis=1))
+
+    @cached_property
+    def complete(self) -> Mask:
+        """bool[variants]: the means that leave out nothing. A seed that all variants lost favors none of them."""
+        lost_by_all = (self.lost | ~self.runs).all(axis=0)
+        lost_another_seed = (self.lost & ~lost_by_all).any(axis=1)
+        return np.asarray(self.used.any(axis=1) & ~self.understated & ~lost_another_seed)
+
+    @cached_property
+    def ranked(self) -> Mask:
+        """bool[variants]: the means that can be ranked.
+
+        A mean cannot if it is ahead of another only through short outages that it has on most seeds.
+        """
+        ranked = self.complete & ~self.barred
+        short = self.unfinished + self.spurious
+        for variant in np.flatnonzero(short.any(axis=1)).tolist():
+            has_fewer = (short < short[variant]).mean(axis=1) > 0.5
+            rivals = np.flatnonzero(has_fewer & self.complete).tolist()
+            ranked[variant] &= not any(self._flatters(variant, rival) for rival in rivals)
+        return ranked
+
+    def differ(self, baselines: Ints) -> Mask:
+        """Return bool[variants]: whether each mean leaves out other values than the mean of its baseline does."""
+        differs = (self.lost != self.lost[baselines]) | (self.left_out != self.left_out[baselines])
+        differ: Mask = (differs & self.runs & self.runs[baselines]).any(axis=1)
+        return differ
+
+    def flatters_either(self, first: int, second: int) -> bool:
+        """Return whether the lower of two means owes its lead to short outages: unfinished ones, or false alarms."""
+        return self._flatters(first, second) or self._flatters(second, first)
+
+    def _flatters(self, variant: int, rival: int) -> bool:
+        leads = self.values[rival] - self.values[variant]
+        is_paired = np.isfinite(leads)
+        has_more = (self.unfinished[variant] > self.unfinished[rival]) | (self.spurious[variant] > self.spurious[rival])
+        if not (is_paired & has_more).any() or leads[is_paired].mean() <= 0:
+            return False
+        fair_leads = leads[is_paired & ~has_more]
+        return not len(fair_leads) or bool(fair_leads.mean() < _STANDING_LEAD * leads[is_paired].mean())
