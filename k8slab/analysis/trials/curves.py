@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.analysis.sweeps.labels import label_text
-from k8slab.analysis.trials.amounts import change, level, number
+from k8slab.analysis.trials.amounts import change, gap_number, level, number
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.findings import Finding, sentence
 from k8slab.domain.arrays import Ints
@@ -19,6 +19,8 @@ from k8slab.domain.directions import as_cost
 
 SIGNIFICANCE: Final = 0.05
 _MIN_POINTS: Final = 3
+# A larger rise is hard to read in percent.
+_MAX_FACTOR: Final = 10
 
 
 class _Shape(NamedTuple):
@@ -79,13 +81,10 @@ def condition_sentence(contrast: Contrast, significance: float) -> str:
     shapes = [_shape(contrast, curve, significance) for curve in curves]
     if not _agree(shapes) or shapes[0] is None or len(shapes[0].verbs) > 1:
         return ""
-    parameter = pairing.given[0]
-    ends = curves[:, [0, -1]]
-    first, last = (_value(contrast, parameter, end) for end in ends[0])
-    start, end = contrast.means[contrast.baselines[ends[0]]]
+    start, end = contrast.means[contrast.baselines[curves[0, [0, -1]]]]
     return sentence(
-        f"With {'both' if len(curves) == 2 else 'all'}, it {shapes[0].verbs[0]} as {parameter} goes from {first} to "
-        f"{last}: from {number(start)} to {level(contrast.record, end)} with {contrast.short_baseline}"
+        f"With {'both' if len(curves) == 2 else 'all'}, it {shapes[0].verbs[0]} as {pairing.given[0]} grows, from "
+        f"{number(start)} to {level(contrast.record, end)} with {contrast.short_baseline}"
     )
 
 
@@ -137,6 +136,8 @@ def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:
     start, end, *after = contrast.means[list(shape.points)]
     course = f"{shape.verbs[0]} from {number(start)} to {level(record, end)}"
     signed = f" ({change(record, end - start, start, signed=True)})" if start else ""
+    if 0 < _MAX_FACTOR * start <= end and not record.is_share:
+        signed = f" ({gap_number(end / start)}-fold)"
     turn = ""
     if after:
         turn = f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {level(record, after[0])}"

@@ -160,7 +160,7 @@ class _Writer:
             firm = [group for group in groups if _leading(group).state is firmest.state]
             winning = [group for group in firm if self._is_ranked or self._is_better(_leading(group))]
             lead = winning[0] if winning else min(firm, key=lambda group: _leading(group).rank)
-            first = self._lead(lead)
+            first = self._lead(lead, is_alone=len(groups) == 1)
             rest = [group for group in groups if group is not lead]
             shown = sorted((gap for gap in lead if gap.state is firmest.state), key=lambda gap: gap.rank)
         others = [_leading(group) for group in rest]
@@ -173,7 +173,9 @@ class _Writer:
         return Finding([first, second] if second else [first], favored, firmest.state is _State.UNTESTED)
 
     def _is_better(self, gap: _Gap) -> bool:
-        return bool(self._record.direction) and self._favored(gap) == [gap.variant]
+        return bool(self._record.direction) and self._contrast.better_sides(gap.variant, gap.value, gap.reference) == [
+            gap.variant
+        ]
 
     def _all_lose(self, gaps: Sequence[_Gap]) -> bool:
         """Return whether the baseline is significantly ahead of all others, in a study without conditions."""
@@ -181,11 +183,13 @@ class _Writer:
         return are_firm and self._record.direction in (HIGHER, LOWER) and not any(map(self._is_better, gaps))
 
     def _favored(self, gap: _Gap) -> list[int]:
-        """Return the better side. A variant that does not differ clearly also appears as good as its baseline."""
-        sides = self._contrast.better_sides(gap.variant, gap.value, gap.reference)
-        return [gap.variant, *sides] if gap.state is _State.UNCLEAR else sides
+        """Return the better side. A variant that does not differ clearly appears as good as its baseline."""
+        if gap.state is _State.UNCLEAR:
+            return [gap.variant]
+        return self._contrast.better_sides(gap.variant, gap.value, gap.reference)
 
-    def _lead(self, group: list[_Gap]) -> str:
+    def _lead(self, group: list[_Gap], *, is_alone: bool) -> str:
+        """Write about the leading name. Beside other names, its interval is left to the table."""
         gap = _leading(group)
         subject = self._subject
         levels = self._levels(gap)
@@ -199,7 +203,8 @@ class _Writer:
         if gap.state is _State.UNTESTED:
             return sentence(f"{claim} ({levels}), which may be chance", f"{claim}, which may be chance")
         if len(group) == 1:
-            return sentence(f"{claim}: {levels}{self._interval(gap)}", f"{claim}: {levels}", claim)
+            interval = self._interval(gap) if is_alone else ""
+            return sentence(f"{claim}: {levels}{interval}", f"{claim}: {levels}", claim)
         firm = [one for one in group if one.state is _State.SIGNIFICANT]
         if opposite := [one for one in firm if one.side != gap.side]:
             other = _leading(opposite)
