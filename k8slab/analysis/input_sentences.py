@@ -13,7 +13,7 @@ from k8slab.datasets.traces.card import changes_in
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.health.detection import all_detectors
 from k8slab.simulation.runtime.setting_text import complete_text
-from k8slab.units import counted, format_amount, joined
+from k8slab.units import counted, format_amount, format_duration, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.input_summary import InputRow
@@ -42,6 +42,16 @@ def earlier_sentences(manifest: Mapping[str, Any], notices: Iterable[Notice]) ->
     """Stand in for `run_sentences` in a result of an earlier release, which has only its manifest and notices."""
     sentences = [change_sentence("the workload", changes_in(notices)), policy_sentence(manifest["policy"])]
     return list(filter(None, sentences))
+
+
+def size_sentence(cluster: Cluster, workload: Workload) -> str:
+    """State the size of a placement."""
+    return f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')}."
+
+
+def length_sentence(until_ns: int | None) -> str:
+    """State the length of a run. None stands for a run to completion."""
+    return f"We simulated {'until the jobs completed' if until_ns is None else format_duration(until_ns)}."
 
 
 def placement_sentences(cluster: Cluster, workload: Workload, policies: Iterable[Policy]) -> list[str]:

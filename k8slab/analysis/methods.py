@@ -6,7 +6,13 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.input_sentences import checksum_sentence, earlier_sentences, merged_sentences, placement_sentences
+from k8slab.analysis.input_sentences import (
+    checksum_sentence,
+    earlier_sentences,
+    length_sentence,
+    merged_sentences,
+    placement_sentences,
+)
 from k8slab.analysis.policy_text import estimate_sentences
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
@@ -203,13 +209,10 @@ def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
 
 
 def setup_sentences(run: RunRecord) -> list[str]:
-    """State the duration and each main setting of a run in its own sentence.
-
-    A sweep keeps only the sentences that its runs share.
-    """
+    """State the duration and each main setting of a run in its own sentence, for a sweep."""
     manifest = run.manifest()
-    span = "until the jobs completed" if run.to_completion else format_duration(run.until_ns)
-    sentences = [f"We simulated {span}.", *(f"We used {phrase}." for phrase in _phrases([manifest], _MAIN_SETTINGS))]
+    sentences = [length_sentence(None if run.to_completion else run.until_ns)]
+    sentences += [f"We used {phrase}." for phrase in _phrases([manifest], _MAIN_SETTINGS)]
     return list(filter(None, [*sentences, _model_sentence([manifest])]))
 
 
@@ -268,8 +271,8 @@ def replay_sentences(runs: Mapping[str, RunRecord]) -> list[str]:
     """Return what the paragraph of a replay says about the inputs of its runs, by queue."""
     by_queue = {name: list(run.input_sentences) for name, run in runs.items()}
     for name, run in runs.items():
-        if not run.to_completion:
-            by_queue[name].append(f"The runs ended at {format_duration(run.until_ns)}.")
+        end = "when the jobs had completed" if run.to_completion else f"at {format_duration(run.until_ns)}"
+        by_queue[name].append(f"The runs ended {end}.")
     return merged_sentences(by_queue, "Under")
 
 

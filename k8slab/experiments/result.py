@@ -121,6 +121,10 @@ class TrialResult(FrameResult, TextFromAnswer):
         outcomes = [name for name in self.trials.metrics if outcome_of(name) or name not in of_runs]
         return [name for name in outcomes if name not in leading and pairing.trials.differs(name, pairing.baselines)]
 
+    def __k8slab_input_sentences__(self) -> list[str]:
+        """Return the length and the settings of the runs, for the methods paragraph of a sweep over such results."""
+        return []
+
     @property
     @abstractmethod
     def trials(self) -> Trials:

@@ -519,6 +519,9 @@ class QueueComparison(TrialResult):
 
         return explore_runs(self.runs, start, end)
 
+    def __k8slab_input_sentences__(self) -> list[str]:
+        return list(self._about.get("input_sentences", ()))
+
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""
         return replay_methods(self, self._about)

@@ -14,7 +14,7 @@ from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.frames.added_metrics import with_added_last
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
-from k8slab.analysis.input_sentences import merged_sentences
+from k8slab.analysis.input_sentences import length_sentence, merged_sentences
 from k8slab.analysis.methods import backtest_methods
 from k8slab.analysis.node_autoscaling.backtest_metrics import (
     METRICS,
@@ -33,6 +33,7 @@ from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
 from k8slab.analysis.trials.records import records_of
+from k8slab.analysis.varied_settings import varied_sentences
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.directions import as_cost
@@ -44,6 +45,7 @@ from k8slab.experiments import manifest as manifests
 from k8slab.experiments.effects import find_effects
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import execute_all
+from k8slab.experiments.execution.run_warnings import RunWarning, issue_once, recorded_warnings
 from k8slab.experiments.node_autoscaling.relocation import relocate_workloads
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.runtime.run import Run
@@ -84,6 +86,7 @@ class _Outcome(NamedTuple):
     cautions        : the cautions among the run's notices
     answer_cautions : the cautions that the answer gives too
     timeline        : the replicas and nodes over time, for the first seed
+    warnings        : the warnings that the run issued
     """
 
     row: dict[str, Any]
@@ -94,6 +97,7 @@ class _Outcome(NamedTuple):
     cautions: list[str]
     answer_cautions: list[str]
     timeline: pd.DataFrame | None = None
+    warnings: Sequence[RunWarning] = ()
 
 
 @overload
@@ -232,11 +236,14 @@ def backtest(  # type: ignore[misc]
 
     def run_task(task: tuple[str, int]) -> _Outcome:
         name, seed = task
-        run = copy_for_run(setups[name].replaced(seed=seed)).run(until_ns / SECOND_NS, progress=False)
-        outcome = _outcome(name, run, slo_ns, is_fixed=is_fixed)
+        issued: list[RunWarning] = []
+        with recorded_warnings(issued):
+            run = copy_for_run(setups[name].replaced(seed=seed)).run(until_ns / SECOND_NS, progress=False)
+            outcome = _outcome(name, run, slo_ns, is_fixed=is_fixed)._replace(warnings=issued)
         return outcome._replace(timeline=run_timeline(run)) if seed == chosen_seeds[0] else outcome
 
     def collect(runs: list[_Outcome]) -> Backtest:
+        issue_once([warning for run in runs for warning in run.warnings], set())
         result = Backtest.of([run.row for run in runs], tuple(variants), slo_ns, until_ns)
         return replace(result, setup=described | _remarks(runs, len(variants), relocated), timeline=_timeline(runs))
 
@@ -278,8 +285,8 @@ def _remarks(runs: Sequence[_Outcome], variant_count: int, relocated: Sequence[s
     if assumptions := list(dict.fromkeys(sentence for run in runs for sentence in run.assumptions)):
         remarks["assumptions"] = assumptions
     # The runs are ordered by seed, so the first `variant_count` runs have the first seed.
-    of_first_seed = {run.row["autoscaler"]: run.input_sentences for run in runs[:variant_count]}
-    remarks["input_sentences"] = merged_sentences(of_first_seed, "Under")
+    of_first_seed = {(run.row["autoscaler"],): run.input_sentences for run in runs[:variant_count]}
+    remarks["input_sentences"] = varied_sentences(["autoscaler"], of_first_seed)
     remarks["cautions"] = cautions
     by_variant: dict[str, list[str]] = {}
     for run in runs:
@@ -471,6 +478,9 @@ class Backtest(TrialResult):
         """
         cautions = (self.setup or {}).get("answer_cautions", ())
         return focused_answer(self, notes=cautions) if question_of(self) else " ".join([answer(self), *cautions])
+
+    def __k8slab_input_sentences__(self) -> list[str]:
+        return [length_sentence(self.until_ns), *(self.setup or {}).get("input_sentences", ())]
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""

@@ -15,6 +15,7 @@ import pandas as pd
 from k8slab._html import without_math
 from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS, is_reported, outcome_of
+from k8slab.analysis.input_sentences import length_sentence
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, omitted_wait_sentence, waits_again
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import paragraph, run_methods
@@ -393,6 +394,9 @@ class Counterfactual(TrialResult):
 
         runs = (getattr(self, side, None) for side in ("base", "other"))
         return explore_runs(dict(zip(self.names, runs, strict=True)), start, end)
+
+    def __k8slab_input_sentences__(self) -> list[str]:
+        return [length_sentence(self._manifest["until_ns"])]
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""

@@ -17,7 +17,7 @@ import pandas as pd
 from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
-from k8slab.analysis.input_sentences import placement_sentences
+from k8slab.analysis.input_sentences import placement_sentences, size_sentence
 from k8slab.analysis.methods import setup_sentences, short_source
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.trials.guardrails import with_guardrails
@@ -25,6 +25,7 @@ from k8slab.analysis.trials.impossible import impossible_text
 from k8slab.domain.metric import unit_symbol
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError
+from k8slab.experiments.execution.run_warnings import RunWarning, recorded_warnings
 from k8slab.experiments.progress import hidden_progress
 from k8slab.experiments.raft.soak import Soak
 from k8slab.experiments.result import TrialResult
@@ -37,11 +38,9 @@ from k8slab.experiments.scheduling.placement_metrics import (
     overfill_notices,
 )
 from k8slab.experiments.sweeps.fingerprint import file_digest
-from k8slab.experiments.sweeps.run_warnings import RunWarning, recorded_warnings
 from k8slab.files.inputs import observed_inputs
 from k8slab.simulation.raft.run import LabRun
 from k8slab.simulation.raft.setting_text import lab_sentences
-from k8slab.units import counted
 
 CustomMetrics = Mapping[str, Callable[[Any], float]]
 # These follow the custom metrics and the allocation of the scarcest resource.
@@ -65,7 +64,7 @@ class Outcome:
     error    : the type and message of the exception if the run failed, else empty
     traceback : the traceback of that exception
     assumptions : the sentences of the run's reporters for the methods paragraph
-    setup_sentences : the sentences on the run's size and main settings, which the grid states if they vary
+    setup_sentences : the sentences on the run's size and main settings
     input_sentences : the sentences on the run's inputs, policies and settings
     cautions : the warnings for a table of the results
     violated_rules : the rules of Raft that the run violated
@@ -195,7 +194,7 @@ def _numeric_members(kind: type) -> list[str]:
 def _measure_variants(result: TrialResult) -> Outcome:
     """Take the means of a replay, a comparison or the like. With several variants, each name is VARIANT.METRIC."""
     trials = result.trials
-    outcome = Outcome()
+    outcome = Outcome(input_sentences=result.__k8slab_input_sentences__())
     variants = [",".join(map(str, key)) for key in trials.keys.itertuples(index=False)]
     prefixes = [f"{variant}." for variant in variants] if len(variants) > 1 else [""]
     for metric in trials.metrics:
@@ -224,7 +223,7 @@ def _measure_placement(placement: Placement) -> Outcome:
         featured=[allocated, *FEATURED_OF_PLACEMENTS],
         sources=[short_source(placement.cluster.source), short_source(placement.workload.source)],
         setup_sentences=[
-            f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')}.",
+            size_sentence(cluster, workload),
             f"We used the scheduling policy {placement.policy.name}.",
         ],
         input_sentences=placement_sentences(cluster, workload, [placement.policy]),

@@ -23,6 +23,7 @@ from k8slab.experiments import manifest as manifests
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.execution.job import Product
+from k8slab.experiments.execution.run_warnings import issue_once
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.saved.replacing import replace_earlier_result
 from k8slab.experiments.seeds import seed_list
@@ -310,10 +311,7 @@ class _Runs:
             labels = dict(zip(self._plan.grid, self._labels[combination], strict=True))
             self._journal.append(labels, self._plan.seeds[position], self._inputs[combination], outcome)
         self.table.add(run, outcome)
-        for warning in outcome.warnings:
-            if warning.message not in self._warned:
-                self._warned.add(warning.message)
-                warnings.warn_explicit(*warning)
+        issue_once(outcome.warnings, self._warned)
 
     def _restore(self, journal: Journal) -> None:
         """Take the valid runs from the journal, and warn of the runs that must be repeated."""

@@ -50,10 +50,13 @@ def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = 
 
 
 def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) -> list[str]:
-    """State the settings of a lab and each of its faults, and count the requests of its clients."""
+    """State the length of a run, its settings and each of its faults, and count the requests of its clients."""
     settings = describe_lab(schedule, config, protocol)
-    settings["members"] = f"{len(schedule.members)} ({settings['members']})"
-    sentences = [f"The lab's {name}: {text}." for name, text in settings.items() if name != "seed"]
+    count = len(schedule.members)
+    are_numbered = list(schedule.members) == [f"n{number}" for number in range(1, count + 1)]
+    settings["members"] = f"{count}" if are_numbered else f"{count} ({settings['members']})"
+    sentences = [f"We simulated {_ms(schedule.faults_until_ns)}, and then repaired all faults."]
+    sentences += [f"The lab's {name}: {text}." for name, text in settings.items() if name != "seed"]
     requests = 0
     times: defaultdict[str, list[str]] = defaultdict(list)
     for action in sorted(schedule.actions, key=lambda action: action.at_ns):

@@ -1,0 +1,125 @@
+"""The methods of a grid or a backtest state each setting once, and the warnings of their runs are issued once."""
+
+import threading
+import warnings
+
+import pytest
+
+import k8slab
+from k8slab import raft
+from k8slab import simulation as sim
+from k8slab.analysis import ResponseTime
+from k8slab.analysis.varied_settings import varied_sentences
+
+QUIET = {"workers": 1, "progress": False}
+
+
+def merged(sentences, **grid):
+    (first, firsts), (second, seconds) = grid.items()
+    return varied_sentences([first, second], {(a, b): sentences(a, b) for a in firsts for b in seconds})
+
+
+@pytest.mark.parametrize(
+    ("sentence", "expected"),
+    [
+        (lambda a, b: f"Settings of X: p = 1; q = {a}0s.", "Settings of X: p = 1; q = 10s or 20s (for a = 1 or 2)."),
+        (lambda a, b: f"We used {b}.", "We used on or off (set by b)."),
+        (lambda a, b: f"It had {a} node{'s' * (a != '1')}.", "It had 1 or 2 nodes (set by a)."),
+        (lambda a, b: f"X ({a}, {b}).", "X (1 or 2 (set by a), on or off (set by b))."),
+        (lambda a, b: f"Settings of X: p = 1{'; q' * (b == 'on')}.", "Settings of X: p = 1; q (for b = on)."),
+        (
+            lambda a, b: f"It is {int(a) * len(b)}.",
+            "It is 2, 3, 4 or 6 (for (a, b) = (1, on), (1, off), (2, on) or (2, off)).",
+        ),
+    ],
+)
+def test_setting_is_stated_once_with_the_parameters_that_change_it(sentence, expected):
+    assert merged(lambda a, b: [sentence(a, b)], a="12", b=["on", "off"]) == [expected]
+
+
+def test_many_values_and_many_wordings_are_shortened():
+    values = [str(number) for number in range(1, 21)]
+    sentences = merged(lambda a, b: [f"It is {a}.", f"It is {'x' * int(a)}."], a=values, b=["on"])
+    assert sentences[:2] == ["It is 1, 2, ... or 20 (set by a).", "It is x (for a = 1)."]
+    assert sentences[13:] == ["We omit 8 further settings that only some runs had."]
+
+
+@pytest.mark.long
+def test_methods_of_a_raft_grid_give_the_length_and_list_no_combination():
+    def trial(members, delay_ms, seed):
+        return raft.RaftLab(members, seed, network=raft.NetworkModel(delay=f"{delay_ms}ms")).run(until="1700ms")
+
+    methods = k8slab.sweep(trial, {"members": [3, 5], "delay_ms": [1, 5]}, seeds=1, **QUIET).methods()
+    assert "We simulated 1,700 ms, and then repaired all faults. The lab's members: 3 or 5 (set by members)." in methods
+    assert "a delay of 1 or 5 ms, with no loss (set by delay_ms)." in methods
+
+
+@pytest.mark.long
+def test_methods_of_a_grid_of_simulations_give_a_varying_length_and_each_workload_once():
+    def trial(startup, minutes, seed):
+        web = sim.Deployment("web", {"cpu": 1}, replicas=2, startup=startup)
+        return k8slab.Simulation(k8slab.Cluster.synthetic(2), web, seed=seed).run(60 * minutes)
+
+    methods = k8slab.sweep(trial, {"startup": ["10s", "30s"], "minutes": [1, 2]}, seeds=1, **QUIET).methods()
+    assert "We simulated 1m or 2m (for minutes = 1 or 2)." in methods
+    assert methods.count("Settings of Deployment") == 1
+    assert "; startup = 10s or 30s (set by startup); replicas = 2." in methods
+
+
+@pytest.mark.long
+def test_methods_of_grids_of_replays_and_placements_give_their_size():
+    jobs = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": 1, "memory": "1Gi", "arrival_s": 0, "duration_s": 10})
+    replays = k8slab.sweep(
+        lambda nodes, seed: k8slab.replay(jobs, k8slab.Cluster.synthetic(nodes), ["fcfs"], **QUIET),
+        {"nodes": [1, 2]},
+        seeds=1,
+        **QUIET,
+    )
+    assert "The runs ended when the jobs had completed." in replays.methods()
+    placements = k8slab.sweep(
+        lambda nodes, seed: k8slab.schedule(k8slab.Cluster.synthetic(nodes), jobs), {"nodes": [1, 2]}, seeds=1, **QUIET
+    )
+    assert "We placed 2 pods on 1 or 2 nodes (set by nodes)." in placements.methods()
+
+
+@pytest.mark.long
+def test_backtest_gives_a_warning_of_its_runs_and_each_setting_once():
+    web = sim.Deployment("web", {"cpu": 1}, limits={"cpu": 1}, replicas=4, startup="2m", load=sim.Load(cpu=3.8))
+    latency = ResponseTime("web", cpu_time="20ms", goal="200ms")
+    simulation = k8slab.Simulation(k8slab.Cluster.synthetic(2), web, reporters=[latency], start_ready=True)
+    scalers = {f"t{target}": sim.HorizontalAutoscaler("web", 1, 20, target=target) for target in (50, 70)}
+    with pytest.warns(k8slab.InputWarning) as caught:
+        result = k8slab.backtest(simulation, scalers, until="5m", seeds=3, **QUIET)
+    messages = [str(warning.message) for warning in caught]
+    assert len(messages) == len(set(messages))
+    assert "Settings of Metric: utilization = 50 or 70 (for autoscaler = t50 or t70)." in result.methods()
+
+
+class OldModel(UserWarning):
+    def __init__(self, *, saved):
+        super().__init__(f"version {saved}")
+
+
+class OwnText(OldModel):
+    def __init__(self, *, saved):
+        self.saved = saved
+
+    def __str__(self):
+        return f"version {self.saved}"
+
+
+def unpicklable(*, saved):
+    return type("Locked", (UserWarning,), {"lock": threading.Lock()})(f"version {saved}")
+
+
+@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
+def test_warning_of_any_class_is_issued_once_and_does_not_end_a_sweep(workers):
+    def study(size, seed):
+        warnings.warn([OldModel, OwnText, unpicklable][size](saved=size), stacklevel=1)
+        return {"score": size + seed}
+
+    with pytest.warns(UserWarning, match="version") as caught:
+        result = k8slab.sweep(study, {"size": [0, 1, 2]}, seeds=2, workers=workers, progress=False)
+    assert result.frame["score"].tolist() == [0, 1, 1, 2, 2, 3]
+    issued = sorted((str(warning.message), warning.category.__name__) for warning in caught)
+    assert issued == [("version 0", "OldModel"), ("version 1", "OldModel"), ("version 2", "UserWarning")]
