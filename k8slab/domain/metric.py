@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from k8slab.domain.directions import LOWER
 
 # The units of things that are counted.
-_COUNTED: Final = ("count", "pods", "nodes", "node h", "replica-seconds")
+_COUNTED: Final = ("count", "pods", "nodes", "node h", "replica-seconds", "replica-hours")
 # The units that the label of a metric names in parentheses.
 _NAMED_UNITS: Final = ("core-hours", "GPU-hours")
 _SYMBOLS: Final = {

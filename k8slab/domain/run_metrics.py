@@ -190,6 +190,14 @@ _WORKLOADS: Final = (
         "The share of traffic that went to ready pods that did not serve",
         guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
     ),
+    Metric("replica_hours", "replica-hours", "replica-hours", "The desired replicas, integrated over time"),
+    Metric(
+        "downtime_percent",
+        "downtime",
+        "percent",
+        "The time in which a workload desired replicas or had a load, and none served, averaged over workloads",
+    ),
+    _count("scaling_actions", "scaling actions", "Changes of the desired replicas"),
     _count("rollouts_complete", "rollouts complete", "Rollouts that finished. Only with updates.", direction=HIGHER),
     _count("rollouts_stuck", "rollouts stuck", "Rollouts that stopped making progress. Only with updates."),
 )
@@ -480,6 +488,37 @@ _EVENTS: Final = (
     _rows_of("faults", "injected faults"),
 )
 
+_GUARDRAILS: Final = (
+    Metric(
+        "unserved_replicas_percent",
+        "unserved replicas",
+        "percent",
+        "`unavailable_mean` without the boot and startup times of initial and scaled-up replicas",
+        noun="share of unserved replicas",
+    ),
+    Metric(
+        "unserved_load_percent",
+        "unserved load",
+        "percent",
+        "Load that reached no serving pod, exceeded the CPU requests, or timed out in `ResponseTime`",
+        guardrail=UNSERVED_LOAD,
+    ),
+    _count("pods_unfinished", "pods unfinished", "Due pods with a duration and no Job that did not succeed"),
+    _count("completions_unfinished", "Job completions unfinished", "Completions that submitted Jobs still lack"),
+    _count(
+        "pods_disrupted",
+        "pods disrupted",
+        "Evictions, preemptions and kills of working pods on working or spot nodes, apart from rollouts",
+        guardrail=EVICTION,
+    ),
+    _count(
+        "recoveries_of_false_alarms",
+        "recoveries from false alarms",
+        "Recoveries whose only cause is missed heartbeats of a node that was up, with or without evictions",
+    ),
+    _count("warmup_jobs_unfinished", "warm-up jobs unfinished", "Jobs of a replay's warm-up that did not complete"),
+)
+
 METRIC_GROUPS: Final = (
     MetricGroup("Pods", "Every run has these metrics.", _PODS),
     MetricGroup("Utilization", "Every run has these metrics.", _UTILIZATION),
@@ -502,6 +541,7 @@ METRIC_GROUPS: Final = (
         "The reporters `ResponseTime`, `Energy` and `Traffic` add these metrics.",
         _MEASURES,
     ),
+    MetricGroup("Guardrails", "Runs and replays have those that apply to their inputs.", _GUARDRAILS),
     MetricGroup("Event counts", "Every run has these metrics.", _EVENTS),
 )
 

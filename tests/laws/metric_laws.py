@@ -51,6 +51,8 @@ def of_events(x):
         "rollouts_stuck": (frames.rollouts.state == "stuck").sum(),
         "detection_delay_mean": (frames.detections.found_s - frames.detections.down_s).mean(),
         "undetected_outages": frames.detections.found_s.isna().sum(),
+        "recoveries_of_false_alarms": (lost.cause == "missed heartbeats").sum(),
+        "scaling_actions": (frames.scaling.desired != frames.scaling.replicas).sum(),
         "false_alarms": frames.detectors.wrong.sum(),
     }
 

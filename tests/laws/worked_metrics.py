@@ -12,6 +12,16 @@ WORKED = {
             "unavailable_after_start_mean overload_after_start_percent"
         ),
     },
+    "analysis/runtime/test_guardrails.py": {
+        "test_start_of_a_replacement_is_unserved_even_beside_a_scale_up": "unserved_replicas_percent",
+        "test_load_is_unserved_once": "unserved_load_percent",
+        "test_running_pending_and_refused_pods_are_unfinished": "pods_unfinished",
+        "test_completions_without_a_pod_are_unfinished": "completions_unfinished",
+        "test_only_evictions_from_working_nodes_disrupt": "pods_disrupted",
+        "test_replay_counts_the_unfinished_jobs_of_its_warmup_and_preempted_pods": "warmup_jobs_unfinished",
+        "test_replica_hours_and_scaling_actions_follow_the_desired_replicas": "replica_hours",
+        "test_downtime_is_the_time_without_any_serving_replica": "downtime_percent",
+    },
     "analysis/runtime/test_job_fairness.py": {
         "test_unfinished_job_misses_its_deadline_only_when_that_has_passed": "deadline_misses",
     },

@@ -1,8 +1,8 @@
-"""The columns that tables of runs gained in later releases. They go last, and most runs lack them."""
+"""The columns that tables of runs gained in later releases. They go last."""
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -20,6 +20,12 @@ UNSTARTED_WAIT: Final = "unstarted_wait_max"
 ADDED_METRICS: Final = (OCCUPIED, EVICTED, OVERFILLED, UNREQUESTED_LOAD, UNSTARTED_WAIT)
 # Equal nodes lack the occupied capacity, although it is not 0.
 FILLED_WITH_ZERO: Final = ADDED_METRICS[1:]
+# The metrics of runs, replays and Raft's lab that came after release 0.8.0. Tables list them after custom metrics.
+LAST_METRICS: Final = (
+    "unserved_replicas_percent", "unserved_load_percent", "pods_unfinished", "completions_unfinished", "pods_disrupted",
+    "recoveries_of_false_alarms", "warmup_jobs_unfinished", "writes_unfinished", "outages_unfinished", "replica_hours",
+    "downtime_percent", "scaling_actions", "write_latency_p99_ms",
+)  # fmt: skip
 
 
 def with_added_last(runs: pd.DataFrame, custom: Container[str] = ()) -> pd.DataFrame:
@@ -37,3 +43,20 @@ def added_after(runs: pd.DataFrame, last: str) -> list[str]:
     """Return the built-in `ADDED_METRICS` of a table. A user's metric of such a name precedes the column `last`."""
     later = runs.columns[runs.columns.get_loc(last) :] if last in runs else []
     return [name for name in later if name.removeprefix(DISPLACED) in ADDED_METRICS]
+
+
+def built_in_name(name: str, custom: Container[str]) -> str:
+    """Return the name of a built-in metric in a table that also has some custom metrics."""
+    return DISPLACED + name if name in custom else name
+
+
+def last_metrics(names: Iterable[str], custom: Container[str] = ()) -> list[str]:
+    """Return those of some names that stand for the built-in `LAST_METRICS`, in that order."""
+    present = set(names)
+    return [column for name in LAST_METRICS if (column := built_in_name(name, custom)) in present]
+
+
+def with_last_metrics(runs: pd.DataFrame, custom: Container[str]) -> pd.DataFrame:
+    """Move the built-in `LAST_METRICS` of a table of runs to its end."""
+    last = last_metrics(runs.columns, custom)
+    return runs[[*runs.columns.drop(last), *last]]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from k8slab.analysis.frames.added_metrics import LAST_METRICS
 from k8slab.domain.run_metrics import DEFINITIONS, REPORTED
 from k8slab.domain.study_metrics import definition_of, family_of
 
@@ -170,7 +171,7 @@ _ADDED_TO_BACKTESTS: Final = (
     "detection_delay_mean", "undetected_outages", "recoveries_completed", "recovery_max", "recovery_max_low",
     "wait_max", "wait_p95", "jct_max", "jct_p95", "pending_max", "makespan", "commit_latency_p99",
     "memory_requested_mean", "running_mean", "nodes_occupied_mean", "unrequested_load_percent",
-    "misrouted_traffic_percent",
+    "misrouted_traffic_percent", *(name for name in LAST_METRICS if name != "warmup_jobs_unfinished"),
 )  # fmt: skip
 # The outcomes that a backtest copies from its runs, apart from those for which it has its own columns.
 BACKTEST_OUTCOMES: Final = tuple(

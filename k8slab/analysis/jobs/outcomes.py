@@ -18,7 +18,7 @@ from k8slab.analysis.jobs.replaced_pods import abandoned_ns, job_bindings, reque
 from k8slab.analysis.runtime.node_load import NodeChanges
 from k8slab.application.jobs.scheduler import SCALE_UP_TIMEOUT_NS, JobScheduler
 from k8slab.application.jobs.table import JobTable
-from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import milli_units
 from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
@@ -187,6 +187,10 @@ class JobOutcomes:
             status[self.world.parts.allocator.rejected] = REJECTED
         return status
 
+    def have_completed(self, pod_rows: Ints) -> Mask:
+        """Return bool[n]: whether each pod belongs to a job that completed."""
+        return np.asarray(np.append(self.status == COMPLETED, False)[self.table.jobs_of(pod_rows)])
+
     @property
     def _levels(self) -> Sequence[str]:
         scheduler = self.world.scheduler
@@ -275,16 +279,13 @@ class JobOutcomes:
         table = self.table
         progress = self.world.parts.progress
         until_ns = self.history.until_ns
-        totals = {name: np.zeros(table.count, dtype=np.int64) for name in ("resizes", "overhead_ns", "preemptions")}
-        if progress is None:
-            if self.world.parts.kueue is not None:
-                np.add.at(totals["preemptions"], np.array(self.world.parts.kueue.stopped, dtype=np.int64), 1)
-        else:
+        totals = {name: np.zeros(table.count, dtype=np.int64) for name in ("resizes", "overhead_ns")}
+        if progress is not None:
             progress.grow()
             totals = {name: getattr(progress, name)[: table.count].copy() for name in totals}
             for job in progress.running:
                 totals["overhead_ns"][job] += progress.overhead_until(job, until_ns)
-        totals["preemptions"] += self._pod_preemptions()
+        totals["preemptions"] = self.queue_preemptions + self._pod_preemptions()
 
         # The wait is the job's lifetime without the time in which it ran.
         totals["wait_ns"] = np.minimum(self.end_ns, until_ns) - table.submit_ns[: table.count]
@@ -293,6 +294,16 @@ class JobOutcomes:
         else:
             np.subtract.at(totals["wait_ns"], self.segments.job, self.segments.end_ns - self.segments.start_ns)
         return totals
+
+    @property
+    def queue_preemptions(self) -> Ints:
+        """int64[J]: how often the queue or Kueue stopped each job."""
+        parts = self.world.parts
+        if parts.progress is not None:
+            parts.progress.grow()
+            return parts.progress.preemptions[: self.table.count]
+        stopped = [] if parts.kueue is None else parts.kueue.stopped
+        return np.bincount(np.array(stopped, dtype=np.int64), minlength=self.table.count)
 
     def _pod_preemptions(self) -> Ints:
         """Return int64[J]: how often pods of each job were preempted. Pods that are preempted together count once."""

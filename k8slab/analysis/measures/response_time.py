@@ -24,6 +24,7 @@ from k8slab.analysis.measures.replica_queues import (
 )
 from k8slab.analysis.measures.response_text import USUAL_SIGMAS, assumption_sentence, spread_text
 from k8slab.analysis.measures.workload_names import find_load, find_workload, load_in_run
+from k8slab.analysis.node_autoscaling.overload import FailedLoad
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Section
 from k8slab.analysis.runtime.time_steps import SteppedReporter, check_node_rows, step_edges_ns
 from k8slab.domain.arrays import Floats, Mask
@@ -183,6 +184,12 @@ class ResponseTime(SteppedReporter):
         if not total["requests"]:
             return ""
         return assumption_sentence(self.workload, total, sigma=self.sigma, balancer=self.balancer)
+
+    def __k8slab_failed_load__(self, run: RunRecord) -> FailedLoad:
+        """Return the share of the requests that timed out or reached no serving replica, for the run's guardrail."""
+        owner = run.world.workloads.owner(find_workload(run.simulation, self.workload, "ResponseTime").name)
+        shares = run.frames[self.name]["failed_percent"].to_numpy() / 100
+        return FailedLoad(owner, step_edges_ns(run.until_ns, duration_ns(self.step)), shares)
 
     def notices(self, run: RunRecord) -> list[str]:
         total = self._total(run)

@@ -1,7 +1,8 @@
-"""Measure how much of the workloads' CPU demand exceeded the requests of their serving pods."""
+"""Measure how much of the workloads' CPU demand exceeded the requests of their serving pods, or was not served."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -20,14 +21,30 @@ from k8slab.simulation.runtime.history import Resizes
 from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.serving import serving_intervals
-from k8slab.simulation.workloads.usage import Load, load_sampler
+from k8slab.simulation.workloads.usage import Load, load_integrals, load_sampler
+from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.simulation.runtime.world import World
 
 _STEP_NS: Final = 5 * SECOND_NS
+# The number of pieces into which `unserved_load_percent` cuts a period of a cosine.
+_PIECES: Final = 500
 _LOADS: Final = "loads"
+UNSERVED_LOAD: Final = "unserved_load_percent"
+
+
+class FailedLoad(NamedTuple):
+    """The share of a workload's load that got no response in each of B time bins, according to a reporter.
+
+    edges_ns : int64[B + 1]
+    shares   : float64[B], from 0 to 1
+    """
+
+    owner: int
+    edges_ns: Ints
+    shares: Floats
 
 
 class _Amounts(NamedTuple):
@@ -106,6 +123,49 @@ def overload_percent(world: World, intervals: PodIntervals | None = None) -> flo
             total += float((demand * weights_s).sum())
             excess += float((np.maximum(demand - own.sum_at(at_ns), 0) * weights_s).sum())
     return 100.0 * excess / total if total else 0.0
+
+
+def unserved_load_percent(run: RunRecord, failures: Sequence[FailedLoad] = ()) -> float:
+    """Return the percentage of the loads that found no ready pod, was misrouted, or exceeded the serving requests.
+
+    Pods that request no CPU serve all that reaches them. `failures` describe the same load by another model, so the
+    larger of the two losses counts in each of their bins.
+    """
+    world = run.world
+    best_effort = _best_effort(world)
+    requests = _serving_requests(world, run._serving_intervals)
+    ready, serving = run.replica_counts
+    total = unserved = 0.0
+    for owner, load in world.usage.loads_by_owner.items() if run.until_ns else ():
+        own = requests[owner]
+        failed = [failure for failure in failures if failure.owner == owner]
+        changes_ns = [load_steps_ns(load, run.until_ns), ready[owner].at_ns, own.start_ns, own.end_ns]
+        changes_ns += [failure.edges_ns for failure in failed]
+        edges_ns = np.unique(np.concatenate([[0, run.until_ns], *changes_ns]).clip(0, run.until_ns))
+        at_ns = edges_ns[:-1]
+        demand = load_integrals(load, edges_ns)
+        served = demand * (serving[owner].at(at_ns) / np.maximum(ready[owner].at(at_ns), 1))
+        if owner not in best_effort:
+            served = np.minimum(served, own.sum_at(at_ns) * np.diff(edges_ns).astype(np.float64))
+        lost = demand - served
+        amounts = [float(lost.sum())]
+        for failure in failed:
+            first = edges_ns.searchsorted(failure.edges_ns[:-1])
+            by_bin = np.fmax(np.add.reduceat(lost, first), np.add.reduceat(demand, first) * failure.shares)
+            amounts.append(float(by_bin.sum()))
+        total += float(demand.sum())
+        unserved += max(amounts)
+    # Rounded, so that runs without any loss are equal.
+    return round(100 * unserved / total, 9) if total else 0.0
+
+
+def load_steps_ns(load: Load | RecordedLoad, until_ns: int) -> Ints:
+    """Return times between which a load is constant, or nearly so."""
+    if isinstance(load, RecordedLoad):
+        return load.times_ns
+    # A subclass of Load can be any function.
+    step_ns = max(duration_ns(load.period) // _PIECES, _STEP_NS) if type(load) is Load else _STEP_NS
+    return np.arange(0, until_ns if load.varies else 1, step_ns)
 
 
 def _constant_intervals(load: Load | RecordedLoad, serving: _Amounts, until_ns: int) -> tuple[Ints, Floats]:

@@ -6,16 +6,16 @@ time. A running cluster has no such period, so it is neither overload nor the co
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab.analysis.node_autoscaling.overload import overload_percent
 from k8slab.analysis.runtime.health_frames import unavailable_percent
+from k8slab.analysis.runtime.replica_service import AT_ONCE_NS
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.instants import SECOND_NS
 from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.workloads.availability import PodIntervals
 from k8slab.simulation.workloads.ready_start import owners_starting_empty
@@ -24,9 +24,6 @@ from k8slab.simulation.workloads.specs import Deployment, StatefulSet
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
-
-# A shorter delay counts as none. The commits of a store take some milliseconds.
-_AT_ONCE_NS: Final = SECOND_NS
 
 
 class FirstStartReporter(Reporter):
@@ -65,7 +62,7 @@ def _with_first_start(run: RunRecord, serving: PodIntervals) -> PodIntervals:
     bound_ns = history.bound_ns[rows]
     nodes = state.pod_last_node[rows].astype(np.int64)
     added_ns, _ = history.node_lifetimes()
-    waited_for_room = (bound_ns - history.arrived_ns[rows] >= _AT_ONCE_NS) & (added_ns[nodes] <= 0)
+    waited_for_room = (bound_ns - history.arrived_ns[rows] >= AT_ONCE_NS) & (added_ns[nodes] <= 0)
     starting = PodIntervals(rows, nodes, np.where(waited_for_room, bound_ns, 0), ready_ns[rows])
     lasts = starting.end_ns > starting.start_ns
     return PodIntervals(*(np.append(column, added[lasts]) for column, added in zip(serving, starting, strict=True)))
@@ -77,13 +74,13 @@ def _initial_pods(run: RunRecord, ready_ns: Ints) -> Ints:
     workloads = run.world.workloads
     arrived_ns = run.history.arrived_ns
     owners = owners_starting_empty(state, workloads)
-    is_initial = np.isin(state.pod_owner, owners) & (arrived_ns < _AT_ONCE_NS)
+    is_initial = np.isin(state.pod_owner, owners) & (arrived_ns < AT_ONCE_NS)
     replicas = {part.name: part.replicas for part in run.simulation.parts if isinstance(part, StatefulSet)}
     if replicas:
         pods_of = RowsByCode(state.pod_owner, len(workloads.names))
         for owner in owners:
             rows = pods_of[owner][: replicas.get(workloads.names[owner], 0)]
             turn_ns = np.append(0, ready_ns[rows])[:-1]
-            waited_only_for_turn = abs(arrived_ns[rows] - turn_ns) < _AT_ONCE_NS
+            waited_only_for_turn = abs(arrived_ns[rows] - turn_ns) < AT_ONCE_NS
             is_initial[rows] |= np.logical_and.accumulate(waited_only_for_turn)
     return np.flatnonzero(is_initial)

@@ -33,7 +33,7 @@ _DECIMALS: Final = {
     "replica-seconds": 0,
     "ratio": 2,
     "index": 3,
-    **dict.fromkeys(("pods", "nodes", "node h", "core-hours", "GPU-hours"), 1),
+    **dict.fromkeys(("pods", "nodes", "node h", "replica-hours", "core-hours", "GPU-hours"), 1),
     "money": 1,
 }
 

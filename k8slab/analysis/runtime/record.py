@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.explain.waits import LongestWaits
     from k8slab.analysis.jobs.share_curves import ShareCurves
     from k8slab.analysis.kueue.outcomes import KueueOutcomes
+    from k8slab.analysis.node_autoscaling.overload import FailedLoad
     from k8slab.analysis.overcommit.delivery import Delivery
     from k8slab.analysis.runtime.cluster_usage import ClusterUsage
     from k8slab.analysis.runtime.headline import FailedWork
@@ -77,8 +78,10 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.runtime.occupied_nodes import OccupancyReporter
     from k8slab.analysis.runtime.overfilled_nodes import OverfillReporter
     from k8slab.analysis.runtime.recovery_frames import RecoveryReporter
+    from k8slab.analysis.runtime.replica_service import ReplicaReporter
     from k8slab.analysis.runtime.rollout_frames import RolloutReporter
     from k8slab.analysis.runtime.run_frames import ClusterReporter, EventReporter, PodAutoscalingReporter
+    from k8slab.analysis.runtime.undelivered_work import GuardrailReporter
     from k8slab.analysis.runtime.usage_notices import UsageReporter
 
     return (
@@ -105,6 +108,8 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         OccupancyReporter(),
         OverfillReporter(),
         MisroutingReporter(),
+        GuardrailReporter(),
+        ReplicaReporter(),
     )
 
 
@@ -255,6 +260,8 @@ class RunRecord(TextFromAnswer):
 
     # The names that are held by metrics which would give way to a user's metric. See `_give_way`.
     _later_metrics: frozenset[str] = frozenset()
+    # The load that got no response, according to the reporters that have run.
+    _failed_loads: tuple[FailedLoad, ...] = ()
 
     def __init__(
         self, simulation: Simulation, world: World, *, interrupted: bool = False, to_completion: bool = False
@@ -493,6 +500,16 @@ class RunRecord(TextFromAnswer):
                 is_taken = name in RESERVED_METRICS or (name in FIRST_METRICS and name in metrics)
                 self._claim(owner, "metric", name, metrics, taken=is_taken)
                 metrics[name] = reporting.checked_metric(name, metric)
+            if hook := getattr(reporter, "__k8slab_failed_load__", None):
+                self._add_failed_load(hook(self))
+
+    def _add_failed_load(self, failed: FailedLoad) -> None:
+        """Include a reporter's timeouts in the built-in metric of the unserved load."""
+        from k8slab.analysis.node_autoscaling.overload import UNSERVED_LOAD, unserved_load_percent
+
+        self._failed_loads += (failed,)
+        name = DISPLACED + UNSERVED_LOAD if ("metric", UNSERVED_LOAD) in self._owners else UNSERVED_LOAD
+        self._metrics[name] = (unserved_load_percent(self, self._failed_loads), "percent")
 
     def _give_way(self, name: str, *, is_later: bool) -> str:
         """Return the name under which to store a reporter's metric.

@@ -18,6 +18,7 @@ import pandas as pd
 
 from k8slab.analysis.frames.runtime import RUNNING
 from k8slab.analysis.runtime.replica_losses import Cause, Loss, LossFinder, Stays, may_have_losses, replica_stays
+from k8slab.analysis.runtime.replica_service import desired_steps, replicated_owners
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -52,7 +53,7 @@ class RecoveryReporter(Reporter):
         world = run.world
         # With these settings, a seed without failures has the metrics too, so that all runs of a sweep agree.
         expects_failures = world.parts.health is not None or world.delivered is not None
-        if not (expects_failures or may_have_losses(world)) or not _replicated_owners(world):
+        if not (expects_failures or may_have_losses(world)) or not replicated_owners(world):
             return {}
         frame = run.frames._built_in("recoveries")
         if not expects_failures and not len(frame):
@@ -253,7 +254,7 @@ def recoveries_frame(world: World) -> pd.DataFrame:
 
 
 def _recovery_rows(world: World) -> list[dict[str, object]]:
-    if not may_have_losses(world) or not (owners := _replicated_owners(world)):
+    if not may_have_losses(world) or not (owners := replicated_owners(world)):
         return []
     stays = replica_stays(world, owners)
     pod_owner = world.state.pod_owner
@@ -268,7 +269,7 @@ def _recovery_rows(world: World) -> list[dict[str, object]]:
     # By workload, the indices of its stays and of its intervals of serving.
     stays_of = RowsByCode(pod_owner[stays.pod], len(workloads.names))
     intervals_of = RowsByCode(pod_owner[intervals.pod_rows], len(workloads.names))
-    desired = _desired_steps(world, hit_owners)
+    desired = desired_steps(world, hit_owners)
     rows = []
     for owner in hit_owners:
         own_intervals = PodIntervals(*(column[intervals_of[owner]] for column in intervals))
@@ -283,24 +284,6 @@ def _recovery_rows(world: World) -> list[dict[str, object]]:
         found = _track(own_losses, events, desired[owner], serving[owner], world.clock.now())
         rows += [recovery.row(workloads.names[owner]) for recovery in found]
     return rows
-
-
-def _replicated_owners(world: World) -> list[int]:
-    owners = range(len(world.workloads.names))
-    return [owner for owner in owners if world.workloads.spec(owner).kind in ("Deployment", "StatefulSet")]
-
-
-def _desired_steps(world: World, owners: list[int]) -> dict[int, CountSeries]:
-    scaling = world.sink.columns("scaling")
-    rows_by_name = defaultdict(list)
-    for row, name in enumerate(scaling["workload"].tolist()):
-        rows_by_name[name].append(row)
-    steps = {}
-    for owner in owners:
-        rows = np.array(rows_by_name[world.workloads.names[owner]], dtype=np.int64)
-        initial = scaling["replicas"][rows[0]] if len(rows) else world.workloads.replicas(owner)
-        steps[owner] = CountSeries(np.append(0, scaling["time_ns"][rows]), np.append(initial, scaling["desired"][rows]))
-    return steps
 
 
 def _since_last_start(losses: list[Loss], serving: PodIntervals) -> list[Loss]:

@@ -97,7 +97,7 @@ class _Fault(NamedTuple):
 def may_have_losses(world: World) -> bool:
     """Return whether anything happened that can be a failure. The check is cheap."""
     has_events = any(world.sink.count(table) for table in ("faults", "health", "healing"))
-    return has_events or bool(len(_initially_unhealthy(world)))
+    return has_events or bool(len(initially_unhealthy(world)))
 
 
 def replica_stays(world: World, owners: list[int]) -> Stays:
@@ -138,7 +138,8 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
     )
 
 
-def _initially_unhealthy(world: World) -> Ints:
+def initially_unhealthy(world: World) -> Ints:
+    """Return the nodes that are Unknown or NotReady in the input."""
     return np.flatnonzero(np.isin(world.cluster.states, _UNHEALTHY))
 
 
@@ -192,7 +193,7 @@ class LossFinder:
 
     def _unhealthy_nodes(self) -> Iterator[Loss]:
         """Yield the losses on nodes that the control plane marked, whether or not they were down."""
-        marked_ns = dict.fromkeys(_initially_unhealthy(self._world).tolist(), 0)
+        marked_ns = dict.fromkeys(initially_unhealthy(self._world).tolist(), 0)
         health = self._world.sink.columns("health")
         for row in np.flatnonzero(health["pod_row"] < 0).tolist():
             node = health["node_row"].item(row)

@@ -81,6 +81,11 @@ class Jobs(Reconciler):
         """Return the Jobs that have a `failure`."""
         return [owner for owner in self._progress if self.failure(owner)]
 
+    def unfinished(self, owner: int) -> int:
+        """Return the number of a Job's completions that have not succeeded."""
+        progress = self._progress.get(owner)
+        return max(self._workloads.spec(owner).completions - (0 if progress is None else progress.succeeded), 0)
+
     def lost_pods(self, owner: int | None = None) -> list[int]:
         """Return the failed pods that the next pods of a Job, or of all Jobs, will replace."""
         jobs = self._progress.values() if owner is None else [self._progress[owner]]

@@ -17,7 +17,13 @@ import pandas as pd
 
 from k8slab._html import without_math
 from k8slab.analysis.explain.evidence import encode_evidence
-from k8slab.analysis.frames.added_metrics import UNSTARTED_WAIT, with_added_last
+from k8slab.analysis.frames.added_metrics import (
+    UNSTARTED_WAIT,
+    built_in_name,
+    last_metrics,
+    with_added_last,
+    with_last_metrics,
+)
 from k8slab.analysis.frames.run_metrics import is_reported
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.jobs.sample_tables import narrow_table, replay_cautions, table_note, wide_table
@@ -26,6 +32,7 @@ from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
 from k8slab.analysis.methods import replay_methods, replay_sentences
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.input_summary import input_rows
+from k8slab.analysis.runtime.undelivered_work import GuardrailReporter
 from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.pairing import Pairing
@@ -70,7 +77,7 @@ class Repeat(NamedTuple):
 
 
 def replay_metrics(run: Run, warmup: str | float) -> Metrics:
-    """Return the job metrics after the warm-up, and the overcommit and custom metrics of the whole run."""
+    """Return the job metrics after the warm-up, and the overcommit, custom and guardrail metrics of the whole run."""
     custom = run.custom_metrics if run.simulation.reporters else []
     consequences = overcommit.OvercommitReporter().metrics(run)
     metrics = run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom}
@@ -79,7 +86,11 @@ def replay_metrics(run: Run, warmup: str | float) -> Metrics:
         waits_s = jobs["total_wait_s"][jobs["start_s"].isna() & (jobs["status"] != "too_large")]
         if waits_s.any():
             metrics.setdefault(UNSTARTED_WAIT, (float(waits_s.max()), "s"))
-    return metrics
+    guardrails = GuardrailReporter().metrics(run)
+    if duration_ns(warmup):
+        unfinished = int((run.frames.jobs["status"] != "completed").sum()) - metrics["jobs_unfinished"][0]
+        guardrails["warmup_jobs_unfinished"] = (unfinished, "count")
+    return metrics | {built_in_name(name, custom): metric for name, metric in guardrails.items()}
 
 
 def _is_deterministic(run: Run) -> bool:
@@ -146,9 +157,11 @@ class QueueComparison(TrialResult):
             ]
         )
         if UNSTARTED_WAIT in frame:
-            frame = with_added_last(frame)
+            custom = [name for run in self.runs.values() if run.simulation.reporters for name in run.custom_metrics]
+            frame = with_last_metrics(with_added_last(frame), custom)
             for metrics in self.metrics.values():
                 metrics.setdefault(UNSTARTED_WAIT, (0.0, "s"))
+                metrics |= {name: metrics.pop(name) for name in last_metrics(metrics, custom)}
         # Keep the seeds that all queues finished, and always the first seed.
         complete = frame.groupby("seed")["queue"].transform("size") == len(self.runs)
         self.frame = frame[complete | (frame.index < len(self.runs))].reset_index(drop=True)

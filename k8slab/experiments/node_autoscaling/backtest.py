@@ -12,7 +12,7 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.frames.added_metrics import with_added_last
+from k8slab.analysis.frames.added_metrics import LAST_METRICS, built_in_name, with_added_last, with_last_metrics
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
 from k8slab.analysis.input_sentences import length_sentence, merged_sentences
 from k8slab.analysis.methods import backtest_methods
@@ -245,6 +245,8 @@ def backtest(  # type: ignore[misc]
     def collect(runs: list[_Outcome]) -> Backtest:
         issue_once([warning for run in runs for warning in run.warnings], set())
         result = Backtest.of([run.row for run in runs], tuple(variants), slo_ns, until_ns)
+        custom = [name for run in runs for name in run.custom_units]
+        result = replace(result, frame=with_last_metrics(result.frame, custom))
         return replace(result, setup=described | _remarks(runs, len(variants), relocated), timeline=_timeline(runs))
 
     label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen_seeds), 'seed')}"
@@ -367,8 +369,8 @@ class Backtest(TrialResult):
         """The unit of each metric: the backtest's own, those of reporters, and the other outcomes."""
         units = {name: unit for name, unit in {**UNITS, **self._custom_units}.items() if name in self.frame}
         for metric in BACKTEST_OUTCOMES:
-            if metric.name in self.frame:
-                units.setdefault(metric.name, metric.unit)
+            if (name := built_in_name(metric.name, self._custom_units)) in self.frame:
+                units[name] = metric.unit
         return units
 
     @cached_property
@@ -647,7 +649,8 @@ def _outcome(variant: str, run: Run, slo_ns: int, *, is_fixed: bool) -> _Outcome
     built_in = run.built_in_metrics
     for metric in BACKTEST_OUTCOMES:
         if metric.name in built_in:
-            row.setdefault(metric.name, float(built_in[metric.name][0]))  # a reporter's metric keeps its name
+            name = built_in_name(metric.name, units) if metric.name in LAST_METRICS else metric.name
+            row.setdefault(name, float(built_in[metric.name][0]))  # a reporter's metric keeps its name
     cautions = cautions_in(run.notices)
     return _Outcome(row, notices, units, run.assumptions, run.input_sentences, cautions, decision_cautions(run.notices))
 

@@ -8,6 +8,7 @@ import traceback
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import takewhile
 from numbers import Integral, Real
 from typing import Any, Final
 
@@ -16,10 +17,12 @@ import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.frames import percent_column
+from k8slab.analysis.frames.added_metrics import LAST_METRICS, last_metrics
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
 from k8slab.analysis.input_sentences import placement_sentences, size_sentence
 from k8slab.analysis.methods import setup_sentences, short_source
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
+from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.impossible import impossible_text
 from k8slab.domain.metric import unit_symbol
@@ -69,6 +72,7 @@ class Outcome:
     cautions : the warnings for a table of the results
     violated_rules : the rules of Raft that the run violated
     answer_cautions : the cautions that the answer gives too
+    last_metrics : the built-in metrics that come last in the table
     warnings : the warnings that the run issued, which the journal omits
     """
 
@@ -87,6 +91,7 @@ class Outcome:
     cautions: list[str] = field(default_factory=list)
     violated_rules: list[str] = field(default_factory=list)
     answer_cautions: list[str] = field(default_factory=list)
+    last_metrics: list[str] = field(default_factory=list)
     warnings: list[RunWarning] = field(default_factory=list)
 
 
@@ -102,6 +107,8 @@ def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False
             result = run()
             outcome = _measure(result, jobs, has_custom_metrics=bool(custom))
             for name, metric in custom.items():
+                if name in outcome.last_metrics:
+                    _give_way(outcome, name)
                 outcome.metrics[name] = _number(name, metric(result))
         job_metrics = [name for name in RELEASED_DEFAULTS["sweep of jobs"] if jobs and name in outcome.metrics]
         outcome.featured = list(dict.fromkeys([*custom, *job_metrics, *outcome.featured]))
@@ -113,6 +120,14 @@ def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False
     outcome.warnings = issued
     outcome.seconds = time.perf_counter() - started
     return outcome
+
+
+def _give_way(outcome: Outcome, name: str) -> None:
+    """Rename one of the last metrics, so that a custom metric can have its name."""
+    outcome.last_metrics[outcome.last_metrics.index(name)] = DISPLACED + name
+    outcome.metrics[DISPLACED + name] = outcome.metrics.pop(name)
+    if name in outcome.units:
+        outcome.units[DISPLACED + name] = outcome.units.pop(name)
 
 
 def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
@@ -134,13 +149,15 @@ def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
             input_sentences=list(result.input_sentences),
             cautions=cautions_in(result.notices),
             answer_cautions=decision_cautions(result.notices),
+            last_metrics=last_metrics(metrics, result.custom_metrics),
         )
     if isinstance(result, LabRun):
         # Released sweeps have `ended_ns` as their first metric.
         measured = {"ended_ns": result.ended_ns, **result.metrics}
         return Outcome(
             {name: _number(name, value) for name, value in measured.items()},
-            featured=[name for name in result.metrics if name not in AFTER_START.values()],
+            featured=[name for name in result.metrics if name not in (*AFTER_START.values(), *LAST_METRICS)],
+            last_metrics=last_metrics(measured),
             input_sentences=lab_sentences(result.schedule, result.config, result.protocol),
             violated_rules=[result.violation.rule] if result.violation else [],
             cautions=["A fault hit no member."] if result.missed_actions else [],
@@ -204,6 +221,8 @@ def _measure_variants(result: TrialResult) -> Outcome:
         for prefix, mean in zip(prefixes, means, strict=True):
             outcome.metrics[prefix + metric] = float(mean)
             outcome.units[prefix + metric] = unit_symbol(trials.record(metric).unit)
+    last = takewhile(lambda name: name.removeprefix(DISPLACED) in LAST_METRICS, reversed(list(trials.metrics)))
+    outcome.last_metrics = [prefix + metric for metric in last for prefix in prefixes]
     outcome.featured = [prefix + metric for metric in result.main_metrics for prefix in prefixes]
     if len(variants) > 1:  # The sweep does not recognize dropped work under these names.
         columns = ", ".join(f"*.{name}" for name in with_guardrails(trials, []))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
@@ -146,6 +147,11 @@ class LabRun(Reported, DropsCachedValues):
         - `write_latency_median_ms`: an unfinished write counts with its wait so far. NaN if no write completed.
         - `messages` and `violations` (0 or 1).
         - `availability_after_start_percent`: like `availability_percent`, but from the first election on.
+        - `writes_unfinished`: the writes of the schedule without a response, including those that their client has not
+          sent yet. One that was due within the last median latency is merely in progress.
+        - `outages_unfinished`: 1 if no leader was usable just before `until`, and otherwise 0. That outage counts in
+          `without_leader_max_ms` with its elapsed time.
+        - `write_latency_p99_ms`: like the median, with linear interpolation between the writes.
         """
         end_ns = self._fault_phase_ns
         outages = [outage for outage in self._outages if outage.from_ns < end_ns]
@@ -156,15 +162,31 @@ class LabRun(Reported, DropsCachedValues):
         longest_gap_ns = max(gaps_ns, default=0) if with_leader_ns else end_ns
         elections = [change for change in self.record.roles if change.role == "leader" and change.at_ns < end_ns]
         finished_ns, overdue_ns = self._write_times_ns()
+        median_ns, p99_ns = np.percentile(finished_ns + overdue_ns if finished_ns else [np.nan], [50, 99]).tolist()
         return {
             "availability_percent": 100 * with_leader_ns / end_ns if end_ns else np.nan,
             "without_leader_max_ms": longest_gap_ns / MS,
             "leaders_elected": len(elections),
-            "write_latency_median_ms": float(np.median(finished_ns + overdue_ns)) / MS if finished_ns else np.nan,
+            "write_latency_median_ms": median_ns / MS,
             "messages": len(self.record.messages),
             "violations": int(self.violation is not None),
             "availability_after_start_percent": 100 * with_leader_ns / max(with_leader_ns + sum(gaps_ns), 1),
+            "writes_unfinished": self._unfinished_writes(finished_ns),
+            "outages_unfinished": int(any(outage.until_ns >= end_ns for outage in outages)),
+            "write_latency_p99_ms": p99_ns / MS,
         }
+
+    def _unfinished_writes(self, finished_ns: list[int]) -> int:
+        """Count the overdue writes of the schedule, given the latencies of those that finished before the repair."""
+        end_ns = self._fault_phase_ns
+        due_before_ns = end_ns - (np.median(finished_ns) if finished_ns else 0)
+        requests = [action for action in self.schedule.actions if isinstance(action, Request)]
+        due = Counter(write.client for write in requests if write.kind != "get" and write.at_ns < due_before_ns)
+        answered = [
+            operation for operation in self.history if operation.returned is not None and operation.returned < end_ns
+        ]
+        # A client sends its requests in order, so those that it has finished are its earliest.
+        return (due - Counter(write.client for write in answered if write.kind != "get")).total()
 
     def _write_times_ns(self) -> tuple[list[int], list[int]]:
         """Return the latencies of the writes that finished before the repair, and the waits of the overdue ones.
@@ -381,9 +403,9 @@ class LabRun(Reported, DropsCachedValues):
             )
         if self.missed_actions:
             verdict += f" {describe_missed(self.missed_actions)}"
-        _, overdue_ns = self._write_times_ns()
-        unfinished = f" {counted(len(overdue_ns), 'write')} never finished in that period." if overdue_ns else ""
         metrics = self.metrics
+        writes = int(metrics["writes_unfinished"])
+        unfinished = f" {counted(writes, 'write')} never finished in that period." if writes else ""
         period = f"In {self._fault_phase_ns / MS:,.0f} ms, {counted(len(self.members), 'member')}"
         if not metrics["leaders_elected"]:
             return f"{verdict} {period} elected no leader.{unfinished}"

@@ -71,3 +71,21 @@ def test_run_that_was_pickled_without_links_and_voters_has_an_availability():
     earlier = replace(run, record=replace(run.record))
     del earlier.record.links, earlier.record.voters
     assert pickle.loads(pickle.dumps(earlier)).metrics["availability_percent"] == run.metrics["availability_percent"]
+
+
+def test_writes_that_wait_behind_an_unanswered_one_are_unfinished():
+    writes = [raft.Request(f"{1000 + 100 * i}ms", client=0, kind="put", key="x", value=i) for i in range(10)]
+    crashed = raft.RaftLab(1, 0).run(*writes, raft.Crash("1350ms", raft.LEADER), until="3s").metrics
+    assert (crashed["writes_unfinished"], crashed["outages_unfinished"]) == (6, 1)
+    assert crashed["without_leader_max_ms"] == 1650
+    healthy = raft.RaftLab(1, 0).run(*writes, until="3s").metrics
+    assert (healthy["writes_unfinished"], healthy["outages_unfinished"]) == (0, 0)
+
+
+def test_p99_write_latency_shows_the_writes_that_waited_for_an_election():
+    writes = [raft.Request(f"{1000 + 20 * i}ms", client=i, kind="put", key="x", value=i) for i in range(20)]
+    run = raft.RaftLab(3, 0).run(*writes, raft.Crash("1350ms", raft.LEADER), until="3s")
+    *_, second, longest = sorted(run.commit_latency_ns() / 1e6)
+    # The position of the p99 among 20 values is 0.99 * 19 = 18.81.
+    assert run.metrics["write_latency_p99_ms"] == pytest.approx(second + 0.81 * (longest - second))
+    assert run.metrics["write_latency_p99_ms"] > 100 > run.metrics["write_latency_median_ms"]
