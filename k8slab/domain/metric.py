@@ -71,6 +71,7 @@ class Metric(NamedTuple):
     outages     : set if it measures the lengths of outages
     needs_event : whether NaN means that nothing happened, so that no value is missing
     is_users    : whether the user defined it
+    is_copy     : whether a user's function returned it as a plain number, under the name of a built-in metric
     """
 
     name: str
@@ -84,6 +85,7 @@ class Metric(NamedTuple):
     outages: Outages | None = None
     needs_event: bool = False
     is_users: bool = False
+    is_copy: bool = False
 
     @property
     def heading(self) -> str:
@@ -117,7 +119,8 @@ class Metric(NamedTuple):
     @property
     def is_zero_if_absent(self) -> bool:
         """Whether a run that lacks the metric has left none of that work undone."""
-        return self.guardrail is not None and not self.guardrail.counts_delivered and not self.guardrail.beside
+        guardrail = None if self.is_users else self.guardrail
+        return guardrail is not None and not guardrail.counts_delivered and not guardrail.beside
 
 
 def unit_symbol(unit: str) -> str:

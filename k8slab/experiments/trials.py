@@ -102,7 +102,8 @@ class Trials:
 
     @cached_property
     def _built_in_columns(self) -> dict[str, str]:
-        return {record.name: column for column in self.metrics if not (record := self.record(column)).is_users}
+        records = {column: self.record(column) for column in self.metrics}
+        return {record.name: column for column, record in records.items() if record.is_copy or not record.is_users}
 
     @cached_property
     def user_metrics(self) -> list[str]:

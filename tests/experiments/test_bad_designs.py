@@ -20,7 +20,7 @@ CATCHES = {
     "overfilling": (r"placement is impossible", "overfilled"),
     "starving": (r"1 more job unfinished", "unfinished"),
     "rejecting": (r"1 more job unfinished", "unfinished"),
-    "never scaling": (r"a further [89]\d(\.\d)? % of the load unserved", "overload|above requests"),
+    "never scaling": (r"[89]\d percentage points more of the load unserved", "overload|above requests"),
 }
 POLICIES = {"refusing": bad.REFUSING, "evicting": bad.EVICTING, "overfilling": bad.OVERFILLING}
 QUEUES = {"starving": (bad.STARVING, bad.one_wide_job), "rejecting": (bad.REJECTING, bad.two_tenants)}
@@ -124,7 +124,7 @@ def test_refusing_policy_wins_a_suite_only_with_its_catch(undrawn):
     result = k8slab.compare(suite=MIXED_GPU_INPUT, policies=policies, seeds=6, **QUIET)
     placed = result.frame.groupby("policy")["placed"].mean()
     assert result.ranked()[0] == "bad"
-    assert_shown(result, f"bad leaves {placed['best-fit'] - placed['bad']:.1f} more pods unplaced", "pods placed")
+    assert_shown(result, f"bad leaves {placed['best-fit'] - placed['bad']:.2g} more pods unplaced", "pods placed")
 
 
 def first_job_only(jobs, capacity):

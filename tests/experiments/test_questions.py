@@ -25,13 +25,12 @@ def swept():
     return k8slab.sweep(trial, GRID, **QUIET)
 
 
-def test_first_sentence_has_both_means_the_difference_and_the_verdict(swept):
-    assert swept.focus("speed", better="higher").text.startswith(
-        "Over 10 seeds, the speed is 24.5 with design=c and 14.5 with the baseline design=a; the paired difference is "
-        "+10 on every seed: significantly higher, which is better."
-    )
-    assert swept.focus("noise").text.partition(". ")[0].endswith("): not distinguishable")
-    assert "is better" not in swept.focus("speed").text
+def test_first_sentence_has_the_change_and_both_means(swept):
+    assert swept.focus("speed", better="higher").text.splitlines() == [
+        "Against design=a, on average over 10 seeds:",
+        "speed is 69 % higher with design=c: 24.5 against 14.5. It is 21 % lower with design=b.",
+    ]
+    assert "noise does not differ clearly with" in swept.focus("noise").text
 
 
 def test_winner_is_named_with_what_it_gave_up(swept):
@@ -85,7 +84,7 @@ def test_interrupted_study_keeps_its_question():
 
     with pytest.raises(Interrupted) as caught:
         k8slab.sweep(stopping, GRID, metric="speed", baseline="c", **QUIET)
-    assert "n/a with the baseline design=c; the paired difference is n/a: not ranked" in caught.value.partial.text
+    assert "speed cannot be ranked with design=a" in caught.value.partial.text
 
 
 @pytest.mark.long
@@ -108,7 +107,7 @@ def test_impossible_placement_is_not_ranked():
     inputs = k8slab.Cluster.synthetic(12), k8slab.Workload.synthetic(60)
     with pytest.warns(k8slab.errors.InputWarning, match="NodeResourcesFit"):
         result = k8slab.compare(*inputs, policies, 7, metric="nodes_used", **QUIET)
-    assert "with fit and" in result.text
+    assert "lower with fit:" in result.text
     assert "impossible" in result.text
     assert result.table()["verdict"].tolist() == ["lower", "baseline", "not ranked"]
 
@@ -119,7 +118,7 @@ def test_backtest_takes_a_question():
     variants = {"HPA": sim.HorizontalAutoscaler("web", 1, 20), "fixed": []}
     simulation = k8slab.Simulation(k8slab.Cluster.synthetic(2), web, start_ready=True)
     result = k8slab.backtest(simulation, variants, until="9m", metric="overload_percent", baseline="fixed", **QUIET)
-    assert "50.00 with the baseline fixed" in result.text
+    assert "against 50 %" in result.text
     assert result.focus("cpu_requested_percent").pareto() == ["HPA", "fixed"]
 
 
@@ -150,7 +149,7 @@ def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypat
     arguments = f"{command} --metric {metric} --baseline {baseline} --seeds 1 --workers 1 --no-report -o out".split()
     assert "verdict" in CliRunner().invoke(app, arguments).stdout
     answer = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)["answer"]
-    assert f"with the baseline {baseline};" in answer
+    assert answer.startswith(f"Against {baseline}, with one seed:\n")
     assert k8slab.load("out").leading_metrics == [metric]
 
 
@@ -172,9 +171,9 @@ def test_rerun_and_the_code_of_the_report_keep_the_question():
 
 
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-def test_text_says_why_an_incomplete_mean_is_not_distinguishable():
+def test_text_says_why_an_incomplete_mean_is_not_ranked():
     def gaps(design, seed):
         return {"cost": 100 + seed if design == "a" else seed or float("nan")}
 
     result = k8slab.sweep(gaps, {"design": ["a", "b"]}, metric="cost", **QUIET)
-    assert "not distinguishable, because an incomplete mean cannot win" in result.text
+    assert "but these means cannot be ranked.\nNote: 1 of 10 runs with design=b has no value" in result.text

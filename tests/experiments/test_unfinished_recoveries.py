@@ -1,4 +1,4 @@
-"""A recovery that the end of its run cuts off counts with its elapsed time, as a lower limit."""
+"""A recovery that the end of its run cuts off counts with its elapsed time."""
 
 import math
 
@@ -36,8 +36,8 @@ def slow_and_cut_off_once(seed):
 def test_slower_setting_keeps_its_rank():
     text, differences = compare(fast, slow_and_cut_off_once)
     assert differences[["difference", "verdict"]].to_numpy().tolist() == [[300 - 100 / 8, "higher"]]
-    assert "to at least 391.0 with setting=second" in text
-    assert "1 recovery with setting=second was still under way" in text
+    assert "to 391.0 (" in text
+    assert "1 recovery with setting=second was unfinished at the end" in text
 
 
 def test_slower_baseline_keeps_its_rank():
@@ -48,19 +48,35 @@ def test_slower_baseline_keeps_its_rank():
 def test_setting_that_never_recovers_loses_once_it_has_taken_longer():
     text, differences = compare(fast, lambda seed: ([], [900 + seed]))
     assert differences[["difference", "verdict", "pairs"]].to_numpy().tolist() == [[800, "higher", 8]]
-    assert "to at least 903.5 with setting=second" in text
+    assert "to 903.5 (" in text
 
 
-def test_setting_cannot_win_by_failing():
-    text, differences = compare(fast, lambda seed: ([10 + seed], [20] if seed == 0 else []))
-    assert differences["verdict"].tolist() == ["not distinguishable"]
-    assert "Not ranked: setting=second, with at least" in text
+def test_one_unfinished_recovery_does_not_void_a_lead():
+    _, differences = compare(fast, lambda seed: ([10 + seed], [20] if seed == 0 else []))
+    assert differences[["difference", "verdict"]].to_numpy().tolist() == [[-90 + 5 / 8, "lower"]]
 
 
-def test_settings_that_were_both_cut_off_are_not_ranked():
+def test_settings_that_were_both_cut_off_are_compared():
     text, differences = compare(lambda seed: ([100 + seed], [5] if seed == 1 else []), slow_and_cut_off_once)
+    assert differences["verdict"].tolist() == ["higher"]
+    assert text.count("unfinished at the end") == 1
+
+
+@pytest.mark.parametrize("second", [lambda seed: ([], [20]), lambda seed: ([100 + seed], [2])], ids=["never", "short"])
+def test_setting_cannot_win_by_its_unfinished_recoveries(second):
+    text, differences = compare(fast, second)
     assert differences["verdict"].tolist() == ["not distinguishable"]
-    assert "cannot be ranked" in text
+    assert "Not ranked: setting=second" in text
+
+
+def test_result_without_elapsed_times_keeps_its_veto():
+    def measure(setting, seed):
+        return {"recovery_mean": setting + seed, "recoveries_unfinished": int(seed == 0 and setting == 400)}
+
+    result = k8slab.sweep(measure, {"setting": [100, 400]}, seeds=8, metric="recovery_mean", **QUIET)
+    assert result.differences()["verdict"].tolist() == ["not distinguishable"]
+    assert "cannot be ranked" in result.text
+    assert "1 unfinished recovery with setting=400 is left out" in result.text
 
 
 def outage(timeout_s, seed=0):
@@ -85,5 +101,5 @@ def test_late_failure_does_not_void_a_sweep():
     result = k8slab.sweep(outage, {"timeout_s": [30, 300]}, seeds=7, **QUIET)
     assert result.frame["recoveries_unfinished"].sum() == 1
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
-    assert "at least" in result.text
+    assert result.text.count("unfinished at the end") == 1
     assert "difference is significant." in result.text

@@ -32,7 +32,7 @@ def gap_number(value: float, *, signed: bool = False) -> str:
     >>> gap_number(-14.6, signed=True), gap_number(131.2, signed=True), gap_number(0.418), gap_number(0, signed=True)
     ('-15', '+131', '0.42', '0')
     """
-    return ("+" if signed and value > 0 else "") + number(value, _LEVEL_DIGITS if abs(value) >= 100 else 2)
+    return ("+" if signed and value > 0 else "") + number(value, _LEVEL_DIGITS if abs(value) >= 99.5 else 2)
 
 
 def level(record: Metric, value: float) -> str:

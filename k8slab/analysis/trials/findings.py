@@ -193,6 +193,8 @@ class _Writer:
         gap = _leading(group)
         subject = self._subject
         levels = self._levels(gap)
+        if math.isnan(gap.value + gap.reference):
+            return sentence(f"{subject} cannot be ranked with {gap.name}, because a side has no value")
         if gap.state is _State.UNDECIDED:
             return sentence(
                 f"{subject} is {level(self._record, gap.value)} with {gap.name}{gap.where}, against "
@@ -291,10 +293,10 @@ class _Writer:
         return f"{number(gap.value)} against {level(self._record, gap.reference)}"
 
     def _interval(self, gap: _Gap) -> str:
-        if math.isnan(gap.low):
+        low, high = map(gap_number, sorted([abs(gap.low), abs(gap.high)]))
+        if low == high:  # The difference is exact, or the seeds agree to these digits.
             return ""
-        ends = dict.fromkeys(map(gap_number, sorted([abs(gap.low), abs(gap.high)])))
-        text = " to ".join(ends)
+        text = f"{low} to {high}"
         amount = f"{text} points" if self._record.is_share else with_gap_unit(self._record, text)
         return f" (95 % CI {amount} {gap.side})"
 

@@ -83,7 +83,7 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
     """Return the largest loss of the variants of one name in each kind of work."""
     trials = pairing.trials
     variants, references = _pairs(pairing, name)
-    claimed = {trials.record(claim).name for claim in claims if not trials.record(claim).is_users}
+    claimed = {trials.record(claim).name for claim in claims if trials.column(trials.record(claim).name)}
     # A note gives the number of unfinished outages behind a stated metric.
     noted = [outages.unfinished for metric in stated if (outages := trials.record(metric).outages)]
     by_work: dict[str, _Loss] = {}
@@ -152,8 +152,18 @@ def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> str:
         conditions = {pairing.conditions[loss.variant] for loss in found}
         clauses = [_clause(pairing.trials, loss, is_largest=any(conditions)) for loss in found]
         where = f" (at {conditions.pop()})" if len(conditions) == 1 and any(conditions) else ""
-        parts.append(f"against {reference}, {names[found[0].variant]} {joined(clauses)}{where}")
+        parts.append(
+            f"against {reference}, {names[found[0].variant]} {joined(_without_repeated_verbs(clauses))}{where}"
+        )
     return "; ".join(parts)
+
+
+def _without_repeated_verbs(clauses: Sequence[str]) -> list[str]:
+    """Return the clauses, with only the first verb if they all have the same."""
+    verb = f"{clauses[0].split()[0]} "
+    if not all(clause.startswith(verb) for clause in clauses):
+        return list(clauses)
+    return [clauses[0], *(clause.removeprefix(verb) for clause in clauses[1:])]
 
 
 def _clause(trials: Trials, loss: _Loss, *, is_largest: bool) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 
 from k8slab.analysis.runtime.result_names import DISPLACED
+from k8slab.domain.directions import HIGHER
 from k8slab.domain.metric import Guardrail, Metric, users_metric
 from k8slab.domain.study_metrics import definition_of
 
@@ -29,6 +30,7 @@ def records_of(
     better: Mapping[str, str],
     *,
     users: Container[str] = (),
+    plain: Container[str] = (),
     units: Mapping[str, str] | None = None,
     names: Mapping[str, str] | None = None,
     guardrails: Mapping[str, Guardrail] | None = None,
@@ -38,6 +40,7 @@ def records_of(
     sources    : what was measured, as in `SOURCES`
     better     : the directions that the user gave
     users      : the columns that the user defined, even if a built-in metric has their name
+    plain      : the user's columns that may be copies of built-in metrics
     units      : the units of the user's metrics
     names      : by column, the `name` for `record_of`
     guardrails : the built-in metrics that are guardrails only in this result
@@ -46,11 +49,22 @@ def records_of(
     for column in columns:
         own_sources = () if column in users else sources
         record = record_of(column, own_sources, (units or {}).get(column, ""), (names or {}).get(column, ""))
+        if column in plain and not record.is_users:
+            record = _copy_of(record, column)
         if guardrails and column in guardrails and not record.is_users:
             record = record._replace(guardrail=guardrails[column])
         if column in better:
-            # A guardrail's loss is defined in its own direction.
-            guardrail = record.guardrail if better[column] == record.direction else None
+            # The user may want more of what a guardrail calls a loss.
+            guardrail = record.guardrail
+            if guardrail and guardrail.counts_delivered != (better[column] == HIGHER):
+                guardrail = None
             record = record._replace(direction=better[column], guardrail=guardrail)
         records[column] = record
     return records
+
+
+def _copy_of(built_in: Metric, column: str) -> Metric:
+    """Return the record of a user's number that has a built-in name. It keeps only what guards against a false win."""
+    return users_metric(column)._replace(
+        guardrail=built_in.guardrail, outages=built_in.outages, needs_event=built_in.needs_event, is_copy=True
+    )

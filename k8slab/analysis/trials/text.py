@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.sweeps.labels import label_text
+from k8slab.analysis.sweeps.labels import describe_combination, label_text
 from k8slab.domain.arrays import Ints
 from k8slab.units import counted, joined
 
@@ -92,7 +92,10 @@ def _elapsed_sentence(counts: Ints, nouns: tuple[str, str], describe: Callable[[
 
 def omission_cautions(result: TrialResult, metrics: Iterable[str]) -> list[str]:
     """Return the `omission_sentences` for the note of a table with these metrics."""
-    names = [", ".join(cells) for cells in key_cells(result.trials.keys)]
+    keys = result.trials.keys
+    names = [", ".join(cells) for cells in key_cells(keys)]
+    if result.trials.pairwise:  # The values of a grid need the names of their parameters.
+        names = list(map(describe_combination, keys.astype(object).to_dict("records")))
     return [
         sentence
         for metric in metrics

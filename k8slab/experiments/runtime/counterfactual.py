@@ -194,10 +194,12 @@ class Counterfactual(TrialResult):
         """
         first_metrics, _ = self.pairs[0]
         metrics = [name for name in first_metrics if all(name in side for pair in self.pairs for side in pair)]
-        partial = [
-            name for name, record in self._records.items() if record.is_zero_if_absent or record.name == OVERFILLED
-        ]
-        return self._trials_of(list(dict.fromkeys([*metrics, *partial])))
+        return self._trials_of(list(dict.fromkeys([*metrics, *self._zero_if_absent])))
+
+    @property
+    def _zero_if_absent(self) -> list[str]:
+        """The metrics that are compared even if only some runs have them."""
+        return [name for name, record in self._records.items() if record.is_zero_if_absent or record.name == OVERFILLED]
 
     @cached_property
     def _records(self) -> dict[str, Metric]:
@@ -518,7 +520,7 @@ class Counterfactual(TrialResult):
             "seeds": list(self.seeds),
             "until_ns": self.base.until_ns,
             "changes": {name: list(texts) for name, texts in changes.items()},
-            "uncompared_metrics": sorted((base_metrics.keys() ^ other_metrics.keys()) - set(self.trials.metrics)),
+            "uncompared_metrics": sorted((base_metrics.keys() ^ other_metrics.keys()) - set(self._zero_if_absent)),
             "base": base,
             "other": self.other.manifest(),
         }

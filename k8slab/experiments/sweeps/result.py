@@ -149,25 +149,33 @@ class Sweep(TrialResult):
         """Return the record of each metric."""
         names = {f"{name}_result": name for name in self.grid}
         own_names = {names.get(column, column) for column in self.metrics}
-        sources = ["run"]
+        users = list(self.custom_metrics)
+        plain = []
         guardrails = {}
         if self.kind == "run":
+            sources = ["run"]
             defaults = (*RELEASED_DEFAULTS["sweep"], *RELEASED_DEFAULTS["sweep of jobs"])
-            users = [name for name in self.featured if names.get(name, name) not in defaults and not is_reported(name)]
+            users += [name for name in self.featured if names.get(name, name) not in defaults and not is_reported(name)]
         elif own_names.issuperset(FEATURED_OF_PLACEMENTS):
-            sources, users = ["placement"], []
+            sources = ["placement"]
             # Other parameters may change the capacity, to which an allocation is relative.
             if self.kind == "placement" and list(self.grid) == ["policy"]:
                 guardrails = {self._allocated: LESS_ALLOCATED}
         elif self._is_of_labs:
-            sources, users = ["lab"], []
+            sources = ["lab"]
         else:
+            sources = ["run", "backtest", "placement", "lab"]
             # A built-in metric has a unit, as in `Run.metrics` or the result of a replay.
-            sources, users = ["run", "backtest"], [name for name in self.metrics if name not in self.units]
-        users += self.custom_metrics
-        better = question_of(self).better
+            plain = [name for name in self.metrics if name not in self.units]
         return records_of(
-            self.metrics, sources, better, users=users, units=self.units, names=names, guardrails=guardrails
+            self.metrics,
+            sources,
+            question_of(self).better,
+            users=users,
+            plain=plain,
+            units=self.units,
+            names=names,
+            guardrails=guardrails,
         )
 
     @property
@@ -233,7 +241,7 @@ class Sweep(TrialResult):
         """The metrics that lead before the outcomes: the user's, and the measure of a full cluster."""
         users = [name for name in dict.fromkeys([*self.featured, *self.metrics]) if name in self.trials.user_metrics]
         if self.kind != "placement":
-            return self.metrics if self.trials.column("placed") and not self.units else users
+            return users or ([] if self.units or self._is_of_labs else self.metrics)
         # As in `compare`, the allocation of the scarcest resource decides if the workload does not fit.
         fits = workload_fits(self._pod_counts, self.trials.variants)
         if fits.all():

@@ -1,18 +1,19 @@
 """Worked examples of what a variant gave up, of impossible placements, and of the direction of metrics."""
 
 import dataclasses
+import itertools
 
 import numpy as np
 import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.analysis.dropped_work import ADDED_METRICS, OVERFILLED, catch_text, dropped_work_columns
+from k8slab.analysis.frames.added_metrics import ADDED_METRICS
 from k8slab.analysis.frames.run_metrics import OUTCOMES
-from k8slab.domain.directions import direction_of
+from k8slab.domain.run_metrics import OVERFILLED
+from k8slab.domain.study_metrics import direction_of
 from k8slab.errors import InputWarning
 from k8slab.experiments.node_autoscaling.backtest import Backtest
-from k8slab.experiments.trials import Trials
 from k8slab.simulation import Deployment, Load
 from tests.support import bad_designs as bad
 from tests.support.bad_designs import QUIET, nodes, pods
@@ -20,30 +21,76 @@ from tests.support.bad_designs import QUIET, nodes, pods
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
 
-def trials_of(**metrics):
-    names = list("abcd")[: len(metrics["cost"])]
-    return Trials.by_name(pd.DataFrame({"name": names, "seed": 0, **metrics}), "name", names, metrics, exact=1)
+def trade_off(metrics, grid=None, metric="cost", **question):
+    """Return the last line of a sweep's answer, if it is about guardrails. Each metric has a value per combination."""
+    grid = grid or {"design": ["old", "new"]}
+    combinations = list(itertools.product(*grid.values()))
+
+    def trial(seed, **values):
+        row = combinations.index(tuple(values[name] for name in grid))
+        return {name: (np.resize(column[row], 8)[seed], "") for name, column in metrics.items()}
+
+    result = k8slab.sweep(trial, grid, 8, metric=metric, **question, **QUIET)
+    return "".join(line for line in result.text.splitlines() if line.startswith(("Trade-off", "Side effect")))
 
 
 @pytest.mark.parametrize(
     ("metrics", "expected"),
     [
-        ({"cost": [2, 1], "placed": [9, 8]}, "Against a, b leaves 1 more pod unplaced."),
-        ({"cost": [1, 2], "evictions": [5, 2]}, "Against b, a evicts 3 more running pods."),
-        ({"cost": [2, 1], "jobs_unfinished": [0, 0.04]}, "Against a, b leaves 0.04 more jobs unfinished."),
-        ({"cost": [2, 1], "unserved_percent": [1, 91]}, "Against a, b leaves a further 90 % of the load unserved."),
+        ({"cost": [2, 1], "placed": [9, 8]}, "against old, new leaves 1 more pod unplaced"),
+        ({"cost": [1, 2], "evictions": [5, 2]}, "against new, old evicts 3 more running pods"),
+        ({"cost": [2, 1], "jobs_unfinished": [0, [1] + [0] * 7]}, "against old, new leaves 0.12 more jobs unfinished"),
+        (
+            {"cost": [2, 1], "overload_percent": [1, 91], "recoveries_unfinished": [0, 1]},
+            "against old, new leaves 90 percentage points more of the load unserved and 1 more recovery unfinished",
+        ),
         ({"cost": [2, 1], "placed": [8, 9]}, ""),
         ({"cost": [2, 1], "placed": [9, 4], "pods": [9, 4]}, ""),
+        ({"cost": [2, 1], "overload_percent": [1, 1.09]}, ""),
+        ({"cost": [2, 1], "jobs_unfinished": [5, [9, 2]]}, ""),
+        ({"cost": [2, 1], "pods_evicted": [0, 2], "undetected_outages": [0, 0]}, ""),
     ],
 )
 def test_winner_is_named_with_what_it_gave_up(metrics, expected):
-    assert catch_text(trials_of(**metrics), ["cost"], [2], "ab".__getitem__) == expected
+    assert trade_off(metrics) == (expected and f"Trade-off: {expected}.")
 
 
 def test_grid_gives_the_condition_in_which_the_favored_value_gave_up_most():
-    trials = trials_of(cost=[2, 1, 20, 10], placed=[9, 9, 9, 2], evictions=[1, 1, 1, 1])
-    assert catch_text(trials, ["cost"], [2, 2], "abcd".__getitem__) == "Against c, d leaves 7 more pods unplaced."
-    assert dropped_work_columns(trials) == ["placed"]
+    grid = {"design": ["old", "new"], "size": [1, 2]}
+    text = trade_off({"cost": [2, 20, 1, 10], "placed": [9, 9, 8, 2]}, grid)
+    assert text == "Trade-off: against old, new leaves up to 7 more pods unplaced (at size=2)."
+
+
+def test_stated_guardrail_is_left_to_its_own_sentence():
+    assert trade_off({"cost": [2, 1], "overload_percent": [1, 91]}, metric=["cost", "overload_percent"]) == ""
+
+
+def test_both_ends_are_favored_without_a_direction():
+    metrics = {"mine": [1, 2], "placed": [8, 9], "evictions": [0, 3]}
+    assert trade_off(metrics, metric="mine") == (
+        "Side effect: against old, new evicts 3 more running pods; against new, old leaves 1 more pod unplaced."
+    )
+    assert (
+        trade_off(metrics, metric="mine", better="lower") == "Trade-off: against new, old leaves 1 more pod unplaced."
+    )
+
+
+@pytest.mark.parametrize("name", ["score", "cost", "cache_utilization"])
+def test_name_gives_no_direction_to_a_metric_of_the_user(name):
+    result = k8slab.sweep(lambda x, seed: {name: x, "other": x}, {"x": [1, 2]}, 1, **QUIET)
+    assert (result.trials.record(name).direction, result.trials.record(name).is_users) == (None, True)
+    focused = result.focus(["other", name], better="higher")
+    assert [focused.trials.record(one).direction for one in (name, "other")] == ["higher", "higher"]
+    assert result.trials.record(name).direction is None
+
+
+def test_custom_metric_that_replaces_a_built_in_one_stays_the_users_after_loading(tmp_path):
+    def run(count, seed):
+        return k8slab.Simulation(nodes(count), pods()).run("1s")
+
+    k8slab.sweep(run, {"count": [1]}, 1, metrics={"pending_mean": lambda run: 1}, out=tmp_path, **QUIET)
+    records = k8slab.load(tmp_path).trials.records
+    assert (records["pending_mean"].direction, records["pending_p95"].direction) == (None, "lower")
 
 
 def test_every_outcome_has_a_direction_unless_it_is_neutral():
@@ -109,7 +156,7 @@ def test_occupied_capacity_stands_beside_the_count_of_unequal_nodes():
     cluster = k8slab.Cluster.from_frame({"node": ["huge", "s"], "cpu": [184, 4], "memory": "64Gi", "count": [1, 4]})
     result = k8slab.compare(cluster, pods(8, cpu=1), ["best-fit", "first-fit"], 1, **QUIET)
     assert result.table().iloc[:, :3].to_numpy().tolist() == [["first-fit", "1", "92.00"], ["best-fit", "2", "4.00"]]
-    assert "first-fit occupies a further 88 % of the cluster's capacity" in result.text
+    assert "first-fit occupies 88 percentage points more of the cluster's capacity" in result.text
 
 
 def test_tenant_without_a_completed_job_leaves_the_fairness_undefined():
@@ -134,14 +181,14 @@ def test_load_without_requests_is_named_beside_the_overload():
 
     result = k8slab.sweep(run, {"cpu": [1, 0]}, 1, **QUIET)
     assert result.frame[["overload_percent", "unrequested_load_percent"]].to_numpy().tolist() == [[40, 0], [0, 80]]
-    assert "cpu=0 requests no CPU for a further 80 % of the load" in result.text
+    assert "cpu=0 requests no CPU for 80 percentage points more of the load" in result.text
     assert "The overload leaves out 80.0" in run(0, 0).text
 
 
 def test_cheapest_autoscaler_is_named_with_the_replicas_that_it_removed():
     result = backtest_of(cost=[5, 1], pending_p95=0, pods_never_placed=0, running_mean=[10, 0.2])
     for shown in (result, result.focus("cost")):
-        assert "Against good, bad runs 9.8 fewer pods on average." in shown.text
+        assert "against good, bad runs 9.8 fewer pods on average." in shown.text
     assert result.pareto() == ["good", "bad"]
 
 
@@ -153,7 +200,7 @@ def mixed_pods(cpu, count):
 def test_policy_that_places_only_small_pods_is_named_with_its_allocation():
     workload = mixed_pods([8, 1], [2, 6])
     result = k8slab.compare(nodes(2), workload, ["best-fit", bad.REFUSING], 1, order="given", metric="placed", **QUIET)
-    assert "Against best-fit, bad allocates 62.5 percentage points less" in result.text  # 6 of 16 cores, against all
+    assert "against best-fit, bad allocates 62 percentage points less" in result.text  # 6 of 16 cores, against all
     assert "CPU allocated (%)" in result.table()
 
 
@@ -162,7 +209,7 @@ def test_baseline_alone_keeps_the_winner_and_the_cells_of_a_comparison():
         nodes(8), mixed_pods([8, 1], [2, 6]), ["kube-default", "best-fit", bad.REFUSING], 1, **QUIET
     )
     focused = result.focus(baseline="kube-default")
-    assert "is 3 with best-fit and 8 with the baseline" in focused.text
+    assert "62 % lower with best-fit: 3 against 8." in focused.text
     assert focused.table().iloc[:, :-2].to_dict() == result.table().to_dict()
 
 
