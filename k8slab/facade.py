@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, cast, overload
 from k8slab._aliases import added_property, alias_of
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.raft.consensus_manager import SNAPSHOT_EVERY
-from k8slab.application.runtime.ledger import lock_of
+from k8slab.application.runtime.ledger import CallsAfterCommit, lock_of
 from k8slab.coordination import scheduling
 from k8slab.coordination.base import run_together
 from k8slab.coordination.build import Options, checked_budgets, new_coordinator, resource_schema
@@ -227,6 +227,7 @@ class KubernetesOrchestrator:
         self.healer = services.healer
         self.monitor = services.monitor
         if options.background:
+            self._coordinator.watch_for_pauses()
             self._coordinator.loop.start()
 
     def __repr__(self) -> str:
@@ -941,7 +942,9 @@ class KubernetesOrchestrator:
         """
         if hasattr(controller, "run_once"):
             self._services.state_is_private = False
-            self._services.control.add(cast("ControllerPort", controller))
+            port = cast("ControllerPort", controller)
+            self._services.control.add(port)
+            self._services.user_controllers.add(port.name)
         else:
             with self._coordinator.unconfirmed(), lock_of(self.nodes):
                 self._services.custom_controllers().add(controller, self.clock.now())
@@ -1046,6 +1049,8 @@ class KubernetesOrchestrator:
         """
         if observer is not None and self.scheduler.observer is not None:
             raise StateConflict("this orchestrator already has an exporter or observer: close that one first")
+        if observer is not None:
+            observer = cast("OrchestratorObserver", CallsAfterCommit(observer, lock_of(self.nodes)))
         self.scheduler.observer = self.autoscaler.observer = self.healer.observer = observer
         if self.healer.draining is not None:
             self.healer.draining.rows.observer = observer

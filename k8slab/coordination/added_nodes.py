@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from k8slab.application.runtime.ledger import lock_of, state_of
+from k8slab.application.runtime.ledger import after_commit, lock_of, state_of
 from k8slab.application.storage.parts import Part
 from k8slab.application.storage.values import Marker
 from k8slab.application.workloads.restorable import OS_LABEL
@@ -43,6 +43,9 @@ class AddedNodes:
         self._uses_labels = uses_labels
         self._beating: Mapping[str, Marker] = {}
         self._reporting: Mapping[str, Marker] = {}
+        # The nodes whose heartbeats were started, and the default nodes that were silenced, as of the last commit.
+        self._started: Set[str] = frozenset()
+        self._silenced: Set[str] = frozenset()
         self.parts = [
             Part("AutomaticHeartbeats", Marker, lambda: self._beating, self._set_beating),
             Part("ReportedHeartbeats", Marker, lambda: self._reporting, self._set_reporting),
@@ -102,12 +105,14 @@ class AddedNodes:
 
     def set_heartbeats(self, node_id: str, automatic: bool | None) -> None:
         """Choose a node's source of heartbeats. None forgets the node."""
-        self._set_beating(_marked(self._beating, node_id, bool(automatic)))
-        self._set_reporting(_marked(self._reporting, node_id, automatic is not None and not automatic))
+        self._beating = _marked(self._beating, node_id, bool(automatic))
+        self._reporting = _marked(self._reporting, node_id, automatic is not None and not automatic)
+        after_commit(lock_of(self._nodes), self._switch_all)
 
     def start_heartbeats(self, node_ids: Iterable[str]) -> None:
         """Start the automatic heartbeats of nodes."""
-        self._set_beating({**self._beating, **dict.fromkeys(node_ids, Marker())})
+        self._beating = {**self._beating, **dict.fromkeys(node_ids, Marker())}
+        after_commit(lock_of(self._nodes), self._switch_all)
 
     def read_labels(self) -> None:
         """Continue with the sources of heartbeats that an earlier process has stored in labels."""
@@ -115,15 +120,23 @@ class AddedNodes:
             if _SOURCE_LABEL in node.labels:
                 self.set_heartbeats(node.node_id, node.labels[_SOURCE_LABEL] == "automatic")
 
+    def _switch_all(self) -> None:
+        self._set_beating(self._beating)
+        self._set_reporting(self._reporting)
+
     def _set_beating(self, values: Mapping[str, Marker]) -> None:
-        before, self._beating = self._beating.keys(), values
+        """Take committed values, and pass on to the health source how they differ from the last ones."""
+        before = self._started
+        self._beating = values
+        self._started = values.keys()
         self._switch(started=values.keys() - before, stopped=before - values.keys() - OWN_NODES.keys())
 
     def _set_reporting(self, values: Mapping[str, Marker]) -> None:
         # A default node sends automatic heartbeats unless it is listed here.
-        before, now = self._reporting.keys() & OWN_NODES, values.keys() & OWN_NODES
+        before = self._silenced
         self._reporting = values
-        self._switch(started=before - now, stopped=now - before)
+        self._silenced = values.keys() & OWN_NODES
+        self._switch(started=before - self._silenced, stopped=self._silenced - before)
 
     def _switch(self, started: Iterable[str], stopped: Iterable[str]) -> None:
         if isinstance(self._health, ReportedHealth):

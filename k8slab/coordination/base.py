@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.raft.consensus_manager import ELECTION_TICKS, ELECTION_TIMEOUT_S, ConsensusManager
 from k8slab.application.runtime.background import BackgroundLoop
+from k8slab.application.runtime.ledger import after_commit
 from k8slab.coordination.history import History
 from k8slab.coordination.services import Services
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.raft.errors import IncompatibleLog, NotLeader
 from k8slab.errors import InputError, StateConflict
+from k8slab.infrastructure.clocks import VirtualClock
 
 if TYPE_CHECKING:
     from k8slab.domain.health.detectors import FailureDetector
@@ -59,9 +61,27 @@ class Coordinator:
         """Return a context in which reads ask no other member, for calls that concern only this process."""
         return nullcontext()
 
-    def _controlling(self) -> AbstractContextManager[None]:
-        """Return the context of a control step."""
-        return self.acting()
+    @contextmanager
+    def _controlling(self) -> Iterator[None]:
+        """Hold the lock of a control step, and commit it."""
+        with self.acting():
+            yield
+        self.services.confirm_reports()
+
+    @contextmanager
+    def _stepping(self) -> Iterator[None]:
+        """Run all of a control step. If any part fails, the next step gives each node a full timeout."""
+        services = self.services
+        try:
+            with self._controlling():
+                if services.has_failed_step:
+                    services.resume_listening()
+                services.compact_if_due()
+                yield
+                after_commit(services.read_lock(), self.history.sample)
+        except BaseException:
+            services.has_failed_step = True
+            raise
 
     def tracks_quotas(self) -> bool:
         """Return whether this process has charged the quotas for every change of the pods."""
@@ -82,18 +102,29 @@ class Coordinator:
 
     def step(self) -> None:
         """Run one control step, if this orchestrator leads."""
-        self.services.compact_if_due()
-        self.services.control.step()
-        self.history.sample()
+        failure: Exception | None = None
+        try:
+            with self._stepping():
+                try:
+                    self.services.control.step()
+                except NotLeader:
+                    raise
+                except Exception as error:
+                    failure = error  # one controller's failure must not undo the work of the others
+        except NotLeader:  # The next leader does the work.
+            self._follow()
+        if failure is not None:
+            raise failure
+
+    def watch_for_pauses(self) -> None:
+        """Expect a step in each interval. A virtual clock moves only when the program wants time to pass."""
+        self.services.pauses.restart(expects_checks=not isinstance(self.services.options.clock, VirtualClock))
 
     def run_due(self) -> float | None:
         """Run one step of the background thread, and return the seconds until the next."""
         try:
-            with self._controlling():
-                self.services.compact_if_due()
-                wait_s = self.services.control.run_due()
-                self.history.sample()
-                return wait_s
+            with self._stepping():
+                return self.services.control.run_due()
         except NotLeader:
             return self._follow()
         except IncompatibleLog:
@@ -107,6 +138,7 @@ class Coordinator:
     def close(self) -> None:
         """Stop the threads, and release the lease and the connections."""
         self.loop.stop()
+        self.services.pauses.expects_checks = False
         self.services.monitor.stop_monitoring()
         self.services.consensus.stop()
 
@@ -124,7 +156,13 @@ def run_together(members: Sequence[Coordinator], duration_ns: int) -> None:
     interval_ns = round((FOLLOWER_POLL_S if members[0].has_peers else options.interval_s) * SECOND_NS)
     start_ns = options.clock.now()
     end_ns = start_ns + duration_ns
-    for at_ns in chain(range(start_ns, end_ns, interval_ns), [end_ns]):
-        options.clock.sleep_until(at_ns)
+    try:
         for member in members:
-            member.step()
+            member.watch_for_pauses()
+        for at_ns in chain(range(start_ns, end_ns, interval_ns), [end_ns]):
+            options.clock.sleep_until(at_ns)
+            for member in members:
+                member.step()
+    finally:
+        for member in members:
+            member.services.pauses.expects_checks = False

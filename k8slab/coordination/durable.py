@@ -6,9 +6,11 @@ import logging
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.application.disruption.budgets import Budget
+from k8slab.application.runtime.ledger import after_commit
 from k8slab.application.storage import parts
 from k8slab.application.storage.deployments import Deployments, autoscalers
 from k8slab.application.storage.healing import StoredHealing
@@ -50,12 +52,13 @@ class DurableCoordinator(Coordinator):
         self._undone = False
         self._outage_since: float | None = None
         self._healing = StoredHealing(self._state, self._live, services.replace_healing)
+        services.autoscaler.use_copies()
         self.parts: list[StoredPartPort] = [
             Deployments(self._live.workloads),
             *autoscalers(self._live),
             *services.added_nodes.parts,
             parts.Part(RESOURCE_KIND, Marker, lambda: self._resources, self._restore_resources),
-            parts.threshold_autoscalers(services.autoscaler),
+            parts.ordered_threshold_autoscalers(services.autoscaler),
             *services.healer.draining.stored_parts(),
             *self._healing.parts,
             parts.healing_events(services.healer),
@@ -89,6 +92,7 @@ class DurableCoordinator(Coordinator):
                 if self._undone:
                     self._undone = False
                     self._resume()
+                self.services.autoscaler.publish_after_commit()
                 yield
         except StoreError as error:
             self._undone = True
@@ -96,12 +100,6 @@ class DurableCoordinator(Coordinator):
                 self.loop.request_stop()
                 self.services.consensus.stop()  # Its lease would keep the upgraded processes from leading.
             raise
-
-    @contextmanager
-    def _controlling(self) -> Iterator[None]:
-        with self.acting():
-            yield
-        self.services.reports.confirm()
 
     def optimistic_lock(self) -> AbstractContextManager[Any] | None:
         is_ready = self._cache.leader_term() == self._term and not self._undone
@@ -117,25 +115,10 @@ class DurableCoordinator(Coordinator):
             self._live.protect(budget)
         else:
             self._live.apply_budget(budget)
-        self._own_budgets.add(budget.name)
+        after_commit(self._cache.write_lock, partial(self._own_budgets.add, budget.name))
 
     def _restore_resources(self, resources: Mapping[str, Marker]) -> None:
         self._resources = resources
-
-    def step(self) -> None:
-        self.services.compact_if_due()
-        failure: Exception | None = None
-        try:
-            with self._controlling():
-                try:
-                    self.services.control.step()
-                except Exception as error:
-                    failure = error  # one controller's failure must not undo the work of the others
-                self.history.sample()
-        except NotLeader:
-            self.history.sample()
-        if failure is not None:
-            raise failure
 
     def run_due(self) -> float | None:
         try:

@@ -105,7 +105,7 @@ class ReplicatedCoordinator(Coordinator):
         with self.commands.deciding():
             yield
             self._publish()
-            self.services.reports.confirm()
+            self.services.confirm_reports()
 
     def _publish(self) -> None:
         for part in self._leader_parts:
@@ -144,12 +144,7 @@ class ReplicatedCoordinator(Coordinator):
     def step(self) -> None:
         if not self.loop.running:
             self._raft.pass_time()
-        # If this member is not the leader, or loses leadership during the step, the next leader does the work.
-        try:
-            with self._controlling():
-                super().step()
-        except NotLeader:
-            self._follow()
+        super().step()
 
     def _follow(self) -> float:
         with self.unconfirmed():

@@ -158,9 +158,11 @@ def _schedule_admitted(pods: PodColumns, index: int, services: Services) -> Mask
     repository = services.admitted_pods
     assert repository is not None
     assert repository.admission is not None
-    entity = _entity(pods, index, services)
-    request = repository.admit_request(entity, pods.requests[index])
-    outcomes = services.scheduler._schedule_new(replace(_select(pods, np.array([index])), requests=request[None]))
+    pod = _select(pods, np.array([index]))
+    pod = replace(pod, specs=Codes.constant(repository.admission.with_limits(pod.namespaces[0] or "", pod.spec(0)), 1))
+    entity = _entity(pod, 0, services)
+    request = repository.admit_request(entity, pod.requests[0])
+    outcomes = services.scheduler._schedule_new(replace(pod, requests=request[None]))
     if (row := repository.state.pod_row(entity.pod_id)) >= 0:
         repository.admission.charge_pods(np.array([row], dtype=np.int64))
     return outcomes

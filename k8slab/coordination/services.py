@@ -12,19 +12,19 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
-from weakref import WeakKeyDictionary
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
 from k8slab.application.health.monitor import HEARTBEAT_TIMEOUT_NS, HealthMonitor
+from k8slab.application.health.pauses import PauseDetector
 from k8slab.application.health.retained_reports import RetainedReports
 from k8slab.application.health.self_healer import SelfHealer
 from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
 from k8slab.application.raft.consensus_manager import ConsensusManager
 from k8slab.application.runtime.control_loop import ControlLoop
 from k8slab.application.runtime.controller_rows import ControllerRows
-from k8slab.application.runtime.ledger import lock_of, state_of
+from k8slab.application.runtime.ledger import after_commit, lock_of, state_of
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
 from k8slab.coordination.nodes import OWN_NODES, checked_start
 from k8slab.domain.arrays import Ints
@@ -63,8 +63,6 @@ if TYPE_CHECKING:
     from k8slab.infrastructure.reported_heartbeats import ReportedHeartbeats
 
 T = TypeVar("T")
-# By health source. If members share one, the next leader needs the reports that the last one has taken from it.
-_UNCOMMITTED_FAILURES: Final[WeakKeyDictionary[object, dict[str, object]]] = WeakKeyDictionary()
 
 
 class Services:
@@ -98,9 +96,15 @@ class Services:
         always_leads = intents is None and isinstance(consensus, ConsensusManager)
         default_health = ReportedHealth(OWN_NODES, None if always_leads else clock)
         self.health = options.health if options.health is not None else default_health
-        may_be_shared = not always_leads and type(self.health) is ReportedHealth
-        failures = _UNCOMMITTED_FAILURES.setdefault(self.health, {}) if may_be_shared else {}
-        self.reports = RetainedReports(self.health, self.pods, HEARTBEAT_TIMEOUT_NS, failures)
+        failures: dict[str, object] = {}
+        if not always_leads and type(self.health) is ReportedHealth:
+            failures = self.health.uncommitted_failures
+        self.reports = RetainedReports(self.health, self.pods, HEARTBEAT_TIMEOUT_NS, failures, self._resume_after_pause)
+        self.pauses = PauseDetector(clock, options.interval_s)
+        # Whether a step has failed since the last `resume_listening`.
+        self.has_failed_step = False
+        # The names of the user's controllers that implement `ControllerPort`.
+        self.user_controllers: set[str] = set()
         shared = state_of(nodes)
         # None unless the pod and node repositories share one state.
         self.state = shared if shared is not None and shared is state_of(self.pods) else None
@@ -139,6 +143,7 @@ class Services:
             clock=clock,
             interval_s=options.interval_s,
             lock=self.state.lock if self.state is not None else None,
+            on_failure=self._on_controller_failure,
         )
         self.metrics = ReportedMetrics(self.state, clock, self._load_shares) if self.state is not None else None
         # These are created on demand, by `enable_healing`, `custom_controllers` and `live`.
@@ -244,7 +249,7 @@ class Services:
             return
         if not self._live.workloads.spec(owner).request[:2].any():
             warn_of_input(f"Deployment {name!r} requests no CPU and no memory, so no utilization target can scale it.")
-        limits = dict(self._live.workloads.spec(owner).spec.limits)
+        limits = dict(self._live.workloads.apply_defaults(owner).spec.limits)
         for config in [config for config in self.autoscaler.configs if config.deployment_name == name]:
             subject = f"AutoScalingConfig {config.config_id!r} does not scale Deployment {name!r}"
             if self.autoscaler._owner(config) is None:
@@ -262,11 +267,16 @@ class Services:
             live = self.live
             assert self.state is not None
             assert self.metrics is not None
-            on_join = self.health.start_heartbeats if isinstance(self.health, ReportedHealth) else lambda node_id: None
-            self.custom = LiveControllers(self.state, self.nodes, self.metrics, live, self.control, on_join, self.leads)
+            self.custom = LiveControllers(
+                self.state, self.nodes, self.metrics, live, self.control, self._on_join, self.leads
+            )
             if self.compactor is not None:
                 self.compactor.register(self.custom)
         return self.custom
+
+    def _on_join(self, node_id: str) -> None:
+        if isinstance(self.health, ReportedHealth):
+            after_commit(self.read_lock(), partial(self.health.start_heartbeats, node_id))
 
     def enable_healing(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
         """Replace the basic health checks with the controllers of Kubernetes."""
@@ -293,12 +303,28 @@ class Services:
     def resume_listening(self) -> None:
         """Give each node a full timeout, and repeat the reports whose effects were not committed.
 
-        Every coordinator calls this after a time in which it could not listen: a start, an election or a failed commit.
+        It follows any time in which this process could not listen: a start, an election, a failed step or a pause.
         """
-        self.reports.repeats_failures = True
+        self.has_failed_step = False
+        self.pauses.restart(expects_checks=self.pauses.expects_checks)
+        self.reports.repeats_failures = self.reports.repeats_heartbeats = True
         self.monitor.restart_timeouts()
         if self.heartbeats is not None:
             self.heartbeats.reset()
+
+    def _resume_after_pause(self) -> None:
+        if self.pauses.record_check():
+            self.resume_listening()
+
+    def _on_controller_failure(self, name: str, error: Exception) -> None:
+        # A mistake of the user is no outage. It can recur in every step, and would then hide all dead nodes.
+        if name not in self.user_controllers and not isinstance(error, PluginError | InputError):
+            self.has_failed_step = True
+
+    def confirm_reports(self) -> None:
+        """Forget the reports that a committed step has handled."""
+        if not self.has_failed_step:
+            self.reports.confirm()
 
     def hand_over_failures(self) -> None:
         """Let new health controllers continue with the nodes that the basic checks have found dead."""

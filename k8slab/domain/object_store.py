@@ -30,7 +30,7 @@ class VersionExpired(StoreError):
 
 
 class NewerSchema(StoreError):
-    """A later release has upgraded the database, so this one must not write to it."""
+    """A later release has upgraded the database or stored an unknown kind, so this one must not write to it."""
 
 
 class AccessDenied(StoreError):

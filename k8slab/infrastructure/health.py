@@ -40,6 +40,8 @@ class ReportedHealth:
         self._heard: dict[str, int] = {}
         self._clock = clock
         self._failed: dict[str, int] = {}
+        # Collected reports that no step has committed. If members share this source, the next leader repeats them.
+        self.uncommitted_failures: dict[str, object] = {}
 
     def report_failure(self, pod_id: str) -> None:
         """Report that a running pod has failed.

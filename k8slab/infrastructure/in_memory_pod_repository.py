@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from k8slab.domain.models import Pod, PodPhase
+from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
 
@@ -41,7 +43,17 @@ class InMemoryPodRepository:
         InputError
             If a request is negative or not a number.
         """
-        self._window.save_pod(pod)
+        with self.state.lock:
+            self._end_termination(pod.pod_id, pod.phase)
+            self._window.save_pod(pod)
+
+    def _end_termination(self, pod_id: str, phase: PodPhase) -> None:
+        """End the termination of a bare pod that has exited, if its new phase starts another run."""
+        state = self.state
+        row = state.pod_row(pod_id)
+        is_rerun = row >= 0 and state.pod_phase[row] == SUCCEEDED and phase is not PodPhase.SUCCEEDED
+        if is_rerun and is_terminating(state, row) and state.pod_owner[row] < 0:
+            state.set_leaving(row, 0)
 
     def get_pod(self, pod_id: str) -> Pod | None:
         """Look up a pod.

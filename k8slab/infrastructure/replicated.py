@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
+from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, Final, Protocol
 
 from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.ports import IntentPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import ResourceSchema
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
@@ -77,9 +79,9 @@ class ReplicatedPods(InMemoryPodRepository):
         self._intents = intents
         self.write_lock = _ConfirmedLock(state, intents)
         for mutation, handler in (
-            ("save_pod", super().save_pod),
+            ("save_pod", self._window.save_pod),
             ("delete_pod", super().delete_pod),
-            ("update_pod_phase", super().update_pod_phase),
+            ("update_pod_phase", self._apply_phase),
         ):
             intents.register(mutation, handler)
         intents.keep("Entities", self._window.records.export, self._window.records.restore)
@@ -96,6 +98,7 @@ class ReplicatedPods(InMemoryPodRepository):
 
     def save_pod(self, pod: Pod) -> None:
         """Save the pod on all members."""
+        self._end_termination(pod.pod_id, pod.phase)
         self._intents.decide("save_pod", pod)
 
     def delete_pod(self, pod_id: str) -> bool:
@@ -105,7 +108,19 @@ class ReplicatedPods(InMemoryPodRepository):
 
     def update_pod_phase(self, pod_id: str, phase: PodPhase) -> None:
         """Set only the phase, on all members."""
+        self._end_termination(pod_id, phase)
         self._intents.decide("update_pod_phase", pod_id, phase)
+
+    def _end_termination(self, pod_id: str, phase: PodPhase) -> None:
+        """Use a command of its own, because the commands in stored logs must keep their effect."""
+        with self.state.lock:
+            if (row := self.state.pod_row(pod_id)) >= 0 and is_terminating(self.state, row):
+                with self.write_lock:  # It makes the state current, which takes a round of messages.
+                    super()._end_termination(pod_id, phase)
+
+    def _apply_phase(self, pod_id: str, phase: PodPhase) -> None:
+        if (pod := self._window.get_pod(pod_id)) is not None:
+            self._window.save_pod(replace(pod, phase=phase))
 
 
 class ReplicatedNodes(InMemoryNodeRepository):

@@ -166,6 +166,19 @@ def test_query_that_timed_out_is_not_repeated():
     assert len(requests) == 2
 
 
+@pytest.mark.parametrize(
+    "reply",
+    [
+        (504, "context deadline exceeded"),
+        (503, json.dumps({"errorType": "internal", "error": "rpc error: code = DeadlineExceeded"})),
+    ],
+)
+def test_query_that_a_frontend_has_ended_at_its_deadline_is_not_repeated(reply):
+    with answering(reply) as (url, requests), pytest.raises(StoreUnavailable, match="Query a shorter range"):
+        PrometheusSource(url).query_range("up", 0, 0)
+    assert len(requests) == 1
+
+
 @pytest.mark.parametrize("secret", [{"_authorization": "Bearer a"}, {"_headers": {"Authorization": "Bearer a"}}])
 def test_source_with_the_attributes_of_an_earlier_pickle_can_query(secret):
     with answering(matrix([0, "1"])) as (url, authorizations):

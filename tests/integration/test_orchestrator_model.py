@@ -5,7 +5,7 @@ import pytest
 from tests.support.orchestrator.model import PROFILES, draw, run
 
 # CI runs short sequences of the profiles that together have every operation and every mode.
-CASES = [("basic", 0), ("threshold", 0), ("kubernetes", 0), ("outages", 0), ("quotas", 0)]
+CASES = [("basic", 0), ("threshold", 0), ("kubernetes", 0), ("rules", 0), ("outages", 0), ("quotas", 0)]
 CASES += [pytest.param(name, seed, marks=pytest.mark.release) for name in PROFILES for seed in range(1, 10)]
 
 

@@ -1,17 +1,25 @@
 """An orchestrator's own outage harms no node, and each node keeps its source of heartbeats."""
 
+import os
+import signal
+import subprocess
+import sys
+import time
 from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
 from k8slab import KubernetesOrchestrator, Node, NodeState
+from k8slab.domain.object_store import StoreUnavailable
 from k8slab.errors import UnknownName
-from k8slab.infrastructure import VirtualClock
+from k8slab.infrastructure import ReportedHealth, SqlStorage, VirtualClock
+from k8slab.simulation import FixedTimeout
 from tests.support.orchestrator.clusters import InMemory, node
 from tests.support.orchestrator.model import Profile
 from tests.support.orchestrator.modes import DictNodes, DictPods, OwnRepositories, Raft, Sqlite
 from tests.support.orchestrator.orchestrators import pod
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*pod limits of nodes")
 
@@ -25,7 +33,7 @@ def mode(request, tmp_path):
         yield opened
 
 
-@pytest.mark.parametrize("outage", ["restart", "fail_commits"])
+@pytest.mark.parametrize("outage", ["restart", "fail_commits", "cut_off"])
 def test_node_gets_one_full_timeout_after_an_outage(mode, outage):
     getattr(mode, outage)(60)
     mode.leader.step()
@@ -33,6 +41,170 @@ def test_node_gets_one_full_timeout_after_an_outage(mode, outage):
     assert not mode.leader.get_healing_events()
     mode.wait(5)
     assert mode.failed_nodes() == {"worker"}
+
+
+@pytest.mark.parametrize("mode", [Sqlite], indirect=True)
+def test_kubernetes_healing_gives_a_full_timeout_after_the_database_was_unreachable(mode):
+    mode.leader.heal_as_kubernetes(detector=FixedTimeout("30s"))
+    mode.wait(10)
+    mode.cut_off(80)
+    mode.wait(30)
+    assert not mode.failed_nodes()
+    mode.wait(5)
+    assert mode.failed_nodes() == {"worker"}
+
+
+@pytest.mark.servers
+def test_node_gets_one_full_timeout_after_postgres_was_stopped(postgres, postgres_url):
+    clock = VirtualClock()
+    with SqlStorage(postgres_url) as storage, with_worker(storage=storage, clock=clock) as service:
+        service.run(10)
+        postgres.crash()
+        try:
+            for _ in range(16):
+                clock.advance(5)
+                with pytest.raises(StoreUnavailable):
+                    service.step()
+        finally:
+            postgres.start()
+        assert seconds_until_failure(service) == 35
+
+
+def with_worker(**options):
+    service = KubernetesOrchestrator(background=False, **options)
+    service.add_node(Node("worker", "worker", NodeState.READY), heartbeats=False)
+    return service
+
+
+def seconds_until_failure(service):
+    start_ns = service.clock.now()
+    for _ in range(20):
+        service.step()
+        if service.get_node_status("worker").state is not NodeState.READY:
+            return (service.clock.now() - start_ns) / 10**9
+        service.clock.sleep_until(service.clock.now() + 5 * 10**9)
+    return None
+
+
+class FailingSource(ReportedHealth):
+    """A source whose method `failing` raises, if it names one."""
+
+    failing = ""
+
+    def failed_pods(self, running, now_ns):
+        return self.answer("failed_pods", running, now_ns)
+
+    def heard_from(self, nodes, now_ns):
+        return self.answer("heard_from", nodes, now_ns)
+
+    def answer(self, method, *arguments):
+        if self.failing == method:
+            raise TimeoutError
+        return getattr(super(), method)(*arguments)
+
+
+@pytest.mark.parametrize("method", ["failed_pods", "heard_from"])
+@pytest.mark.parametrize(("detector", "expected_s"), [(None, 35), (FixedTimeout("30s"), 30)])
+def test_node_gets_one_full_timeout_after_the_health_source_has_failed(method, detector, expected_s):
+    service = with_worker(clock=VirtualClock(), health=FailingSource())
+    if detector:
+        service.heal_as_kubernetes(detector=detector)
+    service.health.failing = method
+    for _ in range(16):
+        service.clock.advance(5)
+        with pytest.raises(TimeoutError):
+            service.step()
+    service.health.failing = ""
+    service.clock.advance(5)
+    assert seconds_until_failure(service) == expected_s
+
+
+def test_failing_controller_of_the_user_hides_no_dead_node():
+    class Broken:
+        name, rank = "broken", 0
+
+        def next_ns(self, now_ns):
+            raise StoreUnavailable("its own server is down")
+
+        def run_once(self, now_ns): ...
+
+    service = with_worker(clock=VirtualClock())
+    service.add_controller(Broken())
+    for _ in range(7):
+        service.clock.advance(5)
+        with pytest.raises(StoreUnavailable):
+            service.step()
+    assert service.get_node_status("worker").state is NodeState.CORDONED
+
+
+class PausedClock:
+    """Stands in for the wall clock of a process that is stopped for 60 s, at its first wait for second 10."""
+
+    now_ns = 0
+
+    def now(self):
+        return self.now_ns
+
+    def sleep_until(self, at_ns):
+        self.now_ns = max(self.now_ns, 70 * 10**9 if at_ns == 10 * 10**9 else at_ns)
+
+
+@pytest.mark.parametrize(("detector", "expected_s"), [(None, 35), (FixedTimeout("30s"), 30)])
+def test_node_gets_one_full_timeout_after_an_overdue_step(detector, expected_s):
+    service = with_worker(clock=PausedClock())
+    if detector:
+        service.heal_as_kubernetes(detector=detector)
+    service.run(20)
+    assert seconds_until_failure(service) == expected_s
+
+
+def test_pause_within_a_background_step_fails_no_node():
+    class Source(ReportedHealth):
+        def failed_pods(self, running, now_ns):
+            clock.now_ns += 60 * 10**9
+            return ()
+
+    clock = PausedClock()
+    with KubernetesOrchestrator(clock=clock, health=Source(), background=True) as service:
+        clock.now_ns = 5 * 10**9
+        service._coordinator.run_due()
+        assert service.get_cluster_stats()["ready_nodes"] == 3
+
+
+@pytest.mark.parametrize(("clock", "background"), [(VirtualClock, False), (VirtualClock, True), (PausedClock, False)])
+def test_nodes_fail_at_the_first_step_after_the_program_has_advanced_the_clock(clock, background):
+    with KubernetesOrchestrator(clock=clock(), health=ReportedHealth(), background=background) as service:
+        service.clock.sleep_until(60 * 10**9)
+        service.step()
+        assert service.get_cluster_stats()["ready_nodes"] == 0
+
+
+PAUSED_PROGRAM = """
+import sys
+from k8slab import KubernetesOrchestrator, Node, NodeState
+
+with KubernetesOrchestrator() as service:
+    service.add_node(Node("worker", "worker", NodeState.READY), heartbeats=False)
+    service.step()
+    print("ready", flush=True)
+    sys.stdin.readline()
+    service.step()
+    print(service.get_node_status("worker").state.value)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.name != "posix", reason="needs SIGSTOP")
+def test_stopped_process_fails_no_node():
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([sys.executable, "-c", PAUSED_PROGRAM], cwd=ROOT, **pipes) as child:
+        assert child.stdout.readline() == "ready\n"
+        child.send_signal(signal.SIGSTOP)
+        try:
+            time.sleep(32)
+        finally:
+            child.send_signal(signal.SIGCONT)
+        assert child.communicate("\n")[0] == "ready\n"
 
 
 def test_failed_commit_loses_no_heartbeat(mode):

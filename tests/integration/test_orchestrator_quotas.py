@@ -115,3 +115,23 @@ def test_clock_wakes_a_pod_whose_filter_reads_it():
     for seconds, ready in [(35, 0), (5, 1)]:
         lab.run(seconds)
         assert lab.leader.rollout_status("web").ready == ready
+
+
+@pytest.mark.parametrize("namespaces", [[], NAMESPACES])
+@pytest.mark.parametrize("way", ["update_pod_phase", "save_pod"])
+@pytest.mark.parametrize("mode", MODES)
+def test_rerun_before_the_next_step_is_not_terminating(mode, way, namespaces, tmp_path):
+    with opened(mode, tmp_path, namespaces=namespaces) as lab:
+        lab.leader.schedule_pod(running := pod("db"))
+        lab.leader.evict("db")
+        lab.run(20)
+        lab.leader.pods.update_pod_phase("db", PodPhase.SUCCEEDED)
+        if way == "save_pod":
+            lab.leader.pods.save_pod(running)
+        else:
+            lab.leader.pods.update_pod_phase("db", PodPhase.RUNNING)
+        lab.leader.evict("db")
+        lab.fail_over()
+        for seconds, is_terminating in [(25, True), (5, False)]:
+            lab.run(seconds)
+            assert lab.leader.healer.draining.is_terminating("db") == is_terminating

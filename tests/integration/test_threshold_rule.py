@@ -1,6 +1,9 @@
 """The threshold rule has the same bounds, steps and cooldowns wherever it runs."""
 
+from collections import namedtuple
 from contextlib import nullcontext
+from decimal import Decimal
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -76,7 +79,7 @@ def test_later_rule_wins_if_both_are_older_than_the_deployment():
     assert steps(lab) == [5]
 
 
-@pytest.mark.parametrize("value", [{"min_replicas": 2.5}, {"max_replicas": np.nan}, {"scale_up_cooldown": "1m"}])
+@pytest.mark.parametrize("value", [{"min_replicas": "2"}, {"max_replicas": None}, {"scale_up_cooldown": "1m"}])
 def test_invalid_rule_is_refused_at_once(value):
     service = InMemory().leader
     service.deploy("web", pod("web"))
@@ -111,4 +114,41 @@ def test_steps_of_bare_pods_start_no_cooldown_of_a_deployment():
         lab.leader.autoscale(ThresholdAutoscaler("web", scale_up_cooldown=20, period=5))
     lab.leader.set_load("web", 9)
     lab.run(35)
+    assert steps(lab) == [2, 3]
+
+
+def test_rule_that_is_set_again_is_the_latest_also_after_a_restart(lab):
+    for name, count in [("day", 4), ("night", 1), ("day", 5)]:
+        lab.leader.configure_autoscaling(AutoScalingConfig(name, "web", "default", count, count))
+    lab.fail_over()
+    lab.leader.deploy("web", pod("web"), 2)
+    with pytest.warns(InputWarning, match="'day' replaces 'night'"):
+        lab.run(15)
+    assert steps(lab) == [5]
+
+
+FIELDS = vars(AutoScalingConfig("rule", "web", "default", 2, 3, scale_up_cooldown=5))
+UNUSUAL_RULES = {
+    "no cooldowns": lambda: AutoScalingConfig(**FIELDS | {"scale_up_cooldown": None, "scale_down_cooldown": None}),
+    "no memory target": lambda: AutoScalingConfig(**FIELDS | {"target_memory_utilization": None}),
+    "decimals": lambda: AutoScalingConfig(**FIELDS | {"target_cpu_utilization": Decimal(70), "min_replicas": True}),
+    "another class": lambda: SimpleNamespace(**FIELDS),
+    "read-only": lambda: namedtuple("Rule", FIELDS)(**FIELDS),
+}
+
+
+@pytest.mark.parametrize("name", UNUSUAL_RULES)
+def test_rules_that_release_0_7_accepted_scale_a_deployment(lab, name):
+    lab.leader.deploy("web", pod("web", cpu_request=1), 2)
+    lab.leader.configure_autoscaling(UNUSUAL_RULES[name]())
+    lab.fail_over()
+    lab.run(20)
+    assert steps(lab) == [3]
+
+
+def test_fractional_bounds_allow_the_counts_between_them():
+    lab = InMemory()
+    lab.leader.deploy("web", pod("web", cpu_request=1))
+    lab.leader.configure_autoscaling(AutoScalingConfig("rule", "web", "default", 1.5, 3.5, scale_up_cooldown=0))
+    lab.run(30)
     assert steps(lab) == [2, 3]

@@ -37,9 +37,9 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, PodColumns
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
-from k8slab.domain.pod_spec import PLAIN
+from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort, IntentPort
-from k8slab.domain.resources import PODS, unit_of
+from k8slab.domain.resources import CPU, MEMORY, PODS, unit_of
 from k8slab.domain.row_map import RowMap
 from k8slab.domain.state_codes import FAILED, SUCCEEDED
 from k8slab.errors import UnknownName
@@ -208,6 +208,17 @@ class AdmissionController:
         for _ in range(max(len(rows), 1)):
             result = admit(request, result.quotas, ())  # A rejection charges nothing, so it repeats until the end.
         return result
+
+    def with_limits(self, namespace: str, spec: PodSpec) -> PodSpec:
+        """Return a spec with the namespace's default limits of CPU and memory in place of those that it lacks."""
+        if namespace not in self._rules or not self._rules[namespace].limits:
+            return spec
+        defaults = self._pod(namespace, self._state.schema.vector({}), 0)[0].containers[0].limits
+        limits = dict(spec.limits)
+        for name, unit in ((CPU, _MILLI), (MEMORY, 1)):
+            if name in defaults and not limits.get(name):
+                limits[name] = math.ceil(defaults[name] * unit)
+        return replace(spec, limits=tuple(limits.items()))
 
     def request_range(self, namespace: str, request: Ints, priority: int) -> tuple[Ints, Ints]:
         """Return the minimum and maximum, each int64[R], to which limit ranges let this request change."""

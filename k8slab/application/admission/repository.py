@@ -11,6 +11,7 @@ from k8slab.application.runtime.ledger import lock_of
 from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import check_pod, request_of, spec_of
 from k8slab.domain.models import Pod, PodPhase
+from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.ports import ClockPort, ClusterStatePort, PodRepositoryPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.state_codes import SUCCEEDED
@@ -26,7 +27,7 @@ class AdmittingPodRepository:
 
     Admission runs when a pod is first saved, when it runs again after it has succeeded, and when its requests, limits,
     priority or namespace change. If a quota or limit range rejects the pod, `save_pod` raises AdmissionRefused and
-    stores nothing. Limit range defaults replace requests of 0.
+    stores nothing. Limit range defaults replace requests and limits of 0.
     """
 
     def __init__(self, pods: PodRepositoryPort, state: ClusterStatePort, clock: ClockPort) -> None:
@@ -46,6 +47,7 @@ class AdmittingPodRepository:
         check_pod(pod)
         with self.state.lock:
             request, row = self._vector(pod), self.state.pod_row(pod.pod_id)
+            pod = self._with_limits(pod, row)
             if self._is_unchanged(row, pod, request):
                 return pod
             return self._with_request(pod, request, self.admit_request(pod, request))
@@ -133,6 +135,17 @@ class AdmittingPodRepository:
         if row >= 0:  # The entity has no field for other resources.
             request[3:] = self.state.pod_request[row, 3:]
         return request
+
+    def _with_limits(self, pod: Pod, row: int) -> Pod:
+        """Replace limits of 0 with the namespace's defaults. A pod that is stored without a limit keeps none."""
+        assert self.admission is not None
+        defaults = dict(self.admission.with_limits(pod.namespace, PLAIN).limits)
+        stored = self.get_pod(pod.pod_id) if defaults and row >= 0 else None
+        if CPU in defaults and not pod.cpu_limit and (stored is None or stored.cpu_limit):
+            pod = replace(pod, cpu_limit=milli_to_cores(defaults[CPU]))
+        if MEMORY in defaults and not pod.memory_limit and (stored is None or stored.memory_limit):
+            pod = replace(pod, memory_limit=bytes_to_mib(defaults[MEMORY]))
+        return pod
 
     def _with_request(self, pod: Pod, request: Ints, defaulted: Ints) -> Pod:
         schema = self.state.schema

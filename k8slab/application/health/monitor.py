@@ -8,7 +8,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.health.lazy_pods import LazyPods
-from k8slab.application.health.retained_reports import RetainedReports
+from k8slab.application.health.pauses import PauseDetector
 from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.application.runtime.ledger import lock_of, state_of
 from k8slab.domain.entity_columns import taints_of
@@ -95,6 +95,7 @@ class HealthMonitor:
         self._notified: set[tuple[str, int]] = set()
         self._reported: set[tuple[str, int]] = set()
         self._loop = BackgroundLoop(self.check, INTERVAL_S, "k8slab-health")
+        self._pauses = PauseDetector(UtcTime(), INTERVAL_S)  # The thread waits in real time.
 
     def check(self) -> None:
         """Check all pods and then all nodes, once."""
@@ -132,19 +133,20 @@ class HealthMonitor:
         now = np.array([self._clock.now()], dtype=np.int64)
         self._earliest_deadline_ns = int(self._detector.deadlines(now)[-1])
         self._failed_labels = {}
-        if isinstance(self._health, RetainedReports):
-            self._health.repeats_heartbeats = True
 
     def start_monitoring(self) -> None:
         """Run `check` every 10 s in a daemon thread.
 
-        The thread ends when `stop_monitoring` is called or the monitor is garbage-collected.
+        The thread ends when `stop_monitoring` is called or the monitor is garbage-collected. After a pause of the
+        process, each node gets a full timeout.
         """
+        self._pauses.restart(expects_checks=True)
         self._loop.start()
 
     def stop_monitoring(self) -> None:
         """Stop the monitoring thread, if there is one, and wait for it to end."""
         self._loop.stop()
+        self._pauses.expects_checks = False
 
     def _newly_failed(self) -> list[Pod]:
         with self._lock:
@@ -195,10 +197,10 @@ class HealthMonitor:
 
     def _mark_unresponsive(self) -> list[Node]:
         with self._lock:
-            if self._was_interrupted:
+            now = self._clock.now()
+            if self._pauses.record_check() or self._was_interrupted:
                 self.restart_timeouts()
             self._was_interrupted = True
-            now = self._clock.now()
             failed = self._mark_on_entities(now) if self._columns is None else self._mark_on_columns(self._columns, now)
             self._was_interrupted = False
             return failed

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from k8slab.domain.models import Node, Pod
 from k8slab.domain.ports import HealthSourcePort, PodRepositoryPort
@@ -13,12 +13,19 @@ class RetainedReports:
 
     heartbeat_ttl_ns : the age above which a heartbeat no longer shows that its node is alive
     failures         : holds the status of each failed pod at the time of its report
+    before_poll      : called before each poll for heartbeats
     repeats_failures, repeats_heartbeats : set them after a failed write, so that the next answer includes the last one
     """
 
     def __init__(
-        self, source: HealthSourcePort, pods: PodRepositoryPort, heartbeat_ttl_ns: int, failures: dict[str, object]
+        self,
+        source: HealthSourcePort,
+        pods: PodRepositoryPort,
+        heartbeat_ttl_ns: int,
+        failures: dict[str, object],
+        before_poll: Callable[[], None],
     ) -> None:
+        self._before_poll = before_poll
         self._source = source
         self._pods = pods
         self._heartbeat_ttl_ns = heartbeat_ttl_ns
@@ -38,6 +45,7 @@ class RetainedReports:
         return list(self._failures)
 
     def heard_from(self, nodes: Sequence[Node], now_ns: int) -> Collection[str]:
+        self._before_poll()
         earlier = self._polls if self.repeats_heartbeats else []
         recent = [(at_ns, heard) for at_ns, heard in earlier if now_ns - at_ns <= self._heartbeat_ttl_ns]
         self._polls = [*recent, (now_ns, set(self._source.heard_from(nodes, now_ns)))]

@@ -14,7 +14,7 @@ from k8slab._aliases import added_property, alias_of, keyword_alias
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.disruption.draining import NodeDrainer
 from k8slab.application.disruption.evictor import GRACE_NS
-from k8slab.application.runtime.ledger import Ledger, state_of, update
+from k8slab.application.runtime.ledger import Ledger, state_of, unchanged_on_error, update
 from k8slab.domain.health.restart_backoff import should_reschedule
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase, SelfHealingEvent
@@ -125,7 +125,8 @@ class SelfHealer:
             The failed pod. Updated in place.
         """
         if self._intents is None:
-            self._heal(pod)
+            with unchanged_on_error(pod):
+                self._heal(pod)
             return
         with self._ledger.lock:
             self._intents.decide("healer.pod_failed", replace(pod))
@@ -160,7 +161,8 @@ class SelfHealer:
             The node to evacuate. Updated in place.
         """
         if self._intents is None:
-            self._cordon_and_evacuate(node)
+            with unchanged_on_error(node):
+                self._cordon_and_evacuate(node)
         else:
             update(node, self._intents.decide("healer.evacuate", replace(node)))
 

@@ -5,24 +5,24 @@ The rule is in domain/pod_autoscaling/threshold.py.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import fields, replace
+from dataclasses import replace
+from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab._aliases import added_property, keyword_alias
+from k8slab.application.pod_autoscaling.given_rules import GivenRules, is_writable, plain_copy
 from k8slab.application.runtime.controller_rows import ControllerRows
-from k8slab.application.runtime.ledger import Ledger, update
+from k8slab.application.runtime.ledger import Ledger, after_commit, unchanged_on_error, update
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.pod_autoscaling.threshold import (
     CHANGES,
     Reading,
-    as_bound,
     desired_replicas,
     last_step_ns,
     next_to_remove,
@@ -40,7 +40,6 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.state_codes import RUNNING
 from k8slab.errors import AdmissionRefused, InputError, UnknownName
 from k8slab.limits import REPLICAS
-from k8slab.validation import check_integer, is_number
 
 if TYPE_CHECKING:
     from k8slab.application.runtime.live_cluster import LiveCluster
@@ -89,6 +88,7 @@ class AutoScaler:
         self._ledger = Ledger(pod_repo, node_repo)
         self._clock = clock if clock is not None else UtcTime()
         self._configs: dict[str, AutoScalingConfig] = {}
+        self._given: GivenRules | None = None
 
     @property
     def _live(self) -> LiveCluster | None:
@@ -100,31 +100,44 @@ class AutoScaler:
         Parameters
         ----------
         config : AutoScalingConfig
-            Replaces any configuration with the same `config_id`. The autoscaler updates its `last_scale_time`.
+            Replaces any configuration with the same `config_id`. The autoscaler updates its `last_scale_time`. Any
+            object with the same attributes will do. A cooldown or the memory target may be None, for none.
 
         Raises
         ------
         InputError
             If a value is not a number, or if `min_replicas` is above `max_replicas`.
         """
-        where = f"autoscaling {config.config_id!r}"
-        for field in fields(config):
-            if field.type in ("int", "float") and not is_number(value := getattr(config, field.name)):
-                raise InputError(f"{where}: {field.name}={value!r}; expected a number")
-        config.min_replicas, config.max_replicas = as_bound(config.min_replicas), as_bound(config.max_replicas)
+        values = plain_copy(config)
+        is_followed = self._intents is None and is_writable(config)
+        rule = config if is_followed and self._given is None else replace(values)
         with self._ledger.lock:
-            if self._live is not None and self._owner(config) is not None:
-                REPLICAS.check(check_integer(config.min_replicas, f"{where}: min_replicas"), where)
-                if config.max_replicas != math.inf:
-                    check_integer(config.max_replicas, f"{where}: max_replicas", 0)
-                last_ns = self._live.threshold_steps.last_ns(config.deployment_name)
-                if config.last_scale_time is None and last_ns is not None:
-                    config.last_scale_time = from_ns(last_ns)
+            if self._given is not None:
+                if rule.config_id in self._configs and self._given.is_unedited(config, "last_scale_time"):
+                    rule.last_scale_time = self._configs[rule.config_id].last_scale_time  # It may just have loaded.
+                self._given.unlink(rule.config_id)  # If this call fails, the edits that it passes have no effect.
+            if self._live is not None and self._owner(rule) is not None:
+                REPLICAS.check(values.min_replicas, f"autoscaling {rule.config_id!r}")
+                last_ns = self._live.threshold_steps.last_ns(rule.deployment_name)
+                if rule.last_scale_time is None and last_ns is not None:
+                    rule.last_scale_time = from_ns(last_ns)
             if self._intents is None:
-                self._store_config(config)
+                self._store_config(rule)
             else:
-                self._intents.decide("configure_autoscaling", config)
-            self._remove_replaced(newest=[config])
+                self._intents.decide("configure_autoscaling", rule)
+            self._remove_replaced()
+            if self._given is not None and is_followed:
+                after_commit(self._ledger.lock, partial(self._given.link, config, values))
+                self.publish_after_commit()
+
+    def use_copies(self) -> None:
+        """Work on copies of the callers' objects, because a database restores the configurations."""
+        self._given = GivenRules()
+
+    def publish_after_commit(self) -> None:
+        """Update the callers' objects from their copies, once the current transaction has committed."""
+        if (given := self._given) is not None:
+            after_commit(self._ledger.lock, lambda: given.publish(self._configs))
 
     def _store_config(self, config: AutoScalingConfig) -> None:
         if config.min_replicas > config.max_replicas:
@@ -132,6 +145,7 @@ class AutoScaler:
                 f"autoscaling {config.config_id!r}: min_replicas={config.min_replicas} is above "
                 f"max_replicas={config.max_replicas}"
             )
+        self._configs.pop(config.config_id, None)  # The newest one goes last.
         self._configs[config.config_id] = config
 
     def remove_autoscaling(self, config_id: str) -> None:
@@ -146,9 +160,9 @@ class AutoScaler:
             if self._configs.pop(config_id, None) is None:
                 raise UnknownName("AutoScalingConfig", config_id, self._configs)
 
-    def _remove_replaced(self, newest: Iterable[AutoScalingConfig] = ()) -> None:
+    def _remove_replaced(self) -> None:
         """Keep only the last rule of each Deployment, because two would undo each other's steps."""
-        last = {self._owner(config): config.config_id for config in [*self._configs.values(), *newest]}
+        last = {self._owner(config): config_id for config_id, config in self._configs.items()}
         for old, config in list(self._configs.items()):
             if (owner := self._owner(config)) is not None and (new := last[owner]) != old:
                 self.remove_autoscaling(old)
@@ -188,6 +202,7 @@ class AutoScaler:
         for config in configs:
             kept = self._configs[config.config_id] = known.get(config.config_id, replace(config))
             update(kept, config)
+        self.publish_after_commit()
 
     def hold(self) -> None:
         """Restart every cooldown. A new leader calls this because the previous leader may have just scaled."""
@@ -198,17 +213,21 @@ class AutoScaler:
     def check_autoscaling(self) -> None:
         """Apply the threshold rule to each deployment, scaling it by one pod, or into its bounds."""
         with self._ledger.lock:
+            if self._given is not None:
+                self._given.apply_edits(self._configs)
+                self.publish_after_commit()
             self._remove_replaced()  # Rules can be older than their Deployment.
             for config in list(self._configs.values()):
                 owner = self._owner(config)
                 if owner is not None and self._live is not None and self._live.is_autoscaled(config.deployment_name):
                     continue  # Two autoscalers would undo each other's steps.
                 before = self._read(config)
-                times_ns = last_step_ns(config), self._clock.now()
+                values = plain_copy(config)
+                times_ns = last_step_ns(values), self._clock.now()
                 if owner is None:
-                    self.scale_deployment(config, threshold_step(config, before, *times_ns))
+                    self.scale_deployment(config, threshold_step(values, before, *times_ns))
                 else:
-                    self._set_replicas(config, owner, before, desired_replicas(config, before, *times_ns))
+                    self._set_replicas(config, owner, before, desired_replicas(values, before, *times_ns))
 
     def scale_deployment(self, config: AutoScalingConfig, direction: ScalingDirection) -> None:
         """Scale a deployment by one pod and restart both of its cooldowns.
@@ -224,7 +243,7 @@ class AutoScaler:
         """
         if direction is ScalingDirection.NONE:
             return
-        with self._ledger.lock:
+        with unchanged_on_error(config), self._ledger.lock:
             before = self._read(config)
             desired = before.replicas + CHANGES[direction]
             if (owner := self._owner(config)) is not None:
@@ -261,7 +280,7 @@ class AutoScaler:
         if self.observer is not None:
             self.observer.scaled("threshold", desired - before.replicas)
         config.last_scale_time = from_ns(self._clock.now())
-        row = {"time_ns": self._clock.now(), **scaling_row(config, before, desired)}
+        row = {"time_ns": self._clock.now(), **scaling_row(plain_copy(config), before, desired)}
         if self._live is not None and self._owner(config) is not None:
             self._live.threshold_steps.record(row)
         elif self._rows is not None:

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 # The version of the parts in a snapshot. Those of format 1 have no version.
 SNAPSHOT_FORMAT: Final = 4
+# Only a member with quotas or limit ranges registers and needs this part.
+_OPTIONAL_PARTS: Final = frozenset({"DeletionTimes"})
 
 
 class _Restore(NamedTuple):
@@ -265,6 +267,8 @@ class CommandLog:
             )
         elif isinstance(entry, Command) and entry[COMMAND_KEY] not in self._handlers:
             reason = f"the command {entry[COMMAND_KEY]!r} is unknown to this release. Upgrade k8slab"
+        elif "format" in content and (unknown := content["parts"].keys() - self._parts.keys() - _OPTIONAL_PARTS):
+            reason = f"the snapshot has the kind {min(unknown)!r}, which is unknown to this release. Upgrade k8slab"
         else:
             return
         self._incompatibility = f"member {self._consensus.member_id!r} has stopped, and keeps its log: {reason}"

@@ -99,6 +99,8 @@ class ControlLoop:
         The time between checks, in seconds.
     lock : context manager, optional
         A reentrant lock that is held during each time step. The default is a new lock.
+    on_failure : callable, optional
+        Called with the name and the exception of each controller that fails.
 
     Attributes
     ----------
@@ -116,8 +118,10 @@ class ControlLoop:
         clock: ClockPort,
         interval_s: float,
         lock: AbstractContextManager[Any] | None = None,
+        on_failure: Callable[[str, Exception], object] | None = None,
     ) -> None:
         self._clock = clock
+        self._report_failure = on_failure
         # Adding a controller blocks until the current time step ends.
         self._lock = lock if lock is not None else threading.RLock()
         period_ns = max(round(interval_s * SECOND_NS), 1)
@@ -157,6 +161,8 @@ class ControlLoop:
     def _on_failure(self, name: str, failure: Exception, now_ns: int) -> int:
         self._retry_ns[name] = until_ns = now_ns + self._period_ns
         self._failures.append(failure)
+        if self._report_failure is not None:
+            self._report_failure(name, failure)
         _LOG.error("controller %r failed; retrying in %g s", name, self._period_ns / SECOND_NS, exc_info=failure)
         return until_ns
 

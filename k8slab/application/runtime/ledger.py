@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import fields, replace
 from typing import Any, Final, TypeVar, cast
@@ -104,14 +104,33 @@ def update(entity: E, newer: E) -> None:
 
 
 @contextmanager
-def unchanged_on_error(pod: Pod) -> Iterator[None]:
-    """Restore a caller's pod if the block raises. A durable repository commits only when its lock is released."""
-    before = pod.node_id, pod.phase
+def unchanged_on_error(entity: Pod | Node | AutoScalingConfig) -> Iterator[None]:
+    """Restore a caller's object if the block raises. A durable repository commits only when its lock is released."""
+    attributes = getattr(entity, "__dict__", {})
+    before = dict(attributes)
     try:
         yield
     except BaseException:
-        pod.node_id, pod.phase = before
+        attributes.update(before)
         raise
+
+
+def after_commit(lock: AbstractContextManager[Any], action: Callable[[], object]) -> None:
+    """Change something that no rollback restores: now, or if the lock is a transaction, once that has committed."""
+    if hasattr(lock, "after_commit"):
+        lock.after_commit(action)
+    else:
+        action()
+
+
+class CallsAfterCommit:
+    """Passes each method call on to a target through `after_commit`."""
+
+    def __init__(self, target: object, lock: AbstractContextManager[Any]) -> None:
+        self._target, self._lock = target, lock
+
+    def __getattr__(self, name: str) -> Callable[..., None]:
+        return lambda *arguments: after_commit(self._lock, lambda: getattr(self._target, name)(*arguments))
 
 
 def state_of(repository: object) -> ClusterStatePort | None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
+
+import numpy as np
 
 from k8slab.application.pod_autoscaling.horizontal_scaler import HpaHistory
 from k8slab.application.pod_autoscaling.live import AutoscalerSettings
@@ -17,6 +19,7 @@ from k8slab.application.workloads.rollouts import Rollout
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.domain.entity_columns import extended_amounts, tracked_vector
 from k8slab.domain.notices import warn_of_input
+from k8slab.domain.object_store import StoreError
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.ports.storage import StoredPartPort
@@ -66,7 +69,7 @@ class Deployments:
 
     def restore(self, values: Mapping[str, Deployment]) -> None:
         restored = DeploymentTable([], [], [], {}, set())
-        for name, stored in sorted(values.items(), key=lambda item: item[1].number):
+        for name, stored in self._in_order(values):
             restored.specs.append(self._spec(name, stored, stored))
             restored.replicas.append(stored.replicas)
             restored.created.append(stored.created)
@@ -77,6 +80,28 @@ class Deployments:
             if stored.deleted:
                 restored.deleted.add(stored.number)
         self._workloads.restore(restored)
+
+    def _in_order(self, values: Mapping[str, Deployment]) -> Iterator[tuple[str, Deployment]]:
+        """Yield the Deployments by number. One whose row is gone counts as deleted, unless pods still refer to it."""
+        by_number = {stored.number: (name, stored) for name, stored in values.items()}
+        state = self._workloads.state
+        is_orphan = state.pod_alive & (state.pod_owner >= 0) & ~np.isin(state.pod_owner, list(by_number))
+        if is_orphan.any():
+            pod = state.pod_name(int(is_orphan.argmax()))
+            raise StoreError(
+                f"the row of the Deployment {pod.rpartition('-')[0]!r} is missing from the table k8slab_objects. "
+                f"Restore it, or delete the rows of its pods too, such as {pod!r}"
+            )
+        for number in range(max(by_number, default=-1) + 1):
+            if number in by_number:
+                yield by_number[number]
+            else:
+                warn_of_input(
+                    f"The row of Deployment number {number} is missing, so that Deployment counts as deleted."
+                )
+                any_deployment = next(iter(values.values()))
+                deleted = replace(any_deployment, number=number, replicas=0, labels={}, rollout=None, deleted=True)
+                yield f"(deleted {number})", deleted
 
     def _spec(self, name: str, deployment: Deployment, template: Template) -> WorkloadSpec:
         amounts = dict(zip(ResourceSchema().names, template.request, strict=True)) | template.extended

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Cordon, DrainProgress, Evictor
+from k8slab.application.pod_autoscaling.given_rules import plain_copy
 from k8slab.application.runtime.controller_rows import ControllerRows
-from k8slab.application.storage.values import AdmittedEvictions, Drain, TableRow, Termination
+from k8slab.application.storage.values import AdmittedEvictions, Drain, OrderedRule, TableRow, Termination
 from k8slab.domain.models import AutoScalingConfig, SelfHealingEvent
 from k8slab.domain.ports import StateReadPort
 from k8slab.domain.run_tables import TABLES
@@ -117,6 +118,24 @@ def threshold_autoscalers(autoscaler: AutoScaler) -> Part:
         return {config.config_id: replace(config) for config in autoscaler.configs}
 
     return Part("AutoScalingConfig", AutoScalingConfig, export, lambda values: autoscaler.restore(values.values()))
+
+
+def ordered_threshold_autoscalers(autoscaler: AutoScaler) -> Part:
+    """Return `threshold_autoscalers` for a database, which must store which rule of a Deployment is the newest."""
+
+    def export() -> dict[str, OrderedRule]:
+        older = Counter[tuple[str, str]]()
+        rules = {}
+        for config in autoscaler.configs:
+            target = config.namespace, config.deployment_name
+            rules[config.config_id] = OrderedRule(**vars(config), position=older[target])
+            older[target] += 1
+        return rules
+
+    def restore(values: Mapping[str, OrderedRule]) -> None:
+        autoscaler.restore(plain_copy(rule) for rule in sorted(values.values(), key=lambda rule: rule.position))
+
+    return Part("AutoScalingConfig", OrderedRule, export, restore)
 
 
 def budgets(state: StateReadPort, owner: DisruptionBudgets) -> list[Part]:

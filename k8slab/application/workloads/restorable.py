@@ -94,6 +94,10 @@ class RestorableWorkloads(WorkloadController):
         free = (n for n in itertools.count(self._made[owner]) if self._state.pod_row(spec.pod_names([n])[0]) < 0)
         return super().create(owner, count, numbers or list(itertools.islice(free, count)), specs, old)
 
+    def _with_defaults(self, spec: WorkloadSpec) -> WorkloadSpec:
+        spec = super()._with_defaults(spec)
+        return spec if self.gate is None else replace(spec, spec=self.gate.with_limits(spec.namespace, spec.spec))
+
     def scale(self, owner: int, replicas: int) -> None:
         if owner in self._deleted and replicas:
             raise InputError(f"cannot scale Deployment {self._specs[owner].name!r}: it has been deleted")

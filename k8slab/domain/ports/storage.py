@@ -100,6 +100,8 @@ class ClusterCachePort(Protocol):
     The outermost block that holds the state's lock is a transaction. Entering it loads the changes of other processes.
     Leaving it stores the block's changes, all or none, and returns once they are durable. If the block or the commit
     raises, the changes are undone before anything else is read. Both steps can raise `StoreError`.
+
+    Each lock has a method `after_commit`, which takes a function to call if the current transaction commits.
     """
 
     @property

@@ -43,6 +43,8 @@ _NS_PER_MS: Final = 1_000_000
 # The pause before each retry, unless the server asks for another.
 _PAUSES_S: Final = (0.5, 2.0, 4.0)
 _RETRIED: Final = (429, 502, 503, 504)
+# How query frontends pass on a deadline, as plain text or under another `errorType`.
+_DEADLINE_MESSAGE: Final = re.compile("deadline ?exceeded|query timed out", re.IGNORECASE)
 _TIMEOUT_S: Final = 30.0
 # Prometheus and Thanos end a query after two minutes by default. The rest is for their answer to arrive.
 _QUERY_TIMEOUT_S: Final = 125.0
@@ -281,9 +283,10 @@ class PrometheusSource:
                 return self._opener.open(request, timeout=self._query_timeout_s)
             except urllib.error.HTTPError as error:
                 kind, text = _read_error(error)
-                if kind == "timeout":
+                has_timed_out = kind == "timeout" or bool(_DEADLINE_MESSAGE.search(text))
+                if has_timed_out:
                     text += ". Query a shorter range or fewer series"
-                if error.code not in _RETRIED or kind == "timeout" or not pauses_s:
+                if error.code not in _RETRIED or has_timed_out or not pauses_s:
                     raise self._explain(error, text, query, _describe_redirect(request, error.url)) from None
                 pause_s = pauses_s.pop(0)
                 asked = error.headers.get("Retry-After", "")

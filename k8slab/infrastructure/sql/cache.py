@@ -28,6 +28,7 @@ from k8slab.domain.models import ConsensusRole
 from k8slab.domain.object_store import (
     Create,
     Delete,
+    NewerSchema,
     ObjectKey,
     StoreError,
     StoreUnavailable,
@@ -40,7 +41,7 @@ from k8slab.domain.ports.storage import RESOURCE_KIND, ElectionPort, StoragePort
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.row_map import RowMap
-from k8slab.errors import AdmissionRefused, StateConflict
+from k8slab.errors import AdmissionRefused, StateConflict, UnknownName
 from k8slab.infrastructure.sql.cached_state import CachedState
 from k8slab.infrastructure.sql.documents import Loaded, PodSummary, StoredNode, decode_all, encode
 from k8slab.infrastructure.sql.entities import StoredEntities
@@ -154,8 +155,8 @@ class SqlCache:
                 head = self._recover(head) if self._was_interrupted else self._catch_up(head)
         self._head = head
 
-    def _end(self, mode: Mode, error: BaseException | None) -> None:
-        """End a transaction. `error` is what its block has raised, if anything.
+    def _end(self, mode: Mode, error: BaseException | None) -> bool:
+        """End a transaction, and return whether it has committed. `error` is what its block has raised, if anything.
 
         The cases, in order:
 
@@ -171,7 +172,7 @@ class SqlCache:
             self._must_list = self._must_rebuild = self._was_interrupted = True
         if self._must_undo or self._must_list:  # interrupted, or `_begin` has failed
             self._store.unlock()
-            return
+            return False
         # Assume the worst until the outcome is known, because Ctrl-C can end this method anywhere.
         self._must_undo = self._must_rebuild = True
         try:
@@ -179,14 +180,16 @@ class SqlCache:
             touched = bool(self._entities.changed_pods or self._entities.changed_nodes)
             parts = self._changed_parts() if touched or mode is not Mode.READ else {}
             # A rejection by admission changes nothing but the event that records it.
-            if error is None or (isinstance(error, AdmissionRefused) and not touched):
+            commits = error is None or (isinstance(error, AdmissionRefused) and not touched)
+            if commits:
                 if mode is Mode.OPTIMISTIC:
                     self._commit_optimistically(parts)
                 else:
                     self._commit(parts)
             elif touched or parts:
-                return  # The flags stay set, so the next transaction undoes the changes.
+                return False  # The flags stay set, so the next transaction undoes the changes.
             self._must_undo = self._must_rebuild = False
+            return commits
         finally:
             self._store.unlock()
 
@@ -295,6 +298,8 @@ class SqlCache:
         by_kind: dict[str, list[Row]] = defaultdict(list)
         for row in sorted(rows, key=itemgetter(CREATED)):
             by_kind[row[KIND]].append(row)
+        if self._parts:  # A cache without parts serves only pods and nodes.
+            self._refuse_unknown_kinds(by_kind)
         # An object that was expected in the result but has no row does not exist.
         expected = {POD: set(entities.changed_pods), NODE: set(entities.changed_nodes)}
         if lists_all:
@@ -305,6 +310,16 @@ class SqlCache:
         entities.mark_clean()
         self._must_list = self._must_undo = self._must_rebuild = False
         return head._replace(revision=max(head.revision, max(map(itemgetter(VERSION), rows), default=0)))
+
+    def _refuse_unknown_kinds(self, rows: Mapping[str, list[Row]]) -> None:
+        """Raise NewerSchema for an object that no part loads."""
+        for kind in sorted(rows.keys() - {POD, NODE, *(part.kind for part in self._parts)}):
+            for row in rows[kind]:
+                if row[BODY] is not None:
+                    raise NewerSchema(
+                        f"{self._store.url}: the stored object {row[NAME]!r} has the kind {kind!r}, which this release "
+                        "does not know. Upgrade k8slab, or delete its row if k8slab did not write it"
+                    )
 
     def _changed_rows(self, head: Head) -> list[Row] | None:
         """Return the rows that bring the cache up to date, or None if all objects must be read instead."""
@@ -357,7 +372,10 @@ class SqlCache:
         found = self._decode(part.kind, part.value_type, rows, expected)
         stored = self._stored[part.kind]
         kept = {} if lists else {name: value for name, value in stored.items() if name not in found.gone}
-        part.restore(kept | dict(zip(found.names, found.values, strict=True)))
+        try:
+            part.restore(kept | dict(zip(found.names, found.values, strict=True)))
+        except UnknownName as error:
+            raise StoreError(f"{self._store.url}: a row of the kind {part.kind} needs a missing row: {error}") from None
 
     def _decode(self, kind: str, value_type: type, rows: Sequence[Row], expected: set[str]) -> Loaded[Any]:
         """Parse the rows of one kind, and record their versions."""

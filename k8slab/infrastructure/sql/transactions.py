@@ -22,10 +22,10 @@ class Transactions:
 
     begin : called with the mode of the outermost block
     end   : called with that mode, or WRITE if a READ block held another kind, and with the exception or None. It is
-            also called if `begin` raises
+            also called if `begin` raises. Returns whether it has committed
     """
 
-    def __init__(self, begin: Callable[[Mode], None], end: Callable[[Mode, BaseException | None], None]) -> None:
+    def __init__(self, begin: Callable[[Mode], None], end: Callable[[Mode, BaseException | None], bool]) -> None:
         self.mutex = threading.RLock()
         self.enabled = False
         self._begin, self._end = begin, end
@@ -33,6 +33,14 @@ class Transactions:
         self._depth = 0
         self._mode = Mode.READ
         self._ending = False
+        self._actions: list[Callable[[], object]] = []
+
+    def after_commit(self, action: Callable[[], object]) -> None:
+        """Call a function if this thread's transaction commits, or now if the thread has none."""
+        if self._owner == threading.get_ident():
+            self._actions.append(action)
+        else:
+            action()
 
     def lock(self, mode: Mode) -> AbstractContextManager[None]:
         """Return a reusable context manager for blocks of one mode."""
@@ -69,8 +77,11 @@ class Transactions:
             return
         try:
             self._ending = True
-            self._end(self._mode, error)
+            if self._end(self._mode, error):
+                for action in self._actions:
+                    action()
         finally:
+            self._actions.clear()
             self._owner, self._ending = 0, False
             self.mutex.release()
 
@@ -78,6 +89,7 @@ class Transactions:
 class _Entrance:
     def __init__(self, transactions: Transactions, mode: Mode) -> None:
         self._transactions, self._mode = transactions, mode
+        self.after_commit = transactions.after_commit
 
     def __enter__(self) -> None:
         self._transactions.enter(self._mode)

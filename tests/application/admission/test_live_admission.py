@@ -8,12 +8,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from k8slab import AutoScalingConfig, KubernetesOrchestrator, PodPhase
+from k8slab import AutoScalingConfig, KubernetesOrchestrator, PodPhase, Workload
 from k8slab.domain.models import ScalingDirection
 from k8slab.errors import AdmissionRefused, InputError
 from k8slab.infrastructure import InMemoryNodeRepository, InMemoryPodRepository, VirtualClock
 from k8slab.simulation import LimitRange, Namespace, Quota
 from k8slab.state import ClusterState
+from tests.support.orchestrator.clusters import deployment
 from tests.support.orchestrator.orchestrators import Trio
 from tests.support.orchestrator.repositories import PlainNodes, PlainPods, assert_accounts_balance, pod
 from tests.support.strategies import examples
@@ -243,3 +244,28 @@ def test_quota_usage_equals_active_requests_and_stays_within_limit(history):
         active = [one for one in orchestrator.pods.list_pods() if one.phase is not PodPhase.SUCCEEDED]
         assert used(orchestrator) == {"requests.cpu": sum(one.cpu_request for one in active), "pods": len(active)}
         assert used(orchestrator)["requests.cpu"] <= 3
+
+
+@pytest.mark.parametrize("way", ["pod", "saved again", "workload", "deployment", "manifest"])
+@pytest.mark.parametrize(
+    "limit_range", [{"default": {"cpu": 2, "memory": "1Gi"}}, {"max": {"cpu": 2, "memory": "1Gi"}}]
+)
+def test_pod_has_the_default_limits_that_its_quota_is_charged(clock, way, limit_range):
+    quota = Quota(hard={"limits.cpu": 8, "limits.memory": "8Gi"})
+    service = make_orchestrator(clock, Namespace(quotas=[quota], limits=[LimitRange(**limit_range)]))
+    unlimited = replace(pod("web"), cpu_limit=0, memory_limit=0)
+    if way == "workload":
+        service.schedule_workload(
+            Workload.from_frame({"pod": ["web"], "cpu": 1, "memory": "64Mi", "namespace": "default"})
+        )
+    elif way == "deployment":
+        service.deploy("web", unlimited)
+    elif way == "manifest":
+        service.apply(deployment("web"))
+    else:
+        service.schedule_pod(replace(unlimited))
+    if way == "saved again":
+        service.pods.save_pod(unlimited)
+    service.step()
+    assert [(one.cpu_limit, one.memory_limit) for one in service.pods.list_pods()] == [(2, 1024)]
+    assert used(service) == {"limits.cpu": 2, "limits.memory": 2**30}

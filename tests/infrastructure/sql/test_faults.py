@@ -8,12 +8,21 @@ import socket
 import sqlite3
 import subprocess
 import traceback
-from contextlib import closing
+import warnings
+from contextlib import closing, nullcontext
 
 import pytest
 
 from k8slab import KubernetesOrchestrator, Node, NodeState
-from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
+from k8slab.domain.object_store import (
+    AccessDenied,
+    Create,
+    Delete,
+    NewerSchema,
+    ObjectKey,
+    StoreError,
+    StoreUnavailable,
+)
 from k8slab.errors import InputError, InputWarning
 from k8slab.infrastructure import SqlStorage, VirtualClock
 from k8slab.simulation import HorizontalAutoscaler
@@ -268,3 +277,43 @@ class TestPostgresql:
                 silent.pods.save_pod(pod("silent"))
                 wait_until(other_writes, "the lock")
             assert [one.pod_id for one in other.pods.list_pods()] == ["other"]
+
+
+def test_unknown_kind_is_refused_at_the_start_and_by_a_running_process(sqlite_url):
+    with SqlStorage(sqlite_url) as storage, Lab().open(storage) as service:
+        (version,) = storage.open_objects().write([Create(ObjectKey("Gadget", "", "g"), {})])
+        for call in (lambda: Lab().open(storage), service.step, service.nodes.list_nodes):
+            with pytest.raises(NewerSchema, match="'g' has the kind 'Gadget', which this release does not know"):
+                call()
+        storage.open_objects().write([Delete(ObjectKey("Gadget", "", "g"), version)])
+        with Lab().open(storage) as again:
+            assert again.schedule_pod(pod("p"))
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(("deleted", "kept"), [("api", "web"), ("web", "api")])
+def test_deployment_whose_row_was_deleted_is_named_until_its_pods_are_gone(sqlite_url, deleted, kept):
+    lab = Lab()
+    with SqlStorage(sqlite_url) as storage:
+        with lab.open(storage) as service:
+            for name in ("api", "web"):
+                service.deploy(name, pod(name), 2)
+                service.protect(name, name, min_available=1)
+            service.heal_as_kubernetes()
+            service.step()
+        execute(sqlite_url, f"DELETE FROM k8slab_objects WHERE kind = 'Deployment' AND name = '{deleted}'")
+        with pytest.raises(StoreError, match=f"row of the Deployment '{deleted}' is missing.* '{deleted}-0'"):
+            lab.open(storage)
+        execute(sqlite_url, f"DELETE FROM k8slab_objects WHERE kind = 'Pod' AND name LIKE '{deleted}-%'")
+        message = f"DisruptionBudget needs a missing row: unknown workload '{deleted}'"
+        with warnings.catch_warnings(action="ignore"), pytest.raises(StoreError, match=message):
+            lab.open(storage)
+        execute(sqlite_url, f"DELETE FROM k8slab_objects WHERE kind = 'DisruptionBudget' AND name = '{deleted}'")
+        # Only a gap in the numbers shows that a Deployment without pods is missing.
+        with pytest.warns(InputWarning, match="number 0 is missing") if deleted == "api" else nullcontext():
+            service = lab.open(storage)
+        with service:
+            service.scale(kept, 3)
+            service.deploy(deleted, pod(deleted))
+            lab.run(service, 5)
+            assert [service.rollout_status(name).ready for name in (kept, deleted)] == [3, 1]

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from copy import deepcopy
 from dataclasses import replace
 
-from k8slab import Cluster, KubernetesOrchestrator, NodeState
+from k8slab import AutoScalingConfig, Cluster, KubernetesOrchestrator, NodeState
 from k8slab.domain.object_store import StoreError
 from k8slab.domain.silent_nodes import RETURNS_AS
 from k8slab.infrastructure import LocalNetwork, ReportedHealth, SqliteLogStore, SqlStorage, VirtualClock
@@ -30,9 +30,14 @@ def require(holds, rule, *seen):
 class DictRepository:
     def __init__(self):
         self.items = {}
-        self.is_writable = True
+        self.is_writable = self.is_reachable = True
+
+    def connect(self):
+        if not self.is_reachable:
+            raise ConnectionError("no route to the database")
 
     def put(self, name, item):
+        self.connect()
         if not self.is_writable:
             raise StoreError("the disk is full")
         self.items[name] = deepcopy(item)
@@ -43,9 +48,11 @@ class DictPods(DictRepository):
         self.put(pod.pod_id, pod)
 
     def get_pod(self, pod_id):
+        self.connect()
         return deepcopy(self.items.get(pod_id))
 
     def list_pods(self, namespace=None):
+        self.connect()
         return [deepcopy(pod) for pod in self.items.values() if namespace in (None, pod.namespace)]
 
     def delete_pod(self, pod_id):
@@ -61,9 +68,11 @@ class DictNodes(DictRepository):
         self.put(node.node_id, node)
 
     def get_node(self, node_id):
+        self.connect()
         return deepcopy(self.items.get(node_id))
 
     def list_nodes(self):
+        self.connect()
         return deepcopy(list(self.items.values()))
 
     def update_node_resources(self, node_id, cpu_used, memory_used):
@@ -128,6 +137,22 @@ class Memory:
     def set_writable(self, is_writable):
         pass
 
+    def cut_off(self, seconds):
+        """Go on stepping without a connection to the store or to the nodes, whose heartbeats are lost."""
+        self.set_reachable(False)
+        for _ in range(seconds // STEP_S):
+            self.clock.advance(STEP_S)
+            for member in self.members.values():
+                with suppress(StoreError, ConnectionError):
+                    member.step()
+        self.set_reachable(True)
+
+    def set_reachable(self, is_reachable):
+        self.set_writable(is_reachable)
+
+    def write_elsewhere(self):
+        """Let another process write to the store, if that can be shared."""
+
     def start(self):
         self.open()
 
@@ -162,15 +187,35 @@ class OwnRepositories(Durable):
         for repository in self.repositories.values():
             repository.is_writable = is_writable
 
+    def set_reachable(self, is_reachable):
+        for repository in self.repositories.values():
+            repository.is_reachable = is_reachable
+
 
 class Sqlite(Durable):
     def start(self):
-        self.open(storage=SqlStorage(f"sqlite:///{self.folder / 'cluster.db'}"))
+        self.open(storage=self.storage())
+
+    def storage(self):
+        return SqlStorage(f"sqlite:///{self.folder / 'cluster.db'}")
+
+    def execute(self, statement):
+        with closing(sqlite3.connect(self.folder / "cluster.db", isolation_level=None)) as database:
+            database.execute(statement)
 
     def set_writable(self, is_writable):
         trigger = "CREATE TRIGGER no_room BEFORE UPDATE ON k8slab_cluster BEGIN SELECT RAISE(ABORT, 'full'); END"
-        with closing(sqlite3.connect(self.folder / "cluster.db", isolation_level=None)) as database:
-            database.execute("DROP TRIGGER no_room" if is_writable else trigger)
+        self.execute("DROP TRIGGER no_room" if is_writable else trigger)
+
+    def set_reachable(self, is_reachable):
+        old, new = ("hidden", "k8slab_cluster") if is_reachable else ("k8slab_cluster", "hidden")
+        self.execute(f"ALTER TABLE {old} RENAME TO {new}")
+
+    def write_elsewhere(self):
+        """Store and remove a rule, so that the next transaction loads the rules."""
+        with KubernetesOrchestrator(storage=self.storage(), clock=self.clock) as other:
+            other.configure_autoscaling(AutoScalingConfig("elsewhere", "elsewhere", "default"))
+            other.remove_autoscaling("elsewhere")
 
 
 class Raft(Durable):
