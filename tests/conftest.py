@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import gc
+import importlib
 import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from tests.support.bytecode import import_share_of_modules
 from tests.support.kernel_cache import share_kernel_cache
@@ -56,6 +58,12 @@ def pytest_collection(session: pytest.Session) -> None:
     worker = getattr(session.config, "workerinput", None)
     if worker and session.config.args_source is pytest.Config.ArgsSource.TESTPATHS:
         import_share_of_modules(int(worker["workerid"].removeprefix("gw")), worker["workercount"])
+
+
+def pytest_sessionstart() -> None:
+    """Let Hypothesis register its generators and NumPy's. It warns if their only referrers are frozen objects."""
+    importlib.import_module("numpy.random")
+    given(st.none())(lambda _: None)()
 
 
 def pytest_collection_finish() -> None:

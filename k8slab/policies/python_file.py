@@ -7,6 +7,8 @@ import sys
 import threading
 import traceback
 from functools import cache
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.util import module_from_spec
 from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
@@ -67,7 +69,8 @@ def load_object(text: str, what: str, folder: Path) -> Any:
 @cache
 def _import_file(path: Path, source: bytes) -> ModuleType:
     """Execute each version of a file once. Python's bytecode cache is bypassed, because it can miss a quick edit."""
-    module = sys.modules[MODULE_PREFIX + path.stem] = ModuleType(MODULE_PREFIX + path.stem)
+    name = MODULE_PREFIX + path.stem
+    module = sys.modules[name] = module_from_spec(ModuleSpec(name, SourceFileLoader(name, str(path)), origin=str(path)))
     module.__file__ = str(path)
     sys.path.append(str(path.parent))  # The file may import its neighbors.
     exec(compile(source, path, "exec", dont_inherit=True), vars(module))

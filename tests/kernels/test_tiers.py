@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from filelock import FileLock
 
-from k8slab.kernels._numba import compile_notice, specialization, tiers, versions
+from k8slab.kernels._numba import compile_notice, interpreter, specialization, tiers, versions
 from k8slab.kernels._numba.argument_types import describe
 from k8slab.kernels._numba.interpreted_time import InterpretedTime
 from tests.support import example_kernels
@@ -23,6 +23,8 @@ def new_process(tmp_path, monkeypatch):
     """A function that forgets all calls, as a new process does, and returns a new kernel. A call takes one second."""
     monkeypatch.delenv("K8SLAB_INTERPRET")
     monkeypatch.setattr(tiers, "OUTGROWN_S", 5.0)
+    # A periodic check reads the clock too, so the calls of earlier tests must not decide when one is due.
+    monkeypatch.setattr(interpreter._running, "calls", 0)
     ticks = itertools.count()
     monkeypatch.setattr(tiers, "time", SimpleNamespace(thread_time=lambda: next(ticks)))
     create = example_kernels.factory(tmp_path, monkeypatch)

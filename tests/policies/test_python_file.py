@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from k8slab.errors import K8slabError
-from k8slab.policies.python_file import load_policy
+from k8slab.policies.python_file import load_object, load_policy
 
 CODE = """
 import k8slab
@@ -63,3 +63,10 @@ def test_name_gives_a_policy(text, name):
 def test_error_names_the_cause(text, message):
     with pytest.raises(K8slabError, match=message):
         load_policy(text)
+
+
+def test_module_of_a_file_has_a_spec_that_agrees_with_its_loader(tmp_path):
+    (tmp_path / "own.py").write_text("spec, loader = __spec__, __loader__")
+    spec, loader = (load_object(f"own.py:{name}", "policy", tmp_path) for name in ("spec", "loader"))
+    assert spec.loader is loader
+    assert loader.get_source(spec.name).startswith("spec, loader")
