@@ -60,6 +60,7 @@ def pytest_collection(session: pytest.Session) -> None:
         import_share_of_modules(int(worker["workerid"].removeprefix("gw")), worker["workercount"])
 
 
+@pytest.hookimpl(trylast=True)
 def pytest_sessionstart() -> None:
     """Let Hypothesis register its generators and NumPy's. It warns if their only referrers are frozen objects."""
     importlib.import_module("numpy.random")
