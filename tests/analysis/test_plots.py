@@ -372,4 +372,4 @@ def test_metric_names_are_readable() -> None:
     assert plots.metric_name("memory_allocated_percent") == "memory allocated (% of allocatable)"
     assert plots.metric_name("stranded_gpu_percent", unit=False) == "GPU stranded"
     assert plots.metric_name("placed") == "pods placed"
-    assert plots.metric_name("my_own") == "my_own"
+    assert plots.metric_name("my_own") == "my own"

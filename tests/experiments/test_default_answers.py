@@ -81,8 +81,8 @@ def test_grid_compares_with_the_first_value_within_conditions():
         return {"outage": outage[protocol][delay] + seed}
 
     result = k8slab.sweep(trial, {"protocol": list(outage), "delay": range(3)}, **QUIET)
-    assert "protocol from stock to slow" in result.text
-    assert "mine is significantly higher in 2 and significantly lower in 1 of 3 conditions" in result.text
+    assert "Against stock, outage is 193 to 458 % higher with slow in every condition" in result.text
+    assert "It is 18 % lower with mine at delay=2, but 13 % higher at delay=0." in result.text
     assert re.search(r"mine 2 outage .100 \S+ lower", re.sub(r"(<[^>]*>|\s)+", " ", result.report()))
     assert set(result.differences()["baseline"]) == {"protocol=stock, delay=0"}
 
@@ -97,7 +97,7 @@ def test_change_that_failed_its_test_is_not_called_significant():
         return 12 * (policy and not load) + np.random.default_rng([seed, policy, load]).normal(0, 2)
 
     text = k8slab.sweep(trial, {"policy": [0, 1], "load": [0, 1]}, **QUIET).text
-    assert "no significant change with load=1" in text
+    assert "significantly higher with policy=1 in 1 of 2 conditions, at load=0" in text
     assert "difference is significant" not in text
 
 
@@ -106,7 +106,7 @@ def test_each_significant_parameter_is_named_before_another_repeats():
         return {"first": a, "second": a, "third": 9 * a + 2 * b + c}
 
     text = k8slab.sweep(trial, dict.fromkeys("abc", (0, 1)), seeds=1, **QUIET).text
-    assert re.findall(r"hanging (\w) from", text)[:3] == ["a", "b", "c"]
+    assert re.findall(r"Against (\w)=0", text)[:3] == ["a", "b", "c"]
 
 
 def test_one_run_or_one_pod_does_not_decide_whether_a_workload_fits():

@@ -46,7 +46,7 @@ def test_sweep_warns_once_and_counts_the_runs_behind_a_mean(value, kind, lack):
     assert result.differences()["verdict"].tolist() == ["not distinguishable"]
     assert result.table().iloc[1, 1].endswith("; 7 of 10 runs")
     assert "7 of 10 runs" in result.to_latex()
-    assert f"Warning: 3 of 10 runs with risky have no {lack} for recovery s" in result.to_latex()
+    assert f"Warning: 3 of 10 runs with setting=risky have no {lack} for recovery s" in result.to_latex()
 
 
 @pytest.mark.long

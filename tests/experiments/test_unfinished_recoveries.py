@@ -36,7 +36,7 @@ def slow_and_cut_off_once(seed):
 def test_slower_setting_keeps_its_rank():
     text, differences = compare(fast, slow_and_cut_off_once)
     assert differences[["difference", "verdict"]].to_numpy().tolist() == [[300 - 100 / 8, "higher"]]
-    assert "to 391.0 (" in text
+    assert "to 391 (" in text
     assert "1 recovery with setting=second was unfinished at the end" in text
 
 

@@ -100,14 +100,14 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
             cells = [cell for cells in table_rows(page) if cells[:1] == [typeset(key[0])] for cell in cells]
             assert {typeset(difference), verdict} <= set(cells)
 
-    means = original.means(metric).groupby(keys[0], sort=False)[metric].mean().drop(name)
-    best = means.idxmax() if better == "higher" else means.idxmin()
-    mean, difference, verdict, *_ = next(cells for key, cells in table.items() if key[0] == best)
-    reference = next(cells[0] for key, cells in table.items() if key[0] == name)
-    first = result.text.partition(". ")[0].replace("95 % CI ", "").replace("design=", "")
-    assert f"is {mean.split()[0]} with {best} and {reference.split()[0]} with the baseline {name};" in first
-    assert f"difference is {difference}" in first
-    assert verdict in first
+    opening, finding, *_ = result.text.splitlines()
+    assert re.match(rf"Against (design=)?{name}, ", opening)
+    is_found = expected["distinguishable"].any() or "Averaged over" in finding
+    assert is_found == bool(re.search(r"\b(high|low)(er|est) with", finding) and "may be chance" not in finding)
+    means = original.means(metric)[metric]
+    for pair in re.findall(rf"({NUMBER}) against ({NUMBER})", finding.partition("Averaged over")[0]):
+        for level in pair:
+            assert np.isclose(means, float(level.replace(",", "")), rtol=0.0051, atol=0).any()
     assert typeset(result.text) in html.unescape(report).replace("\u00a0", " ")
 
     assert original.text == before

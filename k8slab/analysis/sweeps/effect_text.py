@@ -12,7 +12,7 @@ from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.amounts import gap_number, with_gap_unit
 from k8slab.analysis.trials.contrast import Contrast, contrast_of
 from k8slab.analysis.trials.curves import SIGNIFICANCE, curve_finding
-from k8slab.analysis.trials.findings import Finding, named_finding, sentence
+from k8slab.analysis.trials.findings import Finding, named_finding
 from k8slab.analysis.trials.focused import answer_lines, opening, seeds_sentence
 from k8slab.analysis.trials.guardrails import guardrail_sentence
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
@@ -49,7 +49,7 @@ def grid_answer(sweep: Sweep, metrics: Sequence[str], notes: Sequence[str]) -> s
         lines = [" ".join(finding.sentences) for _, finding in shown]
         omitted = [effect.parameter for name, effect in entries[count:] if name == metric]
         remarks = [f"Changing {' or '.join(omitted)} has a smaller effect on it."] if omitted else []
-        remarks += [f"It does not differ clearly with {_names(idle)}."] if idle else []
+        remarks += [f"Changing {_names(idle)} has no clear effect on it."] if idle else []
         last_of_first = sum(contrast.metric == metric for contrast, _ in shown) - 1
         lines[last_of_first] = " ".join([lines[last_of_first], *remarks])
         favored = [one for contrast, finding in shown for one in contrast.pairing.favoring(finding.favored)]
@@ -89,7 +89,7 @@ def _no_effect(sweep: Sweep, metric: str, effects: Sequence[ParameterEffect]) ->
     record = sweep.trials.record(metric)
     largest = effects[0]
     interval = largest.interval
-    claim = sentence(f"{record.subject} does not differ clearly with {_names(effects)}")
+    claim = f"Changing {_names(effects)} has no clear effect on {record.subject}."
     if not interval.low < interval.high:
         return claim
     ends = " to ".join(gap_number(end, signed=True) for end in (min(interval.low, 0), max(interval.high, 0)))

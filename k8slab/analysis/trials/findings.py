@@ -58,6 +58,8 @@ class _Gap(NamedTuple):
     low: float
     high: float
     state: _State
+    # The largest significant gap of the same name that has the other sign.
+    contrary: _Gap | None = None
 
     @property
     def side(self) -> str:
@@ -134,6 +136,13 @@ def _leading(gaps: Sequence[_Gap]) -> _Gap:
     return min(gaps, key=lambda gap: gap.rank)
 
 
+def _summary(group: Sequence[_Gap]) -> _Gap:
+    """Return the leading gap of one name, with its `contrary`."""
+    gap = _leading(group)
+    opposite = [one for one in group if one.state is _State.SIGNIFICANT and one.side != gap.side]
+    return gap._replace(contrary=_leading(opposite)) if opposite else gap
+
+
 class _Writer:
     """Writes the finding of one contrast. A *group* has the gaps of one name, one for each condition."""
 
@@ -163,13 +172,13 @@ class _Writer:
             first = self._lead(lead, is_alone=len(groups) == 1)
             rest = [group for group in groups if group is not lead]
             shown = sorted((gap for gap in lead if gap.state is firmest.state), key=lambda gap: gap.rank)
-        others = [_leading(group) for group in rest]
+        others = list(map(_summary, rest))
         # A small significant difference must not hide a larger, uncertain one.
         larger = [gap for gap in gaps if gap.state is _State.UNCLEAR and abs(gap.mean) > abs(firmest.mean)]
         hidden = _leading(larger) if larger and firmest.state is _State.SIGNIFICANT else None
         second = self._second(others, hidden)
         named = [*shown, *(others if len(others) <= _MAX_NAMED else [_leading(others)])]
-        favored = [variant for gap in named for variant in self._favored(gap)]
+        favored = [variant for gap in named for one in (gap, gap.contrary) if one for variant in self._favored(one)]
         return Finding([first, second] if second else [first], favored, firmest.state is _State.UNTESTED)
 
     def _is_better(self, gap: _Gap) -> bool:
@@ -190,7 +199,7 @@ class _Writer:
 
     def _lead(self, group: list[_Gap], *, is_alone: bool) -> str:
         """Write about the leading name. Beside other names, its interval is left to the table."""
-        gap = _leading(group)
+        gap = _summary(group)
         subject = self._subject
         levels = self._levels(gap)
         if math.isnan(gap.value + gap.reference):
@@ -208,10 +217,8 @@ class _Writer:
             interval = self._interval(gap) if is_alone else ""
             return sentence(f"{claim}: {levels}{interval}", f"{claim}: {levels}", claim)
         firm = [one for one in group if one.state is _State.SIGNIFICANT]
-        if opposite := [one for one in firm if one.side != gap.side]:
-            other = _leading(opposite)
-            contrary = f"{self._change(other)} {other.side}{other.where}"
-            return sentence(f"{claim} ({levels}), but {contrary} ({self._levels(other)})", f"{claim}, but {contrary}")
+        if gap.contrary:
+            return sentence(f"{subject} is {self._relation(gap, with_levels=True)}", claim)
         if len(firm) == len(group):
             claim = f"{subject} is {self._range(firm)} {gap.side} with {gap.name} in every condition"
             return sentence(f"{claim} ({levels}{gap.where})", claim)
@@ -254,17 +261,18 @@ class _Writer:
         for side in LOWER, HIGHER:
             if count := sum(gap.state is _State.SIGNIFICANT and gap.side == side for gap in others):
                 counts.append(f"{side} with {count:,}")
-        summary = f"It is {joined(counts)} of the {len(others):,} other variants" if counts else ""
-        detail = f"{self._relation(largest)}{'' if hidden == largest else ending}"
-        if summary:
-            versions = [f"{summary}; at most, it is {detail}", f"{summary}{ending}"]
+        opening = f"Of the {len(others):,} other variants,"
+        if counts:
+            summary = f"{opening} it is {joined(counts)}, most with {largest.name}"
+            signed = self._change(largest, signed=True)
+            versions = [f"{summary}{largest.where} ({signed}){ending}", f"{summary} ({signed})"]
         else:
-            versions = [f"Of the {len(others):,} other variants, none differs clearly; it is {detail}"]
+            versions = [f"{opening} none differs clearly; it is {self._relation(largest)}"]
         if len(others) == 1:
             return sentence(listed, f"It is {self._relation(largest)}")
         return sentence(listed, *versions) if len(others) <= _MAX_NAMED else sentence(*versions)
 
-    def _relation(self, gap: _Gap) -> str:
+    def _relation(self, gap: _Gap, *, with_levels: bool = False) -> str:
         """Return the words after "it is"."""
         match gap.state:
             case _State.UNDECIDED:
@@ -273,7 +281,12 @@ class _Writer:
                 return f"the same with {gap.name}"
             case _State.UNCLEAR:
                 return f"not clearly different with {gap.name} ({self._possible(gap)}{gap.where})"
-        return f"{self._change(gap)} {gap.side} with {gap.name}{gap.where}"
+        parts = []
+        for one, name in (gap, f" with {gap.name}"), (gap.contrary, ""):
+            if one is not None:
+                levels = f" ({self._levels(one)})" if with_levels else ""
+                parts.append(f"{self._change(one)} {one.side}{name}{one.where}{levels}")
+        return ", but ".join(parts)
 
     def _change(self, gap: _Gap, *, signed: bool = False) -> str:
         return change(self._record, gap.mean, gap.reference, signed=signed)

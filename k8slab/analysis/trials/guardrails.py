@@ -84,8 +84,8 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
     trials = pairing.trials
     variants, references = _pairs(pairing, name)
     claimed = {trials.record(claim).name for claim in claims if trials.column(trials.record(claim).name)}
-    # A note gives the number of unfinished outages behind a stated metric.
-    noted = [outages.unfinished for metric in stated if (outages := trials.record(metric).outages)]
+    # A note gives the number of unfinished outages behind the metric of a claim.
+    noted = [outages.unfinished for metric in claims if (outages := trials.record(metric).outages)]
     by_work: dict[str, _Loss] = {}
     for column, guardrail in trials.guardrails.items():
         is_unused = any(map(trials.column, guardrail.unless)) or (

@@ -175,12 +175,13 @@ class QueueComparison(TrialResult):
         """The runs by queue policy and seed."""
         # The number of seeds after which a mean is exact, if all of them give equal runs.
         exact = 1 if self._about["deterministic"] else statistics.seeds_needed(1)
+        users = [name for name in self._about.get("custom_metrics", ()) if not is_reported(name)]
         records = records_of(
             self.frame.columns[2:],  # the metrics follow `queue` and `seed`
             ["run"],
             question_of(self).better,
-            users=[name for name in self._about.get("custom_metrics", ()) if not is_reported(name)],
-            units={name: unit for metrics in self.metrics.values() for name, (_, unit) in metrics.items()},
+            users=users,
+            units={name: metrics[name][1] for name in users for metrics in self.metrics.values() if name in metrics},
         )
         trials = Trials.by_name(self.frame, "queue", list(self.metrics), records, exact)
         blocks = self._about.get("blocks")

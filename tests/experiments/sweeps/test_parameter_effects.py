@@ -24,16 +24,17 @@ def test_planted_effects_come_by_size_and_the_idle_parameter_is_named():
     assert frame["parameter"].tolist() == ["b", "a", "c"]
     assert frame["effect"].tolist() == pytest.approx([10, -3, 0], abs=0.1)
     assert frame["distinguishable"].tolist() == [True, True, False]
-    assert result.text.startswith("Over 10 seeds, changing b from 0 to 2 raises the latency by ")
-    assert "Changing a from 0 to 1 lowers it by " in result.text
-    assert "Changing c has no detectable effect" in result.text
+    _, first, second = result.text.splitlines()
+    assert first.startswith("As b goes from 0 to 2, latency rises in every condition, from 19.4 to 29.5 (+52 %) at a=1")
+    assert second.startswith("Against a=0, latency is 9.1 to 14 % lower with a=1 in every condition")
+    assert second.endswith("Changing c has no clear effect on it.")
 
 
 def test_effect_that_reverses_is_given_in_place_of_its_average():
     result = swept(lambda a, b, c: a * (10 - 18 * c) + b, noise=0)
     row = result.effects().set_index("parameter").loc["a"]
     assert row[["effect", "depends_on", "strongest", "weakest", "verdict"]].tolist() == [1, "c", 10, -8, "exact"]
-    assert "by 10 with c=0, but this depends on c: -8 with c=1." in result.text
+    assert "10 higher with a=1 at b=0, c=0 (10 against 0), but 8 lower at b=0, c=1" in result.text
 
 
 @pytest.mark.long
@@ -53,7 +54,8 @@ def test_few_seeds_give_estimates_and_no_verdict():
 @pytest.mark.long
 def test_hundredfold_effect_is_not_called_chance():
     result = swept(lambda a, b, c: 10**b, grid={"a": [0, 1, 2], "b": [0, 1, 2]})
-    assert result.text.endswith("The difference is significant.")
+    assert "latency rises in every condition" in result.text
+    assert "chance" not in result.text
 
 
 def test_grid_with_failed_runs_has_no_effects():
@@ -86,7 +88,7 @@ def test_noise_rarely_has_an_effect(distribution, metrics, sweeps):
     claims = 0
     for first in range(0, 10 * sweeps, 10):
         result = k8slab.sweep(trial, {"a": [0, 1], "b": [0, 1, 2]}, range(first, first + 10), workers=1, progress=False)
-        claims += "there is no detectable effect of" not in result.text or "significant" in result.text
+        claims += not result.text.splitlines()[1].startswith(("Changing a or b has no", "Changing b or a has no"))
     print(claims, "of", sweeps)
     # The expected 5 %, and two standard errors.
     assert claims <= 0.05 * sweeps + 2 * (0.05 * 0.95 * sweeps) ** 0.5

@@ -1,0 +1,182 @@
+"""The sentences that answer a stated question: curves, named variants, and what remains possible."""
+
+import re
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab import raft
+from k8slab import simulation as sim
+from k8slab.analysis.trials.findings import MAX_SENTENCE_WORDS
+from k8slab.experiments.statistics import paired_differences
+from tests.support.paths import SHARED
+
+QUIET = {"workers": 1, "progress": False}
+
+
+def answer(means, loads=None, seeds=8, noise=0.0, **question):
+    """Return the lines about a metric with these means by value. With `loads`, each value has one mean per load."""
+
+    def trial(x, seed, load=None):
+        mean = means[x] if load is None else means[x][loads.index(load)]
+        rng = np.random.default_rng([seed, list(means).index(x), load or 0])
+        return {"wait": mean + (seed - (seeds - 1) / 2) / 100 + noise * rng.normal()}
+
+    grid = {"x": list(means)} | ({"load": loads} if loads else {})
+    return k8slab.sweep(trial, grid, seeds, metric="wait", **question, **QUIET).text.splitlines()
+
+
+def test_curve_has_both_ends_and_the_baseline():
+    assert answer({40: 1, 60: 2, 80: 3, 90: 5}, baseline=80) == [
+        "On average over 8 seeds:",
+        "As x goes from 40 to 90, wait rises from 1 to 5 (+400 %). The baseline, 80, gives 3.",
+    ]
+
+
+def test_curve_names_its_turning_point_in_the_order_of_the_values():
+    assert answer({"2m": 9, "10s": 8, "30s": 2, "1m": 4})[1] == (
+        "As x goes from 10s to 2m, wait falls from 8 to 2 (-75 %) at x=30s, and then rises to 9."
+    )
+
+
+def test_zigzag_is_no_trend():
+    assert "goes from" not in answer({1: 5, 2: 9, 3: 2, 4: 7})[1]
+
+
+@pytest.mark.long
+def test_conditions_with_opposite_curves_are_both_given():
+    assert answer({1: [10, 9], 2: [20, 6], 3: [30, 3]}, [1, 2])[1] == (
+        "As x goes from 1 to 3, wait rises in 1 of 2 conditions, from 10 to 30 (+200 %) at load=1. "
+        "At load=2, it falls from 9 to 3 (-67 %)."
+    )
+
+
+def test_baseline_that_beats_all_others_is_called_the_best():
+    assert answer({"stock": 10, "mine": 11, "other": 15}, better="lower")[1] == (
+        "wait is lowest with stock, at 10. It is 10 % higher with mine and 50 % higher with other."
+    )
+
+
+@pytest.mark.long
+def test_many_variants_are_counted_with_the_largest_change():
+    means = {"stock": 10, "best": 5, "good": 8, "bad": 12, "worst": 30, "same": 10}
+    assert answer(means, seeds=9, better="lower")[1] == (
+        "wait is 50 % lower with best: 5 against 10. "
+        "Of the 4 other variants, it is lower with 1 and higher with 2, most with worst (+200 %)."
+    )
+
+
+def test_few_seeds_give_an_estimate_and_no_verdict():
+    assert answer({"stock": 10, "mine": 5}, seeds=3)[1:] == [
+        "wait is 50 % lower with mine (5 against 10), which may be chance.",
+        "Note: A significant difference needs at least 6 seeds.",
+    ]
+
+
+@pytest.mark.long
+def test_small_significant_difference_does_not_hide_a_larger_uncertain_one():
+    def trial(policy, load, seed):
+        return 100 + seed + (policy == "mine") * (0.1 if load == "low" else [90, -50][seed % 2])
+
+    grid = {"policy": ["stock", "mine"], "load": ["low", "high"]}
+    text = k8slab.sweep(trial, grid, 8, metric="value", **QUIET).text
+    assert re.search(r"With mine at load=high, a change of -\d+ to \+\d+ remains possible", text)
+
+
+@pytest.mark.long
+def test_average_over_conditions_is_tested_if_the_seeds_are_too_few_for_each():
+    text = answer({"stock": [10, 20], "mine": [9, 18]}, [1, 2], seeds=6)[1]
+    assert text == "Averaged over load, wait is 10 % lower with mine: 13.5 against 15."
+
+
+def test_negative_bound_keeps_its_sign():
+    gaps = np.array([-20.0, -9, -3, 4, 11, 18, 25, 33, 44, 57])
+    gaps -= 0.2 + paired_differences(gaps[np.newaxis], np.zeros(10))[0].interval.low
+    result = k8slab.sweep(lambda x, seed: 100 + 30 * seed + x * gaps[seed], {"x": [0, 1]}, metric="value", **QUIET)
+    assert "a change of -0.2 to +34 remains possible" in result.text
+    assert "(-0 to +34)" in result.table()["difference"][1]
+
+
+@pytest.mark.parametrize(("factor", "verdict"), [(1 + 9e-7, "equal"), (1 + 2e-6, "higher")])
+def test_difference_under_a_millionth_is_equal(factor, verdict):
+    values = np.arange(1.0, 9.0)
+    assert paired_differences(factor * values[np.newaxis], values)[0].verdict == verdict
+
+
+def test_variant_that_is_not_ranked_stays_out_of_the_tests_of_the_others():
+    def trial(design, seed):
+        return {"stock": 10, "mine": 5, "failing": seed or np.nan}[design] + seed
+
+    with pytest.warns(k8slab.errors.InputWarning, match="NaN"):
+        rows = k8slab.sweep(trial, {"design": ["stock", "mine", "failing"]}, 6, **QUIET).differences()
+    assert rows[["verdict", "p_value"]].iloc[0].tolist() == ["lower", 2 / 2**6]
+
+
+@pytest.mark.long
+def test_mean_of_maxima_is_called_a_mean():
+    def trial(members, seed):
+        return raft.RaftLab(members, seed).run(raft.Crash("1s", raft.LEADER), until="2s")
+
+    text = k8slab.sweep(trial, {"members": [5, 3]}, 3, metric="without_leader_max_ms", **QUIET).text
+    assert text.startswith("Against members=5, on average over 3 seeds:\nThe longest time without a leader ")
+
+
+@pytest.mark.long
+def test_faster_eviction_has_no_remark_about_the_pods_of_a_dead_node():
+    cluster = k8slab.Cluster.from_frame({"node": list("abcd"), "cpu": 8, "memory": "32Gi"})
+
+    def trial(timeout_s, startup_s, seed):
+        toleration = f"node.kubernetes.io/unreachable:NoExecute@{timeout_s}"
+        web = sim.Deployment("web", {"cpu": 1}, replicas=8, startup=startup_s, tolerations=[toleration])
+        outage = sim.ListedFailures(events=[{"at": 60 + 7 * seed, "duration": "5m", "node": "a"}])
+        return k8slab.Simulation(cluster, web, faults=[outage], start_ready=True, seed=seed).run("15m", progress=False)
+
+    grid = {"timeout_s": [30, 60, 300], "startup_s": [10, 30]}
+    _, finding = k8slab.sweep(trial, grid, 8, metric="recovery_mean", baseline=300, **QUIET).text.splitlines()
+    assert finding.startswith("As timeout_s goes from 30 to 300, the mean time to recover rises in every condition")
+
+
+GRIDS = {
+    "curve": {"x": [1, 2, 3, 4, 5]},
+    "curves": {"x": [1, 2, 3, 4], "load": [1, 2]},
+    "names": {"x": ["stock", "mine", "other"], "load": [1, 2, 3]},
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("sweeps", [30, pytest.param(400, marks=pytest.mark.release)])
+@pytest.mark.parametrize("grid", GRIDS.values(), ids=GRIDS)
+def test_noise_rarely_has_a_trend_or_a_difference(grid, sweeps):
+    def trial(x, seed, load=0):
+        return np.random.default_rng([seed, grid["x"].index(x), load]).normal(10)
+
+    claims = 0
+    for first in range(0, 10 * sweeps, 10):
+        text = k8slab.sweep(trial, grid, range(first, first + 10), metric="value", **QUIET).text
+        claims += bool(re.search("rises|falls|higher|lower|highest|lowest", text))
+    print(claims, "of", sweeps)
+    # The promised 7 %, and for few sweeps their standard error.
+    assert claims <= 0.07 * sweeps + (sweeps < 100) * (0.07 * 0.93 * sweeps) ** 0.5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(20))
+def test_sentences_of_a_random_study_are_short(seed):
+    rng = np.random.default_rng(seed)
+    values = [[1, 2], [1, 2, 4, 8], ["stock", "mine", "other"], [f"design-{i}" for i in range(7)]][seed % 4]
+    loads = [None, [1, 2], [1, 2, 3]][seed % 3]
+    means = {x: rng.choice([10, 10.1, 25, 3456.789], len(loads) if loads else None) for x in values}
+    _, finding, *_ = answer(means, loads, seeds=rng.choice([2, 11]), noise=rng.choice([0, 1]), better="lower")
+    sentences = finding.split(". ")
+    assert len(sentences) <= 2
+    assert max(len(sentence.split()) for sentence in sentences) <= MAX_SENTENCE_WORDS
+    assert not re.search(r"nan|n/a|3,45\d", finding)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not (SHARED / "data" / "studies").is_dir(), reason="the saved studies are not shipped")
+def test_answers_of_the_saved_studies_are_short():
+    words = [len(k8slab.load(folder).text.split()) for folder in (SHARED / "data" / "studies").iterdir()]
+    assert np.median(words) <= 45
+    assert max(words) <= 80
