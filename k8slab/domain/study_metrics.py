@@ -13,6 +13,7 @@ from k8slab.domain.run_metrics import DEFINITIONS, EVICTION, OVERFILLED, POINTS,
 
 EVICTED: Final = "running_pods_evicted"
 OCCUPIED: Final = "occupied_capacity_percent"
+VIOLATIONS: Final = "constraint_violations"
 NODE_COUNTS: Final = ("nodes_used", "workload_nodes")
 
 # A policy that refuses large pods may place as many small ones. Only the fullest resource of equal inputs shows that.
@@ -63,7 +64,7 @@ _PLACEMENTS: Final = (
         guardrail=Guardrail("capacity", f"occupies {POINTS} more of the cluster's capacity", beside=NODE_COUNTS),
     ),
     Metric(
-        "constraint_violations",
+        VIOLATIONS,
         "pods that break a hard constraint",
         "count",
         guardrail=Guardrail("constraints", "places {amount} more pod{s} in violation of a hard constraint"),

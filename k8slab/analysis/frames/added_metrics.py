@@ -9,7 +9,7 @@ import numpy as np
 
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.domain.run_metrics import OVERFILLED
-from k8slab.domain.study_metrics import EVICTED, OCCUPIED
+from k8slab.domain.study_metrics import EVICTED, OCCUPIED, VIOLATIONS
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 UNREQUESTED_LOAD: Final = "unrequested_load_percent"
 UNSTARTED_WAIT: Final = "unstarted_wait_max"
 # In the order of the columns.
-ADDED_METRICS: Final = (OCCUPIED, EVICTED, OVERFILLED, UNREQUESTED_LOAD, UNSTARTED_WAIT)
+ADDED_METRICS: Final = (OCCUPIED, EVICTED, OVERFILLED, UNREQUESTED_LOAD, UNSTARTED_WAIT, VIOLATIONS)
 # Equal nodes lack the occupied capacity, although it is not 0.
 FILLED_WITH_ZERO: Final = ADDED_METRICS[1:]
 # The metrics of runs, replays and Raft's lab that came after release 0.8.0. Tables list them after custom metrics.
@@ -35,7 +35,7 @@ def with_added_last(runs: pd.DataFrame, custom: Container[str] = ()) -> pd.DataF
         name = DISPLACED + metric if metric in custom else metric
         if name in runs:
             values = runs[name].fillna(0) if metric in FILLED_WITH_ZERO else runs[name]
-            added[name] = values.astype(np.int64) if metric in (EVICTED, OVERFILLED) else values
+            added[name] = values.astype(np.int64) if metric in (EVICTED, OVERFILLED, VIOLATIONS) else values
     return runs.drop(columns=list(added)).assign(**added)
 
 

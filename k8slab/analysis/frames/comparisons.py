@@ -62,6 +62,7 @@ _ADDED_PLACEMENT_METRICS: Final = (
     ),
     Column("running_pods_evicted", "int64", "count", "pods that ran at the start and were preempted", optional=True),
     Column("nodes_overfilled_by_policy", "int64", "count", "nodes whose requests exceeded capacity", optional=True),
+    Column("constraint_violations", "int64", "count", "pods placed against a hard constraint", optional=True),
 )
 
 COMPARING: Final[dict[str, tuple[Column, ...]]] = {

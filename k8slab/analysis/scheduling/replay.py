@@ -39,10 +39,15 @@ class PlacementReplay:
                 return self.snapshot
             self._apply_preemptions()
 
-    def after(self, number: int) -> SchedulingSnapshot:
-        """Return the snapshot just after the arrival with this number was placed or found unschedulable."""
+    def at_binding(self, number: int) -> SchedulingSnapshot:
+        """Return the snapshot in which the arrival with this number is bound, after the eviction of its victims."""
         self.before(number)
         self._apply_preemptions()
+        return self.snapshot
+
+    def after(self, number: int) -> SchedulingSnapshot:
+        """Return the snapshot just after the arrival with this number was placed or found unschedulable."""
+        self.at_binding(number)
         self._apply_arrivals(number + 1)
         return self.snapshot
 

@@ -13,12 +13,10 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab._suggestions import caller_level
-from k8slab.analysis.frames.added_metrics import with_added_last
-from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
+from k8slab.analysis.frames.added_metrics import FILLED_WITH_ZERO, with_added_last
 from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
-from k8slab.domain.run_metrics import OVERFILLED
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.execution.executor import check_workers
@@ -212,7 +210,7 @@ def compare(  # type: ignore[misc]
             timings=frame[["policy", "seed"]].assign(seconds=[run.seconds for run in ordered]),
             node_order=node_order,
             gpu_model=gpu_model,
-            current=current and {name: current.get(name, 0) for name in frame if name in (*current, OVERFILLED)},
+            current=current and {name: current.get(name, 0) for name in frame if name in (*current, *FILLED_WITH_ZERO)},
             daemons_first=daemons_first,
         )
 
@@ -233,7 +231,7 @@ def compare(  # type: ignore[misc]
             error.partial = result() if runs else None
             raise
         comparison = result()
-        emit_warnings(map(overfill_notice, comparison.impossible))
+        emit_warnings(comparison.filter_notices)
         return comparison
 
     return question.run(run_all)

@@ -32,7 +32,7 @@ from k8slab.analysis.trials.question import Better, MetricNames, question_of
 from k8slab.analysis.trials.records import records_of
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
-from k8slab.domain.study_metrics import LESS_ALLOCATED, NODE_COUNTS
+from k8slab.domain.study_metrics import LESS_ALLOCATED, NODE_COUNTS, VIOLATIONS
 from k8slab.errors import PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
@@ -48,6 +48,7 @@ from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import input_notices
 from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, workload_fits
 from k8slab.experiments.scheduling.schedule import schedule
+from k8slab.experiments.scheduling.violations import violation_notice
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies import as_policy
@@ -107,7 +108,8 @@ class Comparison(TrialResult):
     share of capacity on the remaining nodes.
 
     Unequal nodes add `occupied_capacity_percent`, running pods add `running_pods_evicted`, and an `impossible` policy
-    adds `nodes_overfilled_by_policy`. These three are not in `metrics`, but every method accepts their names.
+    adds `nodes_overfilled_by_policy`. A policy that lacks the filter for a hard constraint, and breaks it, adds
+    `constraint_violations`. These four are not in `metrics`, but every method accepts their names.
 
     Statistics are rounded to six decimals.
 
@@ -188,7 +190,15 @@ class Comparison(TrialResult):
     @property
     def notices(self) -> tuple[Notice, ...]:
         """The parts of the input that were skipped, changed or are not modeled."""
-        return (*map(overfill_notice, self.impossible), *input_notices(self.policies, self.cluster, self.workload))
+        return (*self.filter_notices, *input_notices(self.policies, self.cluster, self.workload))
+
+    @property
+    def filter_notices(self) -> tuple[Notice, ...]:
+        """The `notices` about policies that overfill nodes or break hard constraints, because they lack a filter."""
+        has_violations = self._added_columns.filter(like=VIOLATIONS).to_numpy().any(axis=1)
+        names = set(self.frame.loc[has_violations, "policy"])
+        violating = [policy for policy in self.policies if policy.name in names]
+        return (*map(overfill_notice, self.impossible), *map(violation_notice, violating))
 
     @functools.cached_property
     def impossible(self) -> tuple[str, ...]:

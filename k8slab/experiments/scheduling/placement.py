@@ -25,8 +25,9 @@ from k8slab.experiments.scheduling.placement_inputs import (
     check_inputs,
     with_host_names_if_needed,
 )
-from k8slab.experiments.scheduling.placement_metrics import measured_row, overfill_notices, overfilled_nodes
+from k8slab.experiments.scheduling.placement_metrics import filter_notices, measured_row, overfilled_nodes
 from k8slab.experiments.scheduling.placement_output import PlacementOutput
+from k8slab.experiments.scheduling.violations import count_violations, missing_filters
 from k8slab.policies import FILTERS, Evaluation, Path, Policy, PolicyLike, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
@@ -269,6 +270,13 @@ class Placement(PlacementOutput):
         """The metrics that a comparison records for each run, such as "nodes_used" and "cpu_allocated_percent"."""
         row = measured_row(self, {})
         return {name: value for name, value in row.items() if name not in ("policy", "seed", "pods", "path")}
+
+    @cached_property
+    def constraint_violations(self) -> int:
+        """The number of pods that were placed against a hard constraint, because the policy lacks its filter."""
+        if self.is_given or not missing_filters(self.policy):
+            return 0
+        return count_violations(self, self._nodes, self._pods)
 
     def bound(self, metric: str = "nodes_used") -> Bound:
         """Return a value of a metric that no placement of these pods on these nodes can improve on.
@@ -726,7 +734,7 @@ class Placement(PlacementOutput):
         where, percents = self._summary_percent()
         if shares := [f"{name} {percent:.1f} %" for name, percent in percents.items()]:
             sentences.append(f"Allocated{where}: {', '.join(shares)}.")
-        return " ".join([*sentences, *map(str, overfill_notices(self))])
+        return " ".join([*sentences, *map(str, filter_notices(self))])
 
     def _summary_percent(self) -> tuple[str, dict[str, float]]:
         """Return the allocated shares, after words for their nodes. A running cluster counts only its ready nodes."""

@@ -19,9 +19,10 @@ from k8slab.domain.columns import to_read
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import PODS
 from k8slab.domain.run_metrics import OVERFILLED
-from k8slab.domain.study_metrics import EVICTED, OCCUPIED
+from k8slab.domain.study_metrics import EVICTED, OCCUPIED, VIOLATIONS
 from k8slab.errors import InputError, K8slabError, PluginError
 from k8slab.experiments.scheduling.orders import is_per_node
+from k8slab.experiments.scheduling.violations import violation_notice
 from k8slab.kernels import utilization as kernels
 
 if TYPE_CHECKING:
@@ -111,7 +112,7 @@ def measured_row(placement: Placement, metrics: Metrics, requested: Ints | None 
 
 
 def _added_metrics(placement: Placement) -> dict[str, float]:
-    """Return the metrics that only some placements have: on unequal nodes, with running pods, or if overfilled."""
+    """Return the metrics that only some placements have: on unequal nodes, with running pods, or without filters."""
     metrics: dict[str, float] = {}
     if np.ptp(placement.cluster.allocatable, axis=1).any():
         metrics[OCCUPIED] = round(100.0 - _idle_percent(placement, _workload_nodes(placement)), 6)
@@ -119,6 +120,8 @@ def _added_metrics(placement: Placement) -> dict[str, float]:
         metrics[EVICTED] = sum(eviction.bound for eviction in placement.evictions)
     if overfilled := overfilled_nodes(placement):
         metrics[OVERFILLED] = overfilled
+    if placement.constraint_violations:
+        metrics[VIOLATIONS] = placement.constraint_violations
     return metrics
 
 
@@ -131,9 +134,10 @@ def overfilled_nodes(placement: Placement) -> int:
     return count_overfilled(placement.policy, initial, peak, placement.allocatable)
 
 
-def overfill_notices(placement: Placement) -> list[Notice]:
-    """Return the warning about a placement that overfills nodes, or no notice."""
-    return [overfill_notice(placement.policy.name)] if overfilled_nodes(placement) else []
+def filter_notices(placement: Placement) -> list[Notice]:
+    """Return the warning about a placement that overfills nodes, and about one that breaks hard constraints."""
+    notices = [overfill_notice(placement.policy.name)] if overfilled_nodes(placement) else []
+    return [*notices, violation_notice(placement.policy)] if placement.constraint_violations else notices
 
 
 def _peak_growth(placement: Placement) -> Ints:

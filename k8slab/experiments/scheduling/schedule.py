@@ -23,7 +23,7 @@ from k8slab.experiments.scheduling.placement_inputs import (
     checked_arrivals,
     mismatch_notices,
 )
-from k8slab.experiments.scheduling.placement_metrics import overfill_notices
+from k8slab.experiments.scheduling.placement_metrics import filter_notices
 from k8slab.policies import Path, Policy, PolicyLike, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.incremental.service import PlacementService
@@ -150,7 +150,7 @@ def schedule(
             departs_at=departs_at,
             gpu_model=gpu_model,
         )
-    emit_warnings(overfill_notices(placement))
+    emit_warnings(filter_notices(placement))
     return placement
 
 

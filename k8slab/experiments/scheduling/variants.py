@@ -34,7 +34,7 @@ from k8slab.experiments.scheduling.placement_inputs import (
     checked_arrivals,
     mismatch_notices,
 )
-from k8slab.experiments.scheduling.placement_metrics import measured_row, overfill_notices
+from k8slab.experiments.scheduling.placement_metrics import filter_notices, measured_row
 from k8slab.experiments.scheduling.schedule import place_columns
 from k8slab.limits import WORKERS
 from k8slab.policies import Policy, PolicyLike, Ties, as_policy
@@ -379,7 +379,7 @@ class _VariantPlan:
             for name in names
         ]
         placements = {name: done[name].placement for name in names}
-        emit_warnings(notice for placement in placements.values() for notice in overfill_notices(placement))
+        emit_warnings(notice for placement in placements.values() for notice in filter_notices(placement))
         return WhatIf(self.variants, placements, with_added_last(pd.DataFrame(rows)))
 
 

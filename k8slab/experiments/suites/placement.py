@@ -14,13 +14,14 @@ from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.suites.suite import DOMINANT_ALLOCATION, Suite
 from k8slab.domain.notices import Notice
 from k8slab.domain.run_metrics import OVERFILLED
-from k8slab.domain.study_metrics import OCCUPIED
+from k8slab.domain.study_metrics import OCCUPIED, VIOLATIONS
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.scheduling.comparison_runs import Runner, Task, uses_seed
 from k8slab.experiments.scheduling.orders import ORDER_RULES, check_node_order
 from k8slab.experiments.scheduling.placement_inputs import input_notices
 from k8slab.experiments.scheduling.placement_metrics import Metrics, dominant_resource, measured_resources
+from k8slab.experiments.scheduling.violations import violation_notice
 from k8slab.experiments.suites.rescoring import counts_placed_work
 from k8slab.experiments.suites.runs import Contestant, Runs
 from k8slab.policies import ALL_POLICY_NAMES, Policy, policy
@@ -85,6 +86,8 @@ class PlacementRuns:
         overfilled = DISPLACED + OVERFILLED if OVERFILLED in self.metrics else OVERFILLED
         overfilling = [number for number, row in enumerate(rows) if row.get(overfilled)]
         notices += [overfill_notice(self.policies[number].name) for number in overfilling]
+        violations = DISPLACED + VIOLATIONS if VIOLATIONS in self.metrics else VIOLATIONS
+        notices += [violation_notice(self.policies[number]) for number, row in enumerate(rows) if row.get(violations)]
         measures_allocation = counts_placed_work(metric)
         all_fit = all(row["placed"] == row["pods"] for row in rows)
         if all_fit and measures_allocation and not self.suite.inputs[name].is_generated:

@@ -30,6 +30,7 @@ from k8slab.experiments import manifest as manifests
 from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.scheduling.violations import BROKEN_CONSTRAINT
 from k8slab.experiments.suites.filling import Filling, low_utilization_notices
 from k8slab.experiments.suites.result import SuiteComparison
 from k8slab.experiments.suites.waits import STARVATION
@@ -324,7 +325,7 @@ def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:
     notices = []
     for (name, _), runs in finished.items():
         for notice in runs.notices:
-            if notice.code in (ABSENT_RESOURCE, OMITTED_WAIT, CONFLICT, IMPOSSIBLE_PLACEMENT):
+            if notice.code in (ABSENT_RESOURCE, OMITTED_WAIT, CONFLICT, IMPOSSIBLE_PLACEMENT, BROKEN_CONSTRAINT):
                 inputs_of.setdefault(notice, {})[name] = None
             else:
                 notices.append(input_notice(name, notice))

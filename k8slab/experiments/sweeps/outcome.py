@@ -37,8 +37,8 @@ from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import input_notices
 from k8slab.experiments.scheduling.placement_metrics import (
     dominant_resource,
+    filter_notices,
     measured_row,
-    overfill_notices,
 )
 from k8slab.experiments.sweeps.fingerprint import file_digest
 from k8slab.files.inputs import observed_inputs
@@ -246,7 +246,7 @@ def _measure_placement(placement: Placement) -> Outcome:
             f"We used the scheduling policy {placement.policy.name}.",
         ],
         input_sentences=placement_sentences(cluster, workload, [placement.policy]),
-        cautions=cautions_in([*overfill_notices(placement), *input_notices([placement.policy], cluster, workload)]),
+        cautions=cautions_in([*filter_notices(placement), *input_notices([placement.policy], cluster, workload)]),
     )
 
 
