@@ -73,14 +73,16 @@ def most_value(groups: list[NodeGroup], sizes: Ints, counts: Ints, values: Float
     scale = float(values.max(initial=0))
     if not scale:
         return 0.0
-    prices = _prices(groups, sizes, counts, values / scale)
+    prices = _prices(groups, sizes, counts, values=values / scale, node_cost=0, required_share=0)
     costs, worth = _evaluate(groups, prices, sizes)
     return scale * float(worth.sum() + counts @ np.maximum(values / scale - costs, 0))
 
 
 def fewest_nodes(groups: list[NodeGroup], sizes: Ints, counts: Ints, required: int) -> float:
     """Return a lower bound on the nodes in use when any `required` of the pods are placed. Each fits some group."""
-    prices = _prices(groups, sizes, counts, None, required / counts.sum())
+    prices = _prices(
+        groups, sizes, counts, values=np.zeros(len(sizes)), node_cost=1, required_share=required / counts.sum()
+    )
     costs, worth = _evaluate(groups, prices, sizes)
     balance = np.array([group.count for group in groups]) - worth
     in_use = np.array([group.in_use for group in groups])
@@ -116,39 +118,52 @@ def _sample(sizes: Ints, counts: Ints) -> tuple[Ints, Floats]:
     return classes, repeats * step
 
 
-def _prices(groups: list[NodeGroup], sizes: Ints, counts: Ints, values: Floats | None, share: float = 0) -> Floats:
-    """Return float64[groups, constraints]. Maximize `values` or, without them, minimize the nodes for a share of pods.
+def _prices(
+    groups: list[NodeGroup], sizes: Ints, counts: Ints, *, values: Floats, node_cost: float, required_share: float
+) -> Floats:
+    """Return the dual prices, float64[groups, constraints], of the LP that minimizes cost minus value.
 
-    The variables are the pods of each class in each group, the fraction of each group in use, and the missing pods.
+    values         : float64[classes]  the gain for each placed pod
+    node_cost      : the cost of each node in use
+    required_share : the share of the pods below which each missing pod has a cost
     """
     from scipy.optimize import linprog
     from scipy.sparse import csr_matrix
 
     classes, weights = _sample(sizes, counts)
-    sample, constraints = sizes[classes], len(_PARTS) * sizes.shape[1]
+    sample = sizes[classes]
     group_of, class_of = np.nonzero([group.fits(sample) for group in groups])
+    # The columns of the variables: the pods of each class and group, the used share of each group, the missing pods.
     placed = np.arange(len(class_of))
-    variables = len(placed) + len(groups) + 1
+    used = len(placed) + np.arange(len(groups))
+    missing = len(placed) + len(groups)
+
+    objective = np.zeros(missing + 1)
+    objective[placed] = -values[classes][class_of]
+    objective[used] = [node_cost * group.count for group in groups]
+    objective[missing] = node_cost * _UNPLACED_COST
+    bounds = [(0, None)] * len(placed) + [(int(group.in_use), 1) for group in groups] + [(0, None)]
+
+    # The pods in a group take no more of a constraint than its nodes in use have.
     rows, labels = [], []
     for index, group in enumerate(groups):
-        columns = np.flatnonzero(group_of == index)
+        columns = placed[group_of == index]
         for constraint, usage in _useful_constraints(group, sample[class_of[columns]]):
-            row = np.zeros(variables)
-            row[columns], row[len(placed) + index] = usage, -group.limit(constraint)
+            row = np.zeros_like(objective)
+            row[columns] = usage
+            row[used[index]] = -group.limit(constraint)
             rows.append(row)
             labels.append((index, constraint))
-    demand = np.zeros((len(classes) + 1, variables))
-    demand[class_of, placed] = 1
-    demand[-1, placed] = demand[-1, -1] = -1
-    if values is None:
-        objective = np.concatenate([np.zeros(len(placed)), [group.count for group in groups], [_UNPLACED_COST]])
-    else:
-        objective = np.concatenate([-values[classes][class_of], np.zeros(len(groups) + 1)])
-    bounds = [(0, None)] * len(placed) + [(int(group.in_use), 1) for group in groups] + [(0, None)]
-    limits = np.concatenate([np.zeros(len(rows)), weights, [-share * weights.sum()]])
-    matrix = csr_matrix(np.vstack([*rows, demand]))
+    # No class places more pods than it has, and the placed and the missing pods add up to the required share.
+    supply = np.zeros((len(classes), len(objective)))
+    supply[class_of, placed] = 1
+    demand = np.zeros_like(objective)
+    demand[placed] = demand[missing] = -1
+
+    matrix = csr_matrix(np.vstack([*rows, supply, demand]))
+    limits = np.concatenate([np.zeros(len(rows)), weights, [-required_share * weights.sum()]])
     solved = linprog(objective, A_ub=matrix, b_ub=limits, bounds=bounds, method="highs", options={"presolve": False})
-    prices = np.zeros((len(groups), constraints))
+    prices = np.zeros((len(groups), len(_PARTS) * sizes.shape[1]))
     if solved.status == 0 and rows:
         prices[tuple(np.transpose(labels))] = np.maximum(-solved.ineqlin.marginals[: len(rows)], 0)
     return prices

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.application.kueue.controller import KueueController
-from k8slab.domain.arrays import Mask
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.kueue.quota import Flavors
 from k8slab.kernels.jobs.loop_state import Loop, Placing
 
@@ -43,10 +43,7 @@ class LoopFlavors:
             self._variants[key] = Variant(
                 jobs.shape.item(job), loop.needs.node_class[pods].tolist(), placing.column[pods].tolist()
             )
-        may_wait = np.ones(len(handled), dtype=np.bool_)
-        may_wait[list(controller.jobs.queues.keys() - controller.variant_of.keys())] = False
-        preemptors = loop.conditions.preemptors
-        preemptors = preemptors[np.isin(jobs.shape[jobs.job_of[preemptors]], jobs.shape[may_wait])]
+        preemptors = _preemptors_that_may_wait(controller, loop)
         self._preemptors = set(jobs.job_of[preemptors].tolist())
         self.loop = loop._replace(
             needs=loop.needs._replace(node_class=loop.needs.node_class.copy()),
@@ -78,3 +75,16 @@ class LoopFlavors:
     def _span(self, job: int) -> slice:
         first = self._jobs.first.item(job)
         return slice(first, first + self._jobs.size.item(job))
+
+
+def _preemptors_that_may_wait(controller: KueueController, loop: Loop) -> Ints:
+    """Return the loop's preemptors, one pod for each shape, without the shapes that can never be in its queue.
+
+    A job of Kueue enters the queue only with the shape of a variant, and never with its shape before admission.
+    """
+    jobs = loop.jobs
+    awaiting_flavors = list(controller.jobs.queues.keys() - controller.variant_of.keys())
+    queued_shapes = np.delete(jobs.shape, awaiting_flavors)
+    preemptors: Ints = loop.conditions.preemptors
+    preemptor_shapes = jobs.shape[jobs.job_of[preemptors]]
+    return preemptors[np.isin(preemptor_shapes, queued_shapes)]
