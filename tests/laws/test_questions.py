@@ -115,4 +115,5 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
         result.save(tmp_path)
         loaded = k8slab.load(tmp_path)
         assert loaded.text == pickle.loads(pickle.dumps(loaded)).text == result.text
-        assert loaded.focus(baseline=best).text == result.focus(baseline=best).text
+        other = next(key[0] for key in table if key[0] != name)
+        assert loaded.focus(baseline=other).text == result.focus(baseline=other).text
