@@ -20,7 +20,7 @@ _SYMBOLS: Final = {
 class Guardrail(NamedTuple):
     """What makes a metric a guardrail: one that a favored variant must not worsen unnoticed.
 
-    work             : what was not delivered. If several guardrails measure the same work, a text gives only one
+    work             : what was not delivered. If several guardrails measure the same work, a text gives the largest
     loss             : what a variant does that is worse by `{amount}`. `{s}` and `{ies}` are the endings of plurals
     counts_delivered : whether it measures the work that was done, so that a lower value is the loss
     asked            : for such a metric, the one with the work that was asked for, if variants can differ in that
@@ -48,13 +48,15 @@ class Outages(NamedTuple):
     nouns      : the name of one outage and of several
     unfinished : their number
     elapsed    : the same statistic if they count with their elapsed time
-    spurious   : the number of outages that false alarms caused, if the statistic includes them
+    spurious   : the number of outages that false alarms caused, if they can lower the statistic
+    real       : `elapsed` without those outages
     """
 
     nouns: tuple[str, str]
     unfinished: str
     elapsed: str
     spurious: str = ""
+    real: str = ""
 
 
 class Metric(NamedTuple):

@@ -37,6 +37,10 @@ def _count(
     return Metric(name, label, "count", meaning, direction, guardrail=guardrail)
 
 
+def _unfinished(noun: str) -> Guardrail:
+    return Guardrail("unfinished work", f"leaves {{amount}} more {noun}{{s}} unfinished")
+
+
 def _statistics(metric: Metric, suffixes: tuple[str, ...]) -> list[Metric]:
     """Return a metric for each statistic of a quantity. The first states the meaning, and the others refer to it."""
     definitions = []
@@ -208,7 +212,13 @@ _RECOVERY: Final = (
         "mean time to recover",
         "s",
         "From a failure until the lost replicas serve again, over the completed recoveries. NaN without any.",
-        outages=Outages(("recovery", "recoveries"), "recoveries_unfinished", "recovery_mean_low"),
+        outages=Outages(
+            ("recovery", "recoveries"),
+            "recoveries_unfinished",
+            "recovery_mean_low",
+            "recoveries_of_false_alarms",
+            "recovery_mean_of_failures",
+        ),
         needs_event=True,
     ),
     Metric(
@@ -333,7 +343,7 @@ _JOBS: Final = (
         "jobs_unfinished",
         "jobs unfinished",
         "All other jobs, including the jobs that are too large",
-        guardrail=Guardrail("unfinished work", "leaves {amount} more job{s} unfinished"),
+        guardrail=_unfinished("job"),
     ),
     _count("jobs_too_large", "jobs too large for the cluster", "Jobs that do not fit even if no other job runs"),
     *_statistics(
@@ -495,6 +505,7 @@ _GUARDRAILS: Final = (
         "percent",
         "`unavailable_mean` without the boot and startup times of initial and scaled-up replicas",
         noun="share of unserved replicas",
+        guardrail=Guardrail("replicas", f"leaves {POINTS} more of the desired replicas unavailable"),
     ),
     Metric(
         "unserved_load_percent",
@@ -503,8 +514,12 @@ _GUARDRAILS: Final = (
         "Load that reached no serving pod, exceeded the CPU requests, or timed out in `ResponseTime`",
         guardrail=UNSERVED_LOAD,
     ),
-    _count("pods_unfinished", "pods unfinished", "Due pods with a duration and no Job that did not succeed"),
-    _count("completions_unfinished", "Job completions unfinished", "Completions that submitted Jobs still lack"),
+    _count(
+        "completions_unfinished",
+        "Job completions unfinished",
+        "Completions that submitted Jobs still lack",
+        guardrail=_unfinished("Job completion"),
+    ),
     _count(
         "pods_disrupted",
         "pods disrupted",
@@ -516,7 +531,25 @@ _GUARDRAILS: Final = (
         "recoveries from false alarms",
         "Recoveries whose only cause is missed heartbeats of a node that was up, with or without evictions",
     ),
-    _count("warmup_jobs_unfinished", "warm-up jobs unfinished", "Jobs of a replay's warm-up that did not complete"),
+    Metric(
+        "recovery_mean_of_failures",
+        "mean time to recover from failures",
+        "s",
+        "`recovery_mean_low` without these",
+        needs_event=True,
+    ),
+    _count(
+        "warmup_jobs_unfinished",
+        "warm-up jobs unfinished",
+        "Jobs of a replay's warm-up that did not complete",
+        guardrail=_unfinished("warm-up job"),
+    ),
+    _count(
+        "pods_unfinished",
+        "pods unfinished",
+        "Due pods with a duration and no Job that did not succeed",
+        guardrail=_unfinished("pod"),
+    ),
 )
 
 METRIC_GROUPS: Final = (

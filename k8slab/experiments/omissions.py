@@ -10,7 +10,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 
-# A lead stands if this share of it remains without the seeds in which short outages may have caused it.
+# A lead stands if this share of it remains without false alarms, and without the seeds with more unfinished outages.
 _STANDING_LEAD: Final = 0.5
 
 
@@ -26,6 +26,7 @@ class Omissions:
     unfinished : the number of outages that the end of the run cut short
     left_out   : the number of these that a value leaves out, because their elapsed time is unknown
     spurious   : the number of outages that the design caused itself by a false alarm
+    real       : `values` without those outages
     barred     : bool[variants]: the means that would win through an impossible placement
     """
 
@@ -37,6 +38,7 @@ class Omissions:
     unfinished: Ints
     left_out: Ints
     spurious: Ints
+    real: Floats
     barred: Mask
 
     @property
@@ -93,8 +95,10 @@ class Omissions:
     def _flatters(self, variant: int, rival: int) -> bool:
         leads = self.values[rival] - self.values[variant]
         is_paired = np.isfinite(leads)
-        has_more = (self.unfinished[variant] > self.unfinished[rival]) | (self.spurious[variant] > self.spurious[rival])
+        has_more_unfinished = self.unfinished[variant] > self.unfinished[rival]
+        has_more = has_more_unfinished | (self.spurious[variant] > self.spurious[rival])
         if not (is_paired & has_more).any() or leads[is_paired].mean() <= 0:
             return False
-        fair_leads = leads[is_paired & ~has_more]
+        fair_leads = (self.real[rival] - self.real[variant])[is_paired & ~has_more_unfinished]
+        fair_leads = fair_leads[np.isfinite(fair_leads)]
         return not len(fair_leads) or bool(fair_leads.mean() < _STANDING_LEAD * leads[is_paired].mean())

@@ -168,6 +168,7 @@ class Trials:
             missing[:] = False  # the metric does not apply to these inputs
         # Earlier releases saved no elapsed times.
         has_elapsed = bool(record.outages and self.column(record.outages.elapsed))
+        real = self.column(record.outages.real if record.outages else "")
         omissions = Omissions(
             values=np.where(runs & np.isfinite(values), values, np.nan),
             runs=runs,
@@ -177,6 +178,7 @@ class Trials:
             unfinished=unfinished,
             left_out=np.zeros_like(unfinished) if has_elapsed else unfinished,
             spurious=self._counts(record.outages.spurious if record.outages else "") * runs,
+            real=self._raw_values(real) if real else values,
             barred=self.excluded,
         )
         if self.excluded.any() and record.direction:

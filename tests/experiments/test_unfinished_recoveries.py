@@ -69,6 +69,21 @@ def test_setting_cannot_win_by_its_unfinished_recoveries(second):
     assert "Not ranked: setting=second" in text
 
 
+@pytest.mark.parametrize(("real_s", "verdict"), [(100, "not distinguishable"), (40, "lower")])
+def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verdict):
+    def measure(false_alarms, seed):
+        failure_s = (real_s if false_alarms else 100) + seed
+        return {
+            "recovery_mean": (failure_s + 5 * false_alarms) / (1 + false_alarms),
+            "recoveries_of_false_alarms": false_alarms,
+            "recovery_mean_of_failures": failure_s,
+        }
+
+    result = k8slab.sweep(measure, {"false_alarms": [0, 3]}, seeds=8, metric="recovery_mean", **QUIET)
+    assert result.differences()["verdict"].tolist() == [verdict]
+    assert "The means include 24 recoveries from false alarms with false_alarms=3." in result.text
+
+
 def test_result_without_elapsed_times_keeps_its_veto():
     def measure(setting, seed):
         return {"recovery_mean": setting + seed, "recoveries_unfinished": int(seed == 0 and setting == 400)}

@@ -52,6 +52,7 @@ def of_events(x):
         "detection_delay_mean": (frames.detections.found_s - frames.detections.down_s).mean(),
         "undetected_outages": frames.detections.found_s.isna().sum(),
         "recoveries_of_false_alarms": (lost.cause == "missed heartbeats").sum(),
+        "recovery_mean_of_failures": elapsed[lost.cause != "missed heartbeats"].mean(),
         "scaling_actions": (frames.scaling.desired != frames.scaling.replicas).sum(),
         "false_alarms": frames.detectors.wrong.sum(),
     }

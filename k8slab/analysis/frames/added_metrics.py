@@ -24,7 +24,7 @@ FILLED_WITH_ZERO: Final = ADDED_METRICS[1:]
 LAST_METRICS: Final = (
     "unserved_replicas_percent", "unserved_load_percent", "pods_unfinished", "completions_unfinished", "pods_disrupted",
     "recoveries_of_false_alarms", "warmup_jobs_unfinished", "writes_unfinished", "outages_unfinished", "replica_hours",
-    "downtime_percent", "scaling_actions", "write_latency_p99_ms",
+    "downtime_percent", "scaling_actions", "write_latency_p99_ms", "recovery_mean_of_failures",
 )  # fmt: skip
 
 

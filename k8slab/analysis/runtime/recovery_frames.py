@@ -59,15 +59,15 @@ class RecoveryReporter(Reporter):
         if not expects_failures and not len(frame):
             return {}
         times_s = frame["recovery_s"].dropna()
-        elapsed_s = frame["recovery_s"].fillna(run.until_ns / SECOND_NS - frame["start_s"])
+        limits_s = elapsed_s(run, frame)
         return {
             "recovery_mean": (float(times_s.mean()), "s"),
             "recovery_max": (float(times_s.max()), "s"),
             "recoveries_completed": (len(times_s), "count"),
             "recoveries_unfinished": (len(frame) - len(times_s), "count"),
             "lost_replica_seconds": (float(frame["lost_replica_s"].sum()), "replica-seconds"),
-            "recovery_mean_low": (float(elapsed_s.mean()), "s"),
-            "recovery_max_low": (float(elapsed_s.max()), "s"),
+            "recovery_mean_low": (float(limits_s.mean()), "s"),
+            "recovery_max_low": (float(limits_s.max()), "s"),
         }
 
     def sections(self, run: RunRecord) -> list[Section]:
@@ -78,6 +78,11 @@ class RecoveryReporter(Reporter):
             return []
         text = f"Each bar is one time that failures took a workload below its desired replicas. {sentence}"
         return [Section("Recovery", text, {"Time to recover, by phase": partial(recoveries, run)})]
+
+
+def elapsed_s(run: RunRecord, recoveries: pd.DataFrame) -> pd.Series:
+    """Return the length of each recovery. An unfinished one counts with its elapsed time."""
+    return recoveries["recovery_s"].fillna(run.until_ns / SECOND_NS - recoveries["start_s"])
 
 
 def recoveries_of(run: RunRecord) -> pd.DataFrame:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab.analysis.node_autoscaling.overload import UNSERVED_LOAD, unserved_load_percent
+from k8slab.analysis.runtime.recovery_frames import elapsed_s
 from k8slab.analysis.runtime.replica_losses import CRASHED, Cause, initially_unhealthy
 from k8slab.analysis.runtime.replica_service import replicated_owners, unserved_replicas_percent
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
@@ -43,8 +44,10 @@ class GuardrailReporter(Reporter):
             metrics["completions_unfinished"] = (sum(map(world.workloads.jobs.unfinished, submitted)), "count")
         metrics["pods_disrupted"] = (_stopped_pods(world) + _pods_preempted_by_queue(run), "count")
         if has_replicas and world.parts.health is not None:
-            causes = run.frames._built_in("recoveries")["cause"]
-            metrics["recoveries_of_false_alarms"] = (int((causes == Cause.HEARTBEATS).sum()), "count")
+            recoveries = run.frames._built_in("recoveries")
+            is_false_alarm = recoveries["cause"] == Cause.HEARTBEATS
+            metrics["recoveries_of_false_alarms"] = (int(is_false_alarm.sum()), "count")
+            metrics["recovery_mean_of_failures"] = (float(elapsed_s(run, recoveries[~is_false_alarm]).mean()), "s")
         return metrics
 
 

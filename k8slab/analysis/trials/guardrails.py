@@ -80,7 +80,7 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
 
 
 def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence[str]) -> list[_Loss]:
-    """Return the largest loss of the variants of one name in each kind of work."""
+    """Return the largest loss of the variants of one name in each kind of work. Shares come before counts."""
     trials = pairing.trials
     variants, references = _pairs(pairing, name)
     claimed = {trials.record(claim).name for claim in claims if trials.column(trials.record(claim).name)}
@@ -91,7 +91,7 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
         is_unused = any(map(trials.column, guardrail.unless)) or (
             guardrail.beside and claimed.isdisjoint(guardrail.beside)
         )
-        if is_unused or guardrail.work in by_work or column in stated or trials.record(column).name in noted:
+        if is_unused or column in stated or trials.record(column).name in noted:
             continue
         record = trials.record(column)
         undone = _undone(trials, column)
@@ -109,8 +109,10 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
         if matters.any():
             worst = int(np.where(matters, amounts, 0).argmax())
             amount = amounts[worst] if guardrail.is_relative else _means(undone)[variants[worst]]
-            by_work[guardrail.work] = _Loss(column, float(amount), int(variants[worst]), int(references[worst]))
-    return list(by_work.values())
+            first = by_work.get(guardrail.work)
+            if first is None or (trials.record(first.column).unit == record.unit and amount > first.amount + least):
+                by_work[guardrail.work] = _Loss(column, float(amount), int(variants[worst]), int(references[worst]))
+    return sorted(by_work.values(), key=lambda loss: (not trials.record(loss.column).is_share, -loss.amount))
 
 
 def _pairs(pairing: Pairing, name: str) -> tuple[Ints, Ints]:

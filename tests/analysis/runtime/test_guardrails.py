@@ -150,6 +150,7 @@ def test_only_evictions_from_working_nodes_disrupt(effect, disrupted):
     assert metrics["pods_evicted"][0] == 2
     assert metrics["pods_disrupted"][0] == disrupted
     assert metrics["recoveries_of_false_alarms"][0] == (effect == "silent")
+    assert (metrics["recovery_mean_of_failures"] == metrics["recovery_mean_low"]) == (effect != "silent")
 
 
 @pytest.mark.long
