@@ -62,18 +62,14 @@ class Coordinator:
         return nullcontext()
 
     @contextmanager
-    def _controlling(self) -> Iterator[None]:
-        """Hold the lock of a control step, and commit it."""
-        with self.acting():
-            yield
-        self.services.confirm_reports()
-
-    @contextmanager
     def _stepping(self) -> Iterator[None]:
-        """Run all of a control step. If any part fails, the next step gives each node a full timeout."""
+        """Run all of a control step. If any part fails, the next step gives each node a full timeout.
+
+        A leader that no majority confirms fails here too. It may be cut off from its nodes as well.
+        """
         services = self.services
         try:
-            with self._controlling():
+            with self.acting():
                 if services.has_failed_step:
                     services.resume_listening()
                 services.compact_if_due()
@@ -82,6 +78,8 @@ class Coordinator:
         except BaseException:
             services.has_failed_step = True
             raise
+        if not services.has_failed_step:
+            services.reports.confirm()
 
     def tracks_quotas(self) -> bool:
         """Return whether this process has charged the quotas for every change of the pods."""

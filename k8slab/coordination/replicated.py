@@ -97,19 +97,8 @@ class ReplicatedCoordinator(Coordinator):
     def acting(self) -> Iterator[None]:
         with self.commands.acting():
             yield
-            self._publish()
-
-    @contextmanager
-    def _controlling(self) -> Iterator[None]:
-        # A step returns no result, and a replaced leader cannot commit its decisions, so it needs no confirmation.
-        with self.commands.deciding():
-            yield
-            self._publish()
-            self.services.confirm_reports()
-
-    def _publish(self) -> None:
-        for part in self._leader_parts:
-            part.publish()
+            for part in self._leader_parts:
+                part.publish()
 
     @contextmanager
     def reading(self) -> Iterator[None]:

@@ -321,11 +321,6 @@ class Services:
         if name not in self.user_controllers and not isinstance(error, PluginError | InputError):
             self.has_failed_step = True
 
-    def confirm_reports(self) -> None:
-        """Forget the reports that a committed step has handled."""
-        if not self.has_failed_step:
-            self.reports.confirm()
-
     def hand_over_failures(self) -> None:
         """Let new health controllers continue with the nodes that the basic checks have found dead."""
         assert self.state is not None

@@ -43,8 +43,9 @@ def test_node_gets_one_full_timeout_after_an_outage(mode, outage):
     assert mode.failed_nodes() == {"worker"}
 
 
-@pytest.mark.parametrize("mode", [Sqlite], indirect=True)
-def test_kubernetes_healing_gives_a_full_timeout_after_the_database_was_unreachable(mode):
+@pytest.mark.parametrize("mode", [Sqlite, pytest.param(Raft, marks=pytest.mark.long)], indirect=True)
+def test_kubernetes_healing_gives_a_full_timeout_after_the_store_was_unreachable(mode):
+    """A Raft leader that is cut off needs more steps than the timeout has to give up its role."""
     mode.leader.heal_as_kubernetes(detector=FixedTimeout("30s"))
     mode.wait(10)
     mode.cut_off(80)

@@ -150,7 +150,7 @@ class CommandLog:
     def acting(self) -> Iterator[None]:
         """Like `deciding`, for a call whose result or error must be current even if it commits nothing."""
         with self.deciding():
-            if self._depth > 1:  # The outer call confirms, or is a control step.
+            if self._depth > 1:  # The outer call confirms.
                 yield
                 return
             term, commits = self._leader_term, self._commits
