@@ -41,7 +41,12 @@ def agreement(x):
     if not len(x.actions("uncordon")) and x.nodes.removed_s.isna().all():
         yield "blocked_drains", exceeds(x.metric["blocked_drains"], stuck.node.nunique())
     outages = frames.detections
-    yield "outages", differ((outages.up_s - outages.down_s).sum(), (x.down & x.present).sum(axis=0) @ x.width)
+    # An outage that began before the run needs no detection.
+    earlier = frames.faults.query("start_ns == 0 and fault in ['node', 'zone']").node
+    is_known = np.logical_and.accumulate(x.down, axis=1) & x.nodes.index.isin(earlier)[:, None]
+    yield "no pod on a node that has long been down", differ((x.active & is_known[x.host]).sum(), 0)
+    detectable = x.down & x.present & ~is_known
+    yield "outages", differ((outages.up_s - outages.down_s).sum(), detectable.sum(axis=0) @ x.width)
 
 
 @law()
@@ -114,6 +119,9 @@ def jobs(x):
     jobs, segments = x.frames.jobs, x.frames.job_segments
     if not len(jobs):
         return
+    for job in x.study.get("job", ()):
+        submit_s = jobs.submit_s[jobs.job.str.contains(job["name"])]
+        yield "a Job's times count from its submission", differ(submit_s, job["at"])
     done = jobs[jobs.status == "completed"]
     names = x.stays.job.where(x.stays.job.notna(), x.stays.pod)
     names = np.array([name.removeprefix("default/") for name in names], object)

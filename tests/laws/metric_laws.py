@@ -1,9 +1,11 @@
 """Each metric of a run, recomputed from its frames by the definition in the manual."""
 
 import numpy as np
+import pandas as pd
 
 from k8slab.domain.study_metrics import family_of
-from tests.laws.evidence import differ
+from tests.laws.building import services
+from tests.laws.evidence import differ, exceeds
 from tests.laws.registry import law
 from tests.laws.worked_metrics import HAS_WORKED_TEST
 
@@ -145,10 +147,35 @@ def of_kueue(x):
 
 def of_store(x):
     commits, gaps = x.frames.commits, x.frames.leaderless
+    # Each write of a commit waited from the request for the commit, or from the later arrival of its pod.
+    pod_rows = x.run.world.state.journal.columns()["pod_row"]
+    arrived_ns = dict(enumerate(x.run.history.arrived_ns.tolist()))
+    waits_ms = []
+    for commit, entries in zip(commits.itertuples(), x.run.world.parts.store.journal_rows, strict=True):
+        for pod in pod_rows[entries].tolist() or [-1]:
+            is_later = commit.asked_ns < arrived_ns.get(pod, -1) < commit.committed_ns
+            waits_ms.append((commit.committed_ns - (arrived_ns[pod] if is_later else commit.asked_ns)) / 1e6)
+    latencies = statistics("commit_latency", pd.Series(waits_ms, dtype=float))
     return {
+        # The frame lacks the writes that still wait at the end.
+        **(dict.fromkeys(latencies) if x.leaderless[-1] else latencies),
         "commits": len(commits),
         "leader_losses": len(gaps),
         "leaderless": (gaps.end_ns - gaps.start_ns).sum() / 1e9,
+    }
+
+
+def of_replicas(x):
+    """The study of a run that combines features does not list its workloads."""
+    if not services(x.study):
+        return {}
+    desired = np.array([x.desired(part) for part in services(x.study)])
+    serving = np.array([x.replicas(part["name"], "serving") for part in services(x.study)])
+    is_needed = (desired > 0) | np.array([["load" in part] for part in services(x.study)])
+    is_down = (is_needed & (serving == 0))[is_needed.any(axis=1)]
+    return {
+        "replica_hours": desired.sum(axis=0) @ x.width / 3600,
+        "downtime_percent": 100 * x.mean(is_down).mean() if len(is_down) else 0,
     }
 
 
@@ -160,7 +187,12 @@ def of_usage(x):
 
 def recomputed(x):
     """Return the expected metrics. A value is None if the frames of this study do not determine it."""
-    expected = of_pods(x) | of_events(x) | of_resources(x) | of_nodes(x)
+    expected = of_pods(x) | of_events(x) | of_resources(x) | of_nodes(x) | of_replicas(x)
+    if jobs := x.study.get("job"):
+        due = [job for job in jobs if job["at"] <= x.end]
+        unfinished = sum(job["completions"] - x.completions(job) for job in due)
+        # Without a leader, a Job cannot count a pod that has succeeded.
+        expected["completions_unfinished"] = None if x.leaderless[-1] else unfinished
     optional = {"jct_mean": of_jobs, "quota_wait_mean": of_kueue, "commits": of_store, "oom_kills": of_usage}
     for name, recompute in optional.items():
         if name in x.metric:
@@ -176,3 +208,23 @@ def metrics(x):
             yield name, "" if family_of(name) in HAS_WORKED_TEST else "no law or worked test recomputes this metric"
         elif expected[name] is not None:
             yield name, differ(value, expected[name], TOLERANCES.get(name, 1e-5))
+
+
+@law()
+def guardrails(x):
+    def value(name):
+        return x.metric.get(name, 0)
+
+    yield "unserved replicas are unavailable", exceeds(value("unserved_replicas_percent"), value("unavailable_mean"))
+    yield "unserved load is a share", exceeds(value("unserved_load_percent"), 100)
+    if not value("unrequested_load_percent"):
+        # The overload samples a cosine every 5 s.
+        slack = 500 * len(x.frames.availability) / x.end
+        yield "overload is unserved", exceeds(value("overload_percent"), value("unserved_load_percent"), slack + 1e-5)
+    stops = len(x.actions("evict", "preempt", "restart", "end")) + x.frames.jobs.preemptions @ x.frames.jobs.pods
+    yield "a disrupted pod was stopped", exceeds(value("pods_disrupted"), stops)
+    if not len(x.frames.faults):
+        yield (
+            "without faults, each eviction disrupts",
+            exceeds(value("pods_evicted"), value("pods_disrupted") + value("restarts")),
+        )

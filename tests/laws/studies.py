@@ -179,7 +179,8 @@ def draw_trouble(rng, study):
         ("pod-hang", {"duration": 200}),
     ):
         if rng.chance(0.09):
-            study["fault"].append({"kind": kind, "mtbf": 1800, **more})
+            is_steady = "repair" in more and study["seed"] % 4 == 0
+            study["fault"].append({"kind": kind, "mtbf": 1800, **more, **({"steady_state": True} if is_steady else {})})
     for node in rng.sample(nodes, min(len(nodes), rng.pick(0, 0, 0, 1, 2))):
         at = rng.moment()
         study["drain"].append({"node": node, "at": at, **rng.maybe(0.6, uncordon=rng.pick(60, 420))})

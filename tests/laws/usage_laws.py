@@ -1,5 +1,7 @@
 """Requests and usage agree between pods, nodes and the cluster."""
 
+import pandas as pd
+
 from tests.laws.building import services
 from tests.laws.evidence import differ, exceeds
 from tests.laws.facts import AMOUNTS, Large
@@ -30,8 +32,13 @@ def utilization(x):
 
 
 def awaits_eviction(x, bins):
-    """Return the bins just before a kill or eviction for memory. A pod is spared for 1 s, until a check every 10 s."""
+    """Return the bins just before a kill or eviction for memory. A pod is spared for 1 s, until a check every 10 s.
+
+    The run can end before the first check of a pod that was bound in its last 11 s.
+    """
     stops = x.frames.healing.query("reason in ['memory pressure', 'OOMKilled']")
+    unchecked = x.stays.loc[x.stays.start_s > x.end - 11, ["node"]].assign(time_ns=x.end * 1e9)
+    stops = pd.concat([stops[["node", "time_ns"]], unchecked])
     pairs = bins.reset_index(names="bin").merge(stops, on="node")
     return bins.index.isin(pairs.bin[(pairs.time_ns / 1e9).between(pairs.start_s, pairs.end_s + 11)])
 

@@ -60,9 +60,6 @@ WORKED = {
     "simulation/health/test_serving.py": {
         "test_probes_rank_as_renewal_reward_says": "misrouted_traffic_percent",
     },
-    "simulation/raft/test_outage_outcomes.py": {
-        "test_percentiles_count_each_delayed_write": "commit_latency_p50 commit_latency_p99",
-    },
     "simulation/jobs/test_checkpoint_cost.py": {
         "test_useful_work_is_weighted_by_size_and_needs_no_checkpoints": "useful_work_percent",
     },

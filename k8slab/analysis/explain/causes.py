@@ -35,6 +35,7 @@ class Cause(StrEnum):
     STORE = "store"
     REPLACEMENT = "replacement"
     UNKNOWN = "unknown"
+    NOT_CREATED = "not created"
 
 
 # Each completes the sentence "It waited because ...".
@@ -64,6 +65,7 @@ MEANINGS: Final = {
     Cause.QUEUE_ORDER: "the queue held it back, although it fit",
     Cause.STORE: "the scheduler's write to the store was not yet committed",
     Cause.REPLACEMENT: "its Job had not yet replaced a failed pod",
+    Cause.NOT_CREATED: "its Job had not yet created its pod, because of its parallelism, a ResourceQuota or the store",
     Cause.UNKNOWN: "of a cause that is unknown",
 }
 

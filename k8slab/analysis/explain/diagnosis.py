@@ -198,6 +198,8 @@ class Diagnosis:
                 return Finding(Cause.DEPENDENCY, f"It depends on {parents}.")
             if state.pod_owner[pod] >= 0 and (state.pod_leaving[pod] or self.run.history.ended_ns[pod] <= state.now_ns):
                 return Finding(Cause.REPLACEMENT, f"It had lost {state.pod_name(pod)}.")
+            if state.pod_owner[pod] >= 0 and self.run.history.arrived_ns[pod] > state.now_ns:
+                return Finding(Cause.NOT_CREATED, "It had no pod yet.")
             return Finding(Cause.UNKNOWN, "It had no pod that the scheduler could try.")
         if self.queue is not None and self.queue.lacks_quota(self.job_of(pod)):
             return self._admission.find(self.job_of(pod), demand._replace(needed=min(demand.needed, len(demand.pods))))

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.explain.diagnosis import Diagnosis
 
 # With these causes, there may be no pod to fit, or the filters cannot run.
-_WITHOUT_FIT: Final = (Cause.DEPENDENCY, Cause.GANG, Cause.REPLACEMENT, Cause.UNKNOWN)
+_WITHOUT_FIT: Final = (Cause.DEPENDENCY, Cause.GANG, Cause.REPLACEMENT, Cause.NOT_CREATED, Cause.UNKNOWN)
 
 
 class Evidence(NamedTuple):

@@ -71,7 +71,7 @@ def _job_waits(diagnosis: Diagnosis) -> Waits:
     # A segment is an interval in which a job ran. A wait starts at the submission or at the end of a segment, and it
     # ends at the start of a segment or at the end of the job.
     job = np.concatenate([jobs, segments.job])
-    start_ns = np.concatenate([table.submit_ns[jobs], segments.end_ns])
+    start_ns = np.concatenate([outcomes.submit_ns[jobs], segments.end_ns])
     end_ns = np.concatenate([np.minimum(outcomes.end_ns[jobs], diagnosis.run.until_ns), segments.start_ns])
     # Each job has as many starts as ends, so sorting both pairs them.
     start_order = np.lexsort((start_ns, job))

@@ -85,7 +85,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
             "",
             "completed, running, waiting, too_large, incomplete_gang, failed, rejected, or blocked by a parent",
         ),
-        Column("submit_s", "float64", "s", "arrival time of the first pod"),
+        Column("submit_s", "float64", "s", "submit time of the Job, or else the arrival time of the first pod"),
         Column("start_s", "float64", "s", "first start; missing if the job never started"),
         Column("end_s", "float64", "s", "end of the last pod; missing if a pod has not ended"),
         Column("wait_s", "float64", "s", "start_s - submit_s"),

@@ -98,7 +98,7 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     table = outcomes.table
     state = outcomes.world.state
     jobs = outcomes.submitted
-    submit_ns = table.submit_ns[jobs]
+    submit_ns = outcomes.submit_ns[jobs]
     start_ns = outcomes.start_ns[jobs]
     end_ns = outcomes.end_ns[jobs]
     status = outcomes.status[jobs]
@@ -149,7 +149,7 @@ def _fair_share_time_s(outcomes: JobOutcomes, duration_s: Floats) -> Floats:
     table = outcomes.table
     history = outcomes.history
     jobs = outcomes.submitted
-    start_ns = table.submit_ns[jobs]
+    start_ns = outcomes.submit_ns[jobs]
     end_ns = np.minimum(outcomes.end_ns[jobs], history.until_ns)
     competes = np.isin(outcomes.status[jobs], [COMPLETED, RUNNING, WAITING, FAILED])
     mean_jobs = _mean_competitors(start_ns, end_ns, competes)
@@ -309,7 +309,7 @@ def busy_window(outcomes: JobOutcomes, warmup_ns: int = 0) -> Ints:
     """
     jobs = outcomes.submitted
     until_ns = outcomes.history.until_ns
-    start_ns = max(int(outcomes.table.submit_ns[jobs].min(initial=until_ns)), warmup_ns)
+    start_ns = max(int(outcomes.submit_ns[jobs].min(initial=until_ns)), warmup_ns)
     end_ns = outcomes.end_ns[jobs]
     gave_up = outcomes.to_completion and until_ns < outcomes.world.until_ns
     unfinished = [RUNNING] if gave_up else [RUNNING, WAITING]

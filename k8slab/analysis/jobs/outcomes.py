@@ -107,11 +107,21 @@ class JobOutcomes:
         return table
 
     @cached_property
+    def submit_ns(self) -> Ints:
+        """int64[J]: the submit time. The table has the creation of a Job's pod instead, from which a queue sees it."""
+        seen_ns = self.table.submit_ns[: self.table.count]
+        specs = map(self.world.workloads.spec, range(len(self.world.workloads.names)))
+        if not (at_ns := [spec.start_ns if spec.kind == "Job" else NEVER for spec in specs]):
+            return seen_ns
+        # The last entry is for the owner -1, a pod without a workload.
+        by_pod = np.array([*at_ns, NEVER])[self.world.state.pod_owner]
+        return np.asarray(np.minimum(seen_ns, self.table.per_job(np.minimum, by_pod)))
+
+    @cached_property
     def submitted(self) -> Ints:
         """The jobs that were submitted during the run, by submit time."""
-        submit_ns = self.table.submit_ns[: self.table.count]
-        order = np.argsort(submit_ns, kind="stable")
-        return np.asarray(order[submit_ns[order] <= self.history.until_ns])
+        order = np.argsort(self.submit_ns, kind="stable")
+        return np.asarray(order[self.submit_ns[order] <= self.history.until_ns])
 
     @cached_property
     def start_ns(self) -> Ints:
@@ -218,7 +228,7 @@ class JobOutcomes:
     @cached_property
     def held_ns(self) -> Ints:
         """int64[J]: the time for which each submitted job held nodes."""
-        lifetime_ns = np.minimum(self.end_ns, self.history.until_ns) - self.table.submit_ns[: self.table.count]
+        lifetime_ns = np.minimum(self.end_ns, self.history.until_ns) - self.submit_ns
         return np.asarray(lifetime_ns - self.totals["wait_ns"])
 
     @cached_property
@@ -288,9 +298,9 @@ class JobOutcomes:
         totals["preemptions"] = self.queue_preemptions + self._pod_preemptions()
 
         # The wait is the job's lifetime without the time in which it ran.
-        totals["wait_ns"] = np.minimum(self.end_ns, until_ns) - table.submit_ns[: table.count]
+        totals["wait_ns"] = np.minimum(self.end_ns, until_ns) - self.submit_ns
         if self._run_without_gaps:
-            totals["wait_ns"] = np.minimum(totals["wait_ns"], self.start_ns - table.submit_ns[: table.count])
+            totals["wait_ns"] = np.minimum(totals["wait_ns"], self.start_ns - self.submit_ns)
         else:
             np.subtract.at(totals["wait_ns"], self.segments.job, self.segments.end_ns - self.segments.start_ns)
         return totals

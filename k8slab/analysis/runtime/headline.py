@@ -306,14 +306,19 @@ def _node_failures(run: RunRecord) -> str:
     if not run.built_in_metrics["faults_told"][0]:
         return ""
     faults = _node_faults(run).drop_duplicates(["node", "start_ns"])
+    is_earlier = (faults["detail"] == "down") & (faults["start_ns"] == 0)
+    if is_earlier.any():  # An outage that began before the run needs no detection.
+        is_earlier &= ~faults["node"].isin(run.frames.detections.query("down_s == 0")["node"])
+    down = f"{_were(int(is_earlier.sum()), 'node')} down at the start." if is_earlier.any() else ""
+    faults = faults[~is_earlier]
     if not len(faults):
-        return ""
+        return down
     nodes = faults["node"].nunique()
     first = _rounded_duration(faults["start_ns"].min() / SECOND_NS)
     if faults["start_ns"].min() == faults["start_ns"].max():
-        return f"{counted(nodes, 'node')} failed at {first}."
+        return _sentences(down, f"{counted(nodes, 'node')} failed at {first}.")
     times = f" {len(faults):,} times" if len(faults) > nodes else ""
-    return f"{counted(nodes, 'node')} failed{times}, first at {first}."
+    return _sentences(down, f"{counted(nodes, 'node')} failed{times}, first at {first}.")
 
 
 def _spot_interruptions(value: Values) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -10,18 +9,14 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.runtime.replica_service import desired_steps, replicated_owners
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.simulation.health.detection import Detection, all_detectors, evaluate_detector, taint_evictions
 from k8slab.simulation.health.node_ages import new_node_notices
-from k8slab.simulation.workloads.availability import (
-    CountSeries,
-    PodIntervals,
-    ready_intervals,
-    workload_steps,
-)
+from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals, workload_steps
 from k8slab.simulation.workloads.imported_templates import imported_workloads
 from k8slab.simulation.workloads.serving import hang_intervals, serving_intervals
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
@@ -135,29 +130,16 @@ def unavailable_percent(parts: Sequence[Part], world: World, serving: PodInterva
     Covers Deployments and StatefulSets, and follows the replica counts that autoscalers set. Returns None if no
     replicas were desired. `serving` replaces the times at which the pods served.
     """
-    initial_replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
-    if not initial_replicas:
+    if not any(isinstance(part, Deployment | StatefulSet) for part in parts):
         return None
-    until_ns = world.clock.now()
-    scaling = world.sink.columns("scaling")
-    serving = serving or serving_intervals(world, ready_intervals(world))
+    serving_steps = workload_steps(world, serving or serving_intervals(world, ready_intervals(world)))
     missing_pod_ns = desired_pod_ns = 0.0
-    scaling_rows = defaultdict(list)
-    for row, name in enumerate(scaling["workload"].tolist()):
-        scaling_rows[name].append(row)
-    for name, serving_steps in zip(world.workloads.names, workload_steps(world, serving), strict=True):
-        if name not in initial_replicas:
-            continue
-        selected = np.array(scaling_rows[name], dtype=np.int64)
-        desired_steps = CountSeries(
-            np.append(0, scaling["time_ns"][selected]), np.append(initial_replicas[name], scaling["desired"][selected])
-        )
+    for owner, desired in desired_steps(world, replicated_owners(world)).items():
         # Both counts are constant from each of these times to the next.
-        at = np.unique(np.concatenate([desired_steps.at_ns, serving_steps.at_ns]))
-        durations = np.diff(np.append(at, until_ns)).astype(np.float64)  # int64 ends at 292 replica-years
-        replicas = desired_steps.at(at)
-        available = serving_steps.at(at)
-        missing_pod_ns += float((np.maximum(replicas - available, 0) * durations).sum())
+        at = np.unique(np.concatenate([desired.at_ns, serving_steps[owner].at_ns]))
+        durations = np.diff(np.append(at, world.clock.now())).astype(np.float64)  # int64 ends at 292 replica-years
+        replicas = desired.at(at)
+        missing_pod_ns += float((np.maximum(replicas - serving_steps[owner].at(at), 0) * durations).sum())
         desired_pod_ns += float((replicas * durations).sum())
     return 100.0 * missing_pod_ns / desired_pod_ns if desired_pod_ns else None
 

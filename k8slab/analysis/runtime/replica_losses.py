@@ -129,13 +129,17 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
         following_ns = np.append(time_ns[positions], NEVER)[following]
         return np.where(is_same_pod, following_ns, NEVER)
 
-    return Stays(
+    stays = Stays(
         pod=pod[bindings],
         node=journal["node_row"][rows[bindings]],
         bound_ns=time_ns[bindings],
         evicted_ns=next_time_ns(np.flatnonzero(is_eviction[rows])),
         left_ns=next_time_ns(np.flatnonzero(is_release[rows])),
     )
+    # A pod of the input whose node had long been down moved before the run.
+    down_before = [] if world.parts.lives is None else world.parts.lives.down_before
+    is_real = (stays.left_ns > 0) | ~np.isin(stays.node, down_before)
+    return Stays(*(column[is_real] for column in stays))
 
 
 def initially_unhealthy(world: World) -> Ints:

@@ -119,6 +119,8 @@ class VerticalAutoscaler:
     rank: int = Rank.AUTOSCALING
     watches_pods = False
     watches_nodes = False
+    # Returns which of some nodes, bool[n], report no usage.
+    unreachable: Callable[[Ints], Mask] | None = None
 
     def __init__(
         self,
@@ -202,6 +204,8 @@ class VerticalAutoscaler:
         for recommender in self._recommenders:
             recommender.grow(state.pod_count)
         running = (state.pod_node[pods] >= 0) & (state.pod_runs_ns[pods] <= now_ns)
+        if self.unreachable is not None:
+            running &= ~self.unreachable(state.pod_node[pods].astype(np.int64))
         if running.any():
             self._add_usage(pods[running], numbers[running], now_ns)
         for kill in kills:

@@ -46,7 +46,7 @@ _NEED_DETAIL: Final = (
 )
 # The causes for which the filters reject the pod.
 _REJECTED: Final = frozenset(Cause).difference(
-    (Cause.DEPENDENCY, Cause.QUOTA, Cause.NOT_ADMITTED, Cause.GANG, Cause.REPLACEMENT, Cause.UNKNOWN)
+    (Cause.DEPENDENCY, Cause.QUOTA, Cause.NOT_ADMITTED, Cause.GANG, Cause.REPLACEMENT, Cause.NOT_CREATED, Cause.UNKNOWN)
 )
 
 

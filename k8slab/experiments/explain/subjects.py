@@ -65,7 +65,7 @@ def _explain_rows(diagnosis: Diagnosis, kind: str, name: str, rows: Ints, at_ns:
     if at_ns is None:
         index = int(_total_ns(diagnosis, waits)[pods].argmax())
     else:
-        arrived_ns = run.history.arrived_ns[rows] if kind == "pod" else table.submit_ns[rows]
+        arrived_ns = run.history.arrived_ns[rows] if kind == "pod" else run.frames.job_outcomes.submit_ns[rows]
         index = int(np.where(arrived_ns <= at_ns, arrived_ns, -1).argmax())
     members = pods[index : index + 1]
     if kind == "job":

@@ -99,6 +99,13 @@ def evaluate_detector(world: World, detector: FailureDetector) -> Detection:
     if world.parts.store is not None:
         suspicions = _as_written(world, suspicions)
     suspicions = _clip(suspicions, until)
+    # An outage that began before the run was also detected before it.
+    is_known = (start == 0) & np.isin(node, timelines.down_before)
+    known_until_ns = np.zeros(len(until), dtype=np.int64)
+    known_until_ns[node[is_known]] = end[is_known]
+    is_new = suspicions.start_ns >= known_until_ns[suspicions.node_rows]
+    suspicions = Suspicions(*(column[is_new] for column in suspicions))
+    in_run &= ~is_known
     return match_suspicions(node[in_run], start[in_run], end[in_run], suspicions)
 
 

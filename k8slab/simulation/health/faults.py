@@ -93,9 +93,10 @@ class NodeFailures(_Outages):
     nodes : sequence of str or mapping of str to str, default ()
         The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
     steady_state : bool, optional
-        With True, nodes have random ages, and some start within an outage. A run of any length then has the expected
-        unavailability ``repair / (mtbf + repair)``. With False, all nodes start new. So they do by default, but a run
-        warns if a `shape` other than 0 or 1 then changes its expected number of failures by over 10 %.
+        With True, nodes have random ages, so that a run of any length has ``repair / (mtbf + repair)`` of them down on
+        average. Those that start within an outage are already NotReady, and their pods have moved to other nodes.
+        With False, all nodes start new. So they do by default, but a run warns if a `shape` other than 0 or 1 then
+        changes its expected number of failures by over 10 %.
     name : str, default "node"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True

@@ -19,6 +19,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.health.detectors import FailureDetector, Suspicions
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.simulation.health.added_nodes import AddedNode, InitialFaults, make_fault_sampler
+from k8slab.simulation.health.earlier_outages import nodes_down_before
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import (
     DOWN,
@@ -48,6 +49,8 @@ class NodeTimelines:
     detector   : the detector whose suspicions drive the run
     """
 
+    _ongoing = NO_FAULTS
+
     def __init__(
         self,
         world: World,
@@ -69,7 +72,8 @@ class NodeTimelines:
         # A detector that may suspect a healthy node must be given every heartbeat, and not only those near faults.
         self._exhaustive = not heartbeats.trusts_healthy_nodes(detector)
         suspicions = heartbeats.suspicions(detector, exhaustive=self._exhaustive)
-        self.suspicion_feed = SimulatedHeartbeats(_with_initial_suspicions(world, drawn, suspicions), world.until_ns)
+        self._ongoing = _ongoing_faults(world, drawn)
+        self.suspicion_feed = SimulatedHeartbeats(_suspected_during(self._ongoing, suspicions), world.until_ns)
         # By node row, the node's name and join time, and the faults that were drawn for it in advance. `first_fault_ns`
         # adds an entry, and `_draw` takes it when the node joins.
         self._predrawn: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
@@ -94,6 +98,11 @@ class NodeTimelines:
     def faults(self) -> FaultTimes:
         """The faults of all nodes so far, sorted by start."""
         return _by_start(self._drawn)
+
+    @property
+    def down_before(self) -> Ints:
+        """The nodes whose first outage began before the run."""
+        return nodes_down_before(self._enabled, self._drawn[0])
 
     @property
     def heartbeats(self) -> Heartbeats:
@@ -188,7 +197,9 @@ class NodeTimelines:
         heartbeats = self._heartbeats_of(rows)
         suspicions = heartbeats.suspicions(self._detector, exhaustive=self._exhaustive)
         # The suspicions identify each node by its position in `rows`.
-        self.suspicion_feed.renew(rows, suspicions._replace(node_rows=rows[suspicions.node_rows]), now_ns)
+        suspicions = suspicions._replace(node_rows=rows[suspicions.node_rows])
+        ongoing = self._ongoing.take(np.isin(self._ongoing.node_row, rows))
+        self.suspicion_feed.renew(rows, _suspected_during(ongoing, suspicions), now_ns)
 
     def _heartbeats_of(self, rows: Ints) -> Heartbeats:
         """Return the heartbeats of some nodes as a cluster of their own, numbered by their positions in `rows`."""
@@ -211,10 +222,14 @@ class NodeTimelines:
         return replace(initial, phase_ns=phase_ns, faults=renumbered, joined_ns=joined_ns)
 
 
-def _with_initial_suspicions(world: World, faults: FaultTimes, found: Suspicions) -> Suspicions:
-    """Let a node that starts as Unknown recover when a fault from time 0 ends, even one too short to be detected."""
+def _ongoing_faults(world: World, faults: FaultTimes) -> FaultTimes:
+    """Return the faults from time 0 that silence a node which starts as Unknown."""
     is_unknown = world.state.node_state[faults.node_row] == NODE_STATES.index(NodeState.UNKNOWN)
-    ongoing = faults.take(is_unknown & (faults.start_ns == 0) & np.isin(faults.effect, (DOWN, PARTITION, SILENT)))
+    return faults.take(is_unknown & (faults.start_ns == 0) & np.isin(faults.effect, (DOWN, PARTITION, SILENT)))
+
+
+def _suspected_during(ongoing: FaultTimes, found: Suspicions) -> Suspicions:
+    """Let a node recover when its ongoing fault ends, even if that fault is too short to be detected."""
     if not len(ongoing.start_ns):
         return found
     node_rows = np.append(found.node_rows, ongoing.node_row)

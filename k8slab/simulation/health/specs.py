@@ -36,6 +36,7 @@ from k8slab.domain.pod_spec import Requirement
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.disruption.drains import Drain, Drains
 from k8slab.simulation.disruption.evictor import budgets_of, ensure_evictor, node_bound_pods
+from k8slab.simulation.health.earlier_outages import mark_unreachable, nodes_down_before
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import SLOW, FaultTimes, combine_faults
 from k8slab.simulation.health.faults import ListedFailures, OomKills, PodCrashes, PodHangs, SlowNodes
@@ -56,6 +57,7 @@ from k8slab.simulation.reprs import repr_without_default
 from k8slab.simulation.runtime.world import JoinWatcher, World
 from k8slab.simulation.workloads.availability import HANG
 from k8slab.simulation.workloads.kubelets import ContainerStarts
+from k8slab.simulation.workloads.serving import IdlePods
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
@@ -257,6 +259,7 @@ def build_health(
         if sum(other.name == fault.name for other in enabled) > 1:
             raise InputError(f"two faults are named {fault.name!r}; expected unique names")
     drawn = _draw_faults(world, enabled)
+    mark_unreachable(world, nodes_down_before(enabled, drawn))
     heartbeat_ns = duration_ns(settings.heartbeat)
     heartbeats = Heartbeats.with_random_phases(
         world.state.node_count, drawn, world.until_ns, world.streams.generator("heartbeats"), heartbeat_ns
@@ -448,6 +451,9 @@ class _HealthControllers:
     def add_pod_faults(self, faults: Sequence[Fault], memory_limits: Limits | None) -> None:
         """Add the controllers that crash, hang or OOM-kill containers."""
         world = self._world
+        is_ready_early = any(world.workloads.spec(owner).startup_ns < ns for owner, ns in self._startup_ns.items())
+        if is_ready_early or any(isinstance(fault, PodHangs) for fault in faults):
+            world.usage.idle = IdlePods(world)
         keys = PodKeys(world.state, lambda: world.workloads.names)
         for fault in faults:
             sequence = world.streams.sequence(f"faults/{fault.name}")
@@ -474,6 +480,8 @@ class _HealthControllers:
     def _hung(self, rows: Ints, now_ns: int, end_ns: int) -> None:
         """Record a hang, and let the probes of its pods fail."""
         self._emit_fault(rows, self._nodes(rows), HANG, now_ns, min(end_ns, self._world.until_ns))
+        if (idle := self._world.usage.idle) is not None:
+            idle.add_hang(rows, now_ns, end_ns)
         for row in rows.tolist():
             if (probes := self._probes_of(row)) is not None:
                 container = row, self._world.state.pod_runs_ns.item(row)

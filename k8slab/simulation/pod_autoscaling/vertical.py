@@ -125,7 +125,7 @@ def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> C
     """Build one controller for all vertical autoscalers."""
     evictor, _ = ensure_evictor(world)
     sized = [autoscaler.sized(world) for autoscaler in autoscalers]
-    return VerticalAutoscalerLoop(
+    loop = VerticalAutoscalerLoop(
         world.state,
         world.sink,
         world.delivered or world.usage,
@@ -135,6 +135,8 @@ def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> C
         kills=_kill_reader(world),
         containers_of=None if world.delivered is None else world.delivered.containers.sized,
     )
+    loop.unreachable = world.kubelets.unreachable
+    return loop
 
 
 def _kill_reader(world: World) -> Callable[[], list[MemoryKill]]:

@@ -16,6 +16,7 @@ from k8slab.errors import InputError
 from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
 from k8slab.simulation.raft.rng import RandomStream
+from k8slab.simulation.reprs import repr_without_default
 from k8slab.validation import check_integer
 
 MS: Final = 1_000_000
@@ -62,7 +63,7 @@ class NetworkModel:
                 raise InputError(f"{name}={getattr(self, name)}: expected a probability from 0 to 1")
 
 
-@accepts_durations(ranges=("sync_ns",))
+@accepts_durations("stall_ns", ranges=("sync_ns",))
 @dataclass(frozen=True)
 class DiskModel:
     """Disk sync latency and torn writes.
@@ -74,6 +75,9 @@ class DiskModel:
         A crash cannot interrupt a sync that takes no time.
     torn : float, default 0.5
         Probability that a crash during a sync leaves a partial write instead of nothing.
+    stall_ns : str or int, default "1s"
+        A member counts as unavailable during a sync that takes longer. etcd warns of a slow sync from the same time.
+        A number is in ns. The keyword `stall` takes a duration with a unit.
 
     Raises
     ------
@@ -83,10 +87,14 @@ class DiskModel:
 
     sync_ns: tuple[int, int] = (0, 0)
     torn: float = 0.5
+    stall_ns: int = SECOND
+
+    def __repr__(self) -> str:
+        return repr_without_default(self, "stall_ns")
 
     def __post_init__(self) -> None:
-        if not 0 <= self.sync_ns[0] <= self.sync_ns[1] or not 0.0 <= self.torn <= 1.0:
-            raise InputError(f"{self}: expected 0 <= low <= high, and torn from 0 to 1")
+        if not 0 <= self.sync_ns[0] <= self.sync_ns[1] or not 0.0 <= self.torn <= 1.0 or not self.stall_ns >= 0:
+            raise InputError(f"{self}: expected 0 <= low <= high, torn from 0 to 1, and a stall of 0 or more")
 
 
 @accepts_durations("tick_ns")

@@ -354,7 +354,7 @@ class LabRun(Reported, DropsCachedValues):
         """Return each interval without a usable leader, including the time before the first election.
 
         A leader is usable while a majority of the voters is up, in its term and not cut off from it. A member
-        does not count while it is blocked on a disk sync that takes longer than a heartbeat interval.
+        does not count while it is blocked on a disk sync that takes longer than the `stall` of its `DiskModel`.
 
         Returns
         -------

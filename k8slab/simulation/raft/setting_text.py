@@ -42,6 +42,8 @@ def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = 
         "disk": f"a sync takes {_range_text(disk.sync_ns)}, and a crash tears a write with probability {disk.torn:g}",
         "clocks": f"a tick every {_ms(clocks.tick_ns)}, with a drift of up to {100 * clocks.drift:g} %",
     }
+    if disk.stall_ns != faults.DiskModel.stall_ns:
+        settings["disk"] += f"; a sync of over {_ms(disk.stall_ns)} is an outage"
     if protocol.draw_election_timeout is not Raft.draw_election_timeout:
         settings["election timeout"] = (
             f"drawn by {protocol.__name__}, with a configured value of {timeout_ns / MS:,g} ms"

@@ -116,7 +116,7 @@ class Record:
     missed : the actions of the schedule that hit no member
     links  : the changes of the cut links
     voters : the membership of each leader, and its changes
-    disks  : the starts and the ends of the syncs that take longer than a heartbeat interval
+    disks  : the starts and the ends of the syncs that take longer than `DiskModel.stall_ns`
     """
 
     roles: list[RoleChange]
@@ -248,7 +248,7 @@ class SimulatedCluster:
         # The last recorded membership of each member that has been leader.
         self._memberships: dict[str, Membership] = {}
         # By member in a long disk sync, the time from which it counts as blocked.
-        self._stalled_ns: dict[str, int] = {}
+        self._stalled: set[str] = set()
         self.clients: dict[int, LabClient] = {}
         for member in self.members.values():
             self._observe_start(member)
@@ -306,16 +306,15 @@ class SimulatedCluster:
         self._observe(member)
 
     def _begin_stall(self, member: LabMember, sync_ns: int) -> None:
-        """Record a sync that holds up a heartbeat. The time of an ordinary sync is latency, and not an outage."""
-        heartbeat_ns = member.config.heartbeat_ticks * self.schedule.clocks.tick_ns
-        if sync_ns > heartbeat_ns:
-            _, ordinary_ns = self.schedule.disk.sync_ns
-            self._stalled_ns[member.name] = self.now + min(ordinary_ns, heartbeat_ns)
-            self.record.disks += (DiskChange(self._stalled_ns[member.name], member.name, True),)
+        """Record a sync that is a stall. The time of a shorter one is latency, and not an outage."""
+        if sync_ns > self.schedule.disk.stall_ns:
+            self._stalled.add(member.name)
+            self.record.disks += (DiskChange(self.now, member.name, True),)
 
     def _end_stall(self, member: LabMember) -> None:
-        if member.name in self._stalled_ns:
-            self.record.disks += (DiskChange(max(self.now, self._stalled_ns.pop(member.name)), member.name, False),)
+        if member.name in self._stalled:
+            self._stalled.remove(member.name)
+            self.record.disks += (DiskChange(self.now, member.name, False),)
 
     def _sync_time(self, member: LabMember) -> int:
         low, high = self.schedule.disk.sync_ns

@@ -47,7 +47,7 @@ from k8slab.simulation.runtime.settings import RunInputs, built_in_autoscalers, 
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.overrides import with_overrides
-from k8slab.simulation.workloads.ready_start import ReadyStart
+from k8slab.simulation.workloads.ready_start import owners_starting_empty, start_ready
 from k8slab.simulation.workloads.specs import Job, Part, PodStream, StatefulSet
 from k8slab.simulation.workloads.updates import Updater, with_hash_labels
 
@@ -299,7 +299,7 @@ def _spot_prices(world: World, inputs: RunInputs) -> None:
 
 def _ready_start(world: World, inputs: RunInputs) -> None:
     if inputs.start_ready:
-        world.calendar.add(ReadyStart(world.state, world.workloads))
+        start_ready(world, owners_starting_empty(world.state, world.workloads))
 
 
 def _store(world: World, inputs: RunInputs) -> None:

@@ -1,22 +1,26 @@
 """When pods served: they were ready, their node was up, and their application had started and did not hang.
 
-All outcomes read this. Controllers must not, because they can observe only whether a pod is ready.
+All outcomes read this. Controllers must not, because they can observe only a pod's readiness and usage.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.runtime.container_runs import container_attempts
 from k8slab.simulation.workloads.availability import HANG, PodIntervals, outside_gaps, replica_pods, while_nodes_up
-from k8slab.simulation.workloads.ready_start import ReadyStart, owners_starting_empty
+from k8slab.simulation.workloads.ready_start import ReadyStart
 
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
+
+# A sample is read this long after it was taken, at the latest.
+_MAX_SAMPLE_AGE_NS: Final = 60 * SECOND_NS
 
 
 def serving_intervals(world: World, ready: PodIntervals) -> PodIntervals:
@@ -31,12 +35,21 @@ def serving_intervals(world: World, ready: PodIntervals) -> PodIntervals:
     return outside_gaps(serving, serving.pod_rows, *_not_started(world, pods)) if pods.any() else serving
 
 
-def application_startup_ns(world: World) -> Ints:
-    """Return int64[P]: the time from the start of each pod's containers until its application responds."""
-    startup_ns = world.state.pod_startup_ns.copy()
-    for owner, own_ns in (world.probed_startup_ns or {}).items():
-        startup_ns[world.state.pod_owner == owner] = own_ns
-    return startup_ns
+def application_startup_ns(world: World, rows: Ints | slice = slice(None)) -> Ints:
+    """Return, for some pods or all, the time from the start of their containers until their application responds."""
+    probed = world.probed_startup_ns or {}
+    # The last entry is for the owner -1, a pod without a workload.
+    own_ns = np.full(len(world.workloads.names) + 1, -1)
+    own_ns[list(probed)] = list(probed.values())
+    startup_ns = own_ns[world.state.pod_owner[rows]]
+    return np.where(startup_ns < 0, world.state.pod_startup_ns[rows], startup_ns)
+
+
+def started_before_run(world: World, rows: Ints) -> Mask:
+    """Return bool[n]: the pods whose containers need no startup if they start at time 0."""
+    ready_start = world.find_controller(ReadyStart)
+    owners = [] if ready_start is None else ready_start.owners
+    return np.asarray((rows < len(world.cluster.bound or ())) | np.isin(world.state.pod_owner[rows], owners))
 
 
 def hang_intervals(world: World) -> PodIntervals:
@@ -55,16 +68,40 @@ def hang_intervals(world: World) -> PodIntervals:
     return PodIntervals(*(column[hangs.start_ns < hangs.end_ns] for column in hangs))
 
 
+class IdlePods:
+    """Finds, during a run, the ready pods whose application hangs or has not started, so that they use no CPU."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        # int64[4, K]: the pod, the start of its container, and the start and the end of each recent hang.
+        self._hangs: Ints = np.zeros((4, 0), dtype=np.int64)
+
+    def add_hang(self, rows: Ints, now_ns: int, end_ns: int) -> None:
+        """Record that pods hang from now on, until a time or until their containers restart."""
+        runs_ns = self._world.state.pod_runs_ns
+        pod, container_ns, _, until_ns = self._hangs
+        is_recent = (runs_ns[pod] == container_ns) & (until_ns > now_ns - _MAX_SAMPLE_AGE_NS)
+        self._hangs = np.hstack([self._hangs[:, is_recent], np.broadcast_arrays(rows, runs_ns[rows], now_ns, end_ns)])
+
+    def at(self, rows: Ints, at_ns: int) -> Mask:
+        """Return bool[n]: the pods that are idle at a recent time."""
+        world = self._world
+        runs_ns = world.state.pod_runs_ns
+        pod, container_ns, start_ns, end_ns = self._hangs
+        hangs = np.isin(rows, pod[(runs_ns[pod] == container_ns) & (start_ns <= at_ns) & (at_ns < end_ns)])
+        is_starting = at_ns - runs_ns[rows] < application_startup_ns(world, rows)
+        if (is_first := is_starting & (runs_ns[rows] == 0)).any():
+            is_starting[is_first] = ~started_before_run(world, rows[is_first])
+        return np.asarray(hangs | is_starting)
+
+
 def _not_started(world: World, pods: Mask) -> tuple[Ints, Ints, Ints]:
     """Return the pod, the start and the end of each interval in which one of these pods had no started application."""
     attempts = container_attempts(world, pods)
     is_first = np.diff(attempts.pod, prepend=-1) != 0
     is_last = np.roll(is_first, -1)
-    ran_before = attempts.pod < len(world.cluster.bound or ())
-    if world.find_controller(ReadyStart) is not None:
-        ran_before |= np.isin(world.state.pod_owner[attempts.pod], owners_starting_empty(world.state, world.workloads))
-    startup_ns = application_startup_ns(world)[attempts.pod]
-    startup_ns[ran_before & is_first & (attempts.start_ns == 0)] = 0
+    startup_ns = application_startup_ns(world, attempts.pod)
+    startup_ns[started_before_run(world, attempts.pod) & is_first & (attempts.start_ns == 0)] = 0
     # One interval leads up to the start of each attempt's application, and one follows the pod's last attempt.
     from_ns = np.where(is_first, 0, np.roll(attempts.end_ns, 1))
     until_ns = np.minimum(attempts.start_ns + startup_ns, attempts.end_ns)

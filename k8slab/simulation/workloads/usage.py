@@ -32,6 +32,7 @@ from k8slab.state.tables import Rows2D
 from k8slab.units import Quantity, cpu_milli, duration_ns
 
 if TYPE_CHECKING:
+    from k8slab.simulation.workloads.serving import IdlePods
     from k8slab.simulation.workloads.usage_series import PodSeries
 
 # Shares are stored as integers, in parts per million.
@@ -232,9 +233,11 @@ class PodUsage:
     are not capped, as if they had no CPU limit.
 
     series : the samples of the pods, if the argument `usage` has any
+    idle   : the ready pods that lose their share of a load, if the run can have any. `sources` does not cover them
     """
 
     series: PodSeries | None = None
+    idle: IdlePods | None = None
 
     def __init__(self, state: ClusterStatePort, scale: ScalePort) -> None:
         self._state = state
@@ -472,6 +475,8 @@ class PodUsage:
                 now_ns,
                 used[index],
             )
+            if self.idle is not None and resource == self._cpu and self.loads_by_owner:
+                used[index, np.isin(owner, list(self.loads_by_owner)) & self.idle.at(pod_rows, now_ns)] = 0
             if self.series is not None and self.has_samples(resource):
                 covered = self.series.covers(pod_rows, resource) & (state.pod_runs_ns[pod_rows] <= now_ns)
                 used[index, covered] = np.rint(self.series.current(pod_rows[covered], resource, now_ns).amount)
