@@ -18,7 +18,10 @@ from tests.laws.evidence import runs_differ
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 SPOT = {"karpenter.sh/capacity-type": "spot"}
-CAPACITY = ("unavailable_mean", "overload_percent", "response_time_missed_percent", "response_time_mean")
+CAPACITY = (
+    "unavailable_mean", "overload_percent", "response_time_missed_percent", "response_time_mean",
+    "unserved_replicas_percent", "unserved_load_percent",
+)  # fmt: skip
 REPLICAS = (*CAPACITY, "lost_replica_seconds")
 JOBS = ("jct_mean", "useful_work_percent")
 UNDETECTED = (*REPLICAS, "misrouted_traffic_percent")
