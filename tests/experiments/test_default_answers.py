@@ -109,6 +109,13 @@ def test_each_significant_parameter_is_named_before_another_repeats():
     assert re.findall(r"Against (\w)=0", text)[:3] == ["a", "b", "c"]
 
 
+def test_sweep_of_placements_that_do_not_fit_leads_with_the_allocation():
+    def place(cores, seed):
+        return k8slab.schedule(cluster_of(1), pods_of([cores] * 20))
+
+    assert k8slab.sweep(place, {"cores": [3, 4]}, 1, **QUIET).leading_metrics[0] == "cpu_allocated_percent"
+
+
 def test_one_run_or_one_pod_does_not_decide_whether_a_workload_fits():
     runs = pd.DataFrame({"pods": 50, "placed": [50, 50, 9, 49, 49, 49, 50, 48, 48]})
     assert workload_fits(runs, np.repeat([0, 1, 2], 3)).tolist() == [True, True, False]
