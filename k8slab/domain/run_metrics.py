@@ -127,7 +127,7 @@ _INCIDENTS: Final = (
         "failed_jobs",
         "failed jobs",
         "Jobs, and pods without a workload, that failed and are not retried",
-        guardrail=Guardrail("unfinished work", "has {amount} more failed job{s}"),
+        guardrail=Guardrail("unfinished work", "has {amount} more failed job{s}", unless=("jobs_unfinished",)),
     ),
     _count("blocked_drains", "blocked drains", "Drains that did not finish because of a disruption budget"),
     _count(

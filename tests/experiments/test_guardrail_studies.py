@@ -62,10 +62,10 @@ def scaled(target, seed):
     return run(deployment, seed, "40m", nodes(8), autoscalers=[sim.HorizontalAutoscaler("web", 1, 60, target=target)])
 
 
-def stream(policy, seed, boot="2m"):
-    scaler = sim.ClusterAutoscaler(groups=[{**GROUPS[0], "instance_type": "general-16", "boot": boot}])
+def stream(scan_interval, seed):
+    scaler = sim.ClusterAutoscaler(groups=[{**GROUPS[0], "instance_type": "general-16"}], scan_interval=scan_interval)
     tasks = sim.PodStream("tasks", k8slab.Workload.synthetic(20, seed=1), sim.Poisson("30s"), sim.Exponential("5m"))
-    return run(tasks, seed, "30m", sim.cluster_of(scaler.groups), policy=policy, autoscalers=[scaler])
+    return run(tasks, seed, "30m", sim.cluster_of(scaler.groups), autoscalers=[scaler])
 
 
 def packed(policy, seed):
@@ -101,7 +101,7 @@ def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
         (lambda grace, seed: lost_node(30, seed, grace=grace), ["50s", "20s"], "recovery_mean"),
         (hanging, [100, 3], "misrouted_traffic_percent"),
         (scaled, [90, 50], "overload_percent"),
-        (lambda boot, seed: stream("kube-default", seed, boot), ["5m", "30s"], "pending_mean"),
+        (stream, ["4m", "10s"], "pending_mean"),
         (election_timeout, [400, 150], "without_leader_max_ms"),
         (packed, ["kube-default", "best-fit"], "nodes_used"),
     ],
