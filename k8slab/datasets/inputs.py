@@ -45,6 +45,8 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.archives import is_tar
 from k8slab.files.chunks import ChunkStream, join, peek
+from k8slab.files.json_records import holds_records
+from k8slab.files.loaders import is_records_file
 from k8slab.files.text import STDIN, decode, read_chunks
 from k8slab.units import counted
 
@@ -189,7 +191,7 @@ def classify(source: Any) -> tuple[bool, Any]:
     stream is returned.
     """
     is_path = isinstance(source, str | os.PathLike) and str(source) != STDIN
-    if isinstance(source, Cluster | Workload) or is_topology(source):
+    if isinstance(source, Cluster | Workload) or is_topology(source) or is_records_file(source):
         return True, source
     if is_path and (os.path.isdir(source) or has_manifest_suffix(source)):
         return False, source
@@ -210,7 +212,7 @@ def classify(source: Any) -> tuple[bool, Any]:
     is_table = content.startswith((b"PAR1", b"PK\x03\x04")) or not _MANIFEST_TEXT.search(decode(content, name))
     copy = io.BytesIO(content)
     copy.name = name
-    return is_table, source if is_file else copy
+    return is_table or holds_records(content), source if is_file else copy
 
 
 class _Inputs:

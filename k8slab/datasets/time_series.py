@@ -8,26 +8,25 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
 
+from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
-from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_columns
-from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, find_column, holds_data, mapping_advice
+from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Where, holds_data, selected_rows
 from k8slab.datasets.tables.column_units import any_unit, heading_unit, resource_units, unit_size, unknown_unit
-from k8slab.datasets.tables.extra_rows import find_text_rows, is_total_label
-from k8slab.datasets.tables.files import parquet_frame
 from k8slab.datasets.tables.headings import USAGE, squash
-from k8slab.datasets.tables.series_labels import IDENTIFIER, separates_series
-from k8slab.datasets.tables.times import INSTANT_UNITS, MAX_SECONDS, TIME_UNITS, read_times
-from k8slab.datasets.tables.workbooks import table_text
+from k8slab.datasets.tables.series_file import TIME_HEADING, is_time_heading, read_series_frame
+from k8slab.datasets.tables.series_labels import is_identifier, selecting_values, separates_series
+from k8slab.datasets.tables.times import INSTANT_UNITS, MAX_SECONDS, TIME_UNITS, read_times, same_time_unit
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, MEMORY, column_of
 from k8slab.errors import InputError, UnknownName
-from k8slab.files.csv_reader import check_extra_cells, read_rows
 from k8slab.units import counted, duration_ns
 
 if TYPE_CHECKING:
@@ -35,11 +34,6 @@ if TYPE_CHECKING:
 
 Parser: TypeAlias = Callable[[str, NumberFormat], float]
 
-# The heading of the time column, after `squash`. The only group is the unit.
-_TIME_HEADING: Final = re.compile(r"(?:date|time|timestamp|datetime|ts)(?:utc|(s|ms|us|ns|seconds|min|minutes))?")
-# The search for the header looks at this many lines, and at this many cells of each line.
-_SEARCHED_LINES: Final = 100
-_SEARCHED_CELLS: Final = 200
 _NAME_HEADINGS: Final = ("series", "metric")
 _LABEL_HEADINGS: Final = (*_NAME_HEADINGS, "pod", "workload", "namespace", "container")
 _NO_SAMPLE: Final = r"(?i)undefined|no data|[+-]?inf(?:inity)?"
@@ -94,20 +88,11 @@ def read_series(
     `options` are for `SeriesTable.read`.
     """
     table = SeriesTable.read(content, name, time_unit, **options)
-    cells = _select(table.values, name, column, table.notices)
+    cells = table.select(column)
     (series,) = table.series({str(cells.name): cells}).values()
-    table.reject_mixed(series, cells)
-    series = table.without_repeats(series, cells)
+    series = table.one_value_per_time(series, cells)
     emit_warnings(table.notices)
     return series
-
-
-def read_all_series(content: bytes, name: str, time_unit: str | None = None, **options: Any) -> pd.DataFrame:
-    """Like `read_series`, but return every series, as columns with a common index."""
-    import pandas as pd
-
-    table = SeriesTable.read(content, name, time_unit, **options)
-    return pd.concat(read_each_series(table), axis="columns", sort=True)
 
 
 def read_each_series(
@@ -120,21 +105,29 @@ def read_each_series(
     """
     columns = table.columns()
     if not columns:
-        raise InputError(f"{table.name}: it has no series. Add a column of values")
+        raise InputError(f"{table.name}: it has no series. Add a column of values. {table.advice.found}")
     try:
         found = table.series(columns, parse, expected)
     except InputError as error:
         if all(holds_data(cells.dropna().astype(str).tolist() or ["0"]) for cells in columns.values()):
             raise
-        advice = mapping_advice(["pod" if parse else "series", "value"], list(columns))
-        raise InputError(f"{error}. A column of text may name the series. {advice}") from None
+        advice = table.advice.for_missing(["series" if table.is_load else "pod", "value"])
+        problem = str(error).partition(f". {table.advice.found}")[0]  # This advice replaces that for one cell.
+        raise InputError(f"{problem}. A column of text may name the series. {advice}") from None
     # In a wide table, the other series are no labels.
-    is_label = [heading not in columns or bool(IDENTIFIER.search(heading)) for heading in table.labels.columns]
+    is_label = [heading not in columns or is_identifier(cells) for heading, cells in table.labels.items()]
     table = table._replace(labels=table.labels.loc[:, is_label])
-    for column, series in found.items():
-        table.reject_mixed(series, columns[column])
-    found = {column: table.without_repeats(series, columns[column]) for column, series in found.items()}
-    emit_warnings(table.notices)
+    earlier = len(table.notices)
+    # A column of identifiers is read last, so that the error of another column can name it as the cause.
+    for column in sorted(found, key=lambda column: column in table.labels):
+        found[column] = table.one_value_per_time(found[column], columns[column])
+    # Many series can have the same kind of notice, so only the first of each kind is shown.
+    notices = table.notices[:earlier]
+    for code in dict.fromkeys(notice.code for notice in table.notices[earlier:]):
+        first, *others = (notice for notice in table.notices[earlier:] if notice.code == code)
+        more = f" The same applies to {len(others):,} more series." if others else ""
+        notices.append(Notice(code, first.message + more))
+    emit_warnings(notices)
     return found
 
 
@@ -148,7 +141,7 @@ def read_labeled_samples(
     headings = {squash(heading): heading for heading in table.values.columns}
     if "value" not in headings or headings.keys().isdisjoint(labels):
         return None
-    cells = _select(table.values, table.name, headings["value"], table.notices)
+    cells = table.select(headings["value"])
     (series,) = table.series({headings["value"]: cells}, parse, expected).values()
     emit_warnings(table.notices)
     texts = table.values.drop(columns=headings["value"]).fillna("").astype(str)
@@ -167,6 +160,10 @@ class SeriesTable(NamedTuple):
     notices   : what was skipped or is doubtful so far
     labels    : the columns that might tell several series apart
     scale     : the cores, bytes or GPUs of a bare 1, if the caller gave the unit of the values
+    advice    : what errors say about the headings
+    where     : the values by which the caller has selected the rows
+    repeats   : "merge" or "sum" for the rows of one time, or None to merge them with a notice
+    is_load   : whether the table is read as loads, and not as usage
     """
 
     name: str
@@ -177,6 +174,10 @@ class SeriesTable(NamedTuple):
     notices: list[Notice]
     labels: pd.DataFrame
     scale: float | None
+    advice: TableAdvice
+    where: Where
+    repeats: str | None
+    is_load: bool
 
     @classmethod
     def read(
@@ -186,8 +187,9 @@ class SeriesTable(NamedTuple):
         time_unit: str | None,
         mapping: ColumnMapping = UNMAPPED,
         *,
-        where: Mapping[str | int, Any] | None = None,
+        where: Where | None = None,
         step: str | float | None = None,
+        repeats: str | None = None,
         has_cpu_per_unit: bool = False,
         resource: str = CPU,
         label_fields: Collection[str] = ("series",),
@@ -200,17 +202,20 @@ class SeriesTable(NamedTuple):
             raise InputError(f"{name}: expected only one of time_unit, units['time'] and step")
         time_unit = mapping.units.get("time", time_unit)
         if time_unit and time_unit not in INSTANT_UNITS:
-            raise UnknownName("time unit", time_unit, INSTANT_UNITS)
-        frame, separator, notices = _read_frame(content, name, mapping)
+            raise UnknownName("time unit", time_unit, INSTANT_UNITS, likely=same_time_unit(time_unit, INSTANT_UNITS))
+        frame, header, notices = read_series_frame(content, name, mapping)
+        advice = TableAdvice(list(frame.columns), header.line if header else 0, given=mapping.columns)
         mapped = mapping.positions(list(frame.columns), name)
-        timed = _time_columns(frame, name, mapping, has_step=step is not None)
+        timed = _time_columns(frame, name, mapping, advice, has_step=step is not None)
         if step is not None and len(np.unique(np.diff(frame.index))) > 1:
             message = f"{name}: empty and skipped lines take no step. Write NaN for a missing sample."
             notices.append(Notice("skipped-rows", message))
-        frame, selecting = _selected_rows(frame, name, where or {})
+        frame, selecting = selected_rows(frame, name, where or {})
         taken = {*timed, *mapped.values(), *selecting}
         others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
         values = _value_columns(frame, others, mapped, label_fields)
+        if values is None:
+            raise InputError(f"{name}: the table has no column of values. {advice.for_missing(['value'])}")
         scale = float(unit_size(resource, mapping.units["value"])) if "value" in mapping.units else None
         # The series of a long table are not named after the heading of the values, so its unit is applied here.
         if scale is None and not has_cpu_per_unit and "value" in mapped and values.shape[1] > 1:
@@ -229,30 +234,28 @@ class SeriesTable(NamedTuple):
         labels = others.drop(columns=values.columns, errors="ignore") if _is_long(values) else others
         if mapping.columns.get("series") == "":
             labels = labels.iloc[:, :0]
-        return cls(name, times, values, separator, time_unit, notices, labels, scale)
-
-    def reject_mixed(self, series: pd.Series[Any], cells: pd.Series[Any]) -> None:
-        """Raise InputError if another column shows that the samples of these cells belong to several series."""
-        if self.labels.empty:
-            return
-        has_value = series.notna().to_numpy()
-        seconds = series.index.to_numpy()[has_value]
-        has_step = self.times.name is None
-        for heading, labels in self.labels.loc[cells.index[has_value]].items():
-            if heading != cells.name and len(labels) and separates_series(labels, seconds, has_step=has_step):
-                first = {heading: cell_text(labels.iloc[0]) or ""}
-                each = {"series": heading, "value": "HEADING" if _is_long(self.values) else cells.name}
-                raise InputError(
-                    f"{self.name}: the column {heading!r} separates {labels.nunique(dropna=False):,} series. "
-                    f"Select one with where={first}, or read each with RecordedLoad.by_workload and columns={each}. "
-                    "If the rows are one series, pass columns={'series': ''}."
-                )
+        return cls(
+            name=name,
+            times=times,
+            values=values,
+            separator=header.separator if header else "",
+            time_unit=time_unit,
+            notices=notices,
+            labels=labels,
+            scale=scale,
+            advice=advice,
+            where=where or {},
+            repeats=repeats,
+            is_load="series" in label_fields,
+        )
 
     def columns(self) -> dict[str, pd.Series[Any]]:
         """Return the cells of each series, by name."""
         if _is_long(self.values):
             names = self.values.iloc[:, 0]
-            self._cells(names, NumberFormat()).reject(names.isna().to_numpy(), "the name of a series")
+            self._cells(names, NumberFormat(), "series" if self.is_load else "pod").reject(
+                names.isna().to_numpy(), "the name of a series"
+            )
             return {str(name): cells for name, cells in self.values.iloc[:, 1].groupby(names, sort=False)}
         if self.values.columns.has_duplicates:
             column = self.values.columns[self.values.columns.duplicated()][0]
@@ -293,23 +296,124 @@ class SeriesTable(NamedTuple):
                 self.notices.append(Notice("doubtful-unit", message))
         return {name: found[name] for name in columns}
 
-    def without_repeats(self, series: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
-        """Return the series of these cells with its distinct times in order. The values of one time must agree."""
-        if (np.diff(series.index.to_numpy()) > 0).all():
-            return series
-        by_time = series.groupby(level=0)
-        differs = series.notna().to_numpy() & ~np.isclose(series, by_time.transform("first"))
-        expected = f"a new time, because {series.name!r} has different values at the same time. Sum or average them."
+    def one_value_per_time(self, series: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
+        """Return the series of these cells with its distinct times in order, by the rule `repeats`.
+
+        Raises InputError if the values of one time differ, unless they are summed. Adds a notice if equal rows are
+        merged, or if another column suggests that the samples belong to several series.
+        """
+        separating = self._separating_labels(series, cells)
+        is_valid = series.notna().to_numpy()
+        is_repeat = np.zeros(len(series), dtype=np.bool_)
+        if not (np.diff(series.index.to_numpy()) > 0).all():
+            is_repeat[is_valid] = series.index[is_valid].duplicated()
+            by_time = series.groupby(level=0)
+            if self.repeats != "sum":
+                self._reject_different(series, cells, separating)
+            series = by_time.sum(min_count=1) if self.repeats == "sum" else by_time.first()
+        if is_repeat.any() and self.repeats is None:
+            where = self._cells(cells, NumberFormat()).locate(int(is_repeat.argmax()))
+            message = (
+                f"{where}: merged {counted(int(is_repeat.sum()), 'row')} of {series.name!r} with an equal row of the "
+                "same time. If each row counts, as with one row per request, pass repeats='sum'. Otherwise, pass "
+                "repeats='merge'."
+            )
+            self.notices.append(Notice("skipped-rows", message, int(is_repeat.sum())))
+        # The caller has said what to do with several series, if most of their samples have common times.
+        is_combined = self.repeats is not None and is_repeat.sum() >= len(series) / 2
+        if separating and not is_combined:
+            labels = self.labels.loc[cells.index, separating[0]]
+            remedy = self._selection_advice({separating[0]: cell_text(labels.iloc[0]) or ""}, str(cells.name))
+            message = (
+                f"{self.name}: the column {separating[0]!r} may separate {labels.nunique(dropna=False):,} series, "
+                f"which were read as one. {remedy} If the rows are one series, pass {self.advice.call({'series': ''})}."
+            )
+            self.notices.append(Notice("skipped-columns", message))
+        return series
+
+    def _separating_labels(self, series: pd.Series[Any], cells: pd.Series[Any]) -> list[str]:
+        """Return the other columns that suggest that the samples of these cells belong to several series."""
+        has_value = series.notna().to_numpy()
+        if self.labels.empty or not has_value.any():
+            return []
+        seconds = series.index.to_numpy()[has_value]
+        return [
+            str(heading)
+            for heading, labels in self.labels.loc[cells.index[has_value]].items()
+            if heading != cells.name and separates_series(labels, seconds, has_step=self.times.name is None)
+        ]
+
+    def _reject_different(self, series: pd.Series[Any], cells: pd.Series[Any], separating: list[str]) -> None:
+        """Raise InputError for the first row whose value differs from that of an earlier row of the same time."""
+        differs = series.notna().to_numpy() & ~np.isclose(series, series.groupby(level=0).transform("first"))
+        if not differs.any():
+            return
+        expected = f"a new time, because {series.name!r} has different values at the same time."
         expected += "".join(f" {notice}" for notice in self.notices if notice.code == "doubtful-time")
-        expected += " For a load, where={HEADING: VALUE} selects one series, and step= replaces a faulty clock."
-        self._cells(self.times.loc[cells.index], NumberFormat()).reject(differs, expected)
-        return by_time.first()
+        labels = self.labels.loc[cells.index]
+        texts = [heading for heading, column in labels.items() if not _has_numbers(column)]
+        labels = labels.loc[:, labels.columns.isin([*separating, *texts])]
+        if where := selecting_values(labels, series.index.to_numpy(), series.set_axis(cells.index)):
+            heading = next(iter(where))
+            expected += f" The column {heading!r} separates {labels[heading].nunique(dropna=False):,} series."
+            expected += f" {self._selection_advice(where, str(cells.name))}"
+        expected += " Sum or average them."
+        if self.is_load:
+            expected += " repeats='sum' adds up the rows of one time, and step= replaces a faulty clock."
+        times = self._cells(self.times.loc[cells.index], NumberFormat())
+        replace(times, advice=self.advice.found).reject(differs, expected)
+
+    def _selection_advice(self, where: Mapping[str, str], value_heading: str) -> str:
+        """Return the calls that read the series of `where`, and each series of its first column."""
+        if _is_long(self.values):
+            value_heading = str(self.advice.given.get("value", "HEADING") if self.advice.given else "HEADING")
+        each = self.advice.call({"series" if self.is_load else "pod": next(iter(where)), "value": value_heading})
+        if not self.is_load:
+            return f"Read each with {each}."
+        return (
+            f"Select one with where={ {**self.where, **where} }, or read each with RecordedLoad.by_workload and {each}."
+        )
+
+    def select(self, column: str | None) -> pd.Series[Any]:
+        """Return the cells of one series. `column` names it, unless it is the only column with numbers."""
+        frame = self.values
+        is_long = _is_long(frame)
+        names = list(frame.iloc[:, 0].astype(str).unique() if is_long else frame.columns)
+        if column is None:
+            numeric = names if is_long else [str(name) for name, cells in frame.items() if _has_numbers(cells)]
+            choices = numeric or names
+            if len(choices) != 1:
+                raise self._unclear_series(choices)
+            (column,) = choices
+            others = [other for other in names if other != column]
+            self.notices.extend(unused_columns(f"{self.name}:", others, "They hold no numbers."))
+        if column not in names:
+            raise InputError(f"{self.name}: {UnknownName('series', column, names)}")
+        if names.count(column) > 1:
+            raise InputError(f"{self.name}: column {column!r} appears twice. Remove or rename one of them.")
+        if is_long:
+            return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column)
+        return frame[column]
+
+    def _unclear_series(self, choices: list[str]) -> InputError:
+        """Return the error for a table with no series or several, of which the caller has chosen none."""
+        if not choices:
+            return InputError(f"{self.name}: it has 0 series. Add a column of values. {self.advice.found}")
+        shown = ", ".join(repr(series[:200]) for series in choices[:40]) + (", ..." if choices[40:] else "")
+        likely = TableAdvice(choices).likely_heading(CPU)
+        remedy = f"Choose one with column={likely!r}, or export their sum."
+        if not _is_long(self.values) and self.values.columns.is_unique:
+            labels = self.labels.loc[:, ~self.labels.columns.isin(choices)]
+            values = self.values[likely if likely in choices else choices[0]]
+            if where := selecting_values(labels, self.times.factorize()[0], values):
+                remedy += f" Several rows have the same time. {self._selection_advice(where, likely)}"
+        return InputError(f"{self.name}: it has {len(choices):,} series: {shown}. {remedy} {self.advice.found}")
 
     def _seconds(self, lines: Ints, numbers: NumberFormat) -> pd.Series[float]:
         """Return the time of each of the lines, once."""
         import pandas as pd
 
-        times = self._cells(self.times[self.times.index.isin(lines)], numbers)
+        times = self._cells(self.times[self.times.index.isin(lines)], numbers, "time")
         unit = self.time_unit or _unit_of(times.values)
         # Dates and clock times need no unit.
         if not unit and not times.values.head().astype(str).str.contains(r"\d[-/:]\d").any():
@@ -332,16 +436,21 @@ class SeriesTable(NamedTuple):
         given.reject(values < 0, "0 or more")
         return values * scale
 
-    def _cells(self, cells: pd.Series[Any], numbers: NumberFormat) -> Cells:
+    def _cells(self, cells: pd.Series[Any], numbers: NumberFormat, field: str = "value") -> Cells:
         where = "line" if self.separator else "row"
-        return Cells(cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers)
+        advice = self.advice.for_cell(field, is_optional=False)
+        return Cells(
+            cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers, advice=advice
+        )
 
 
-def _time_columns(frame: pd.DataFrame, name: str, mapping: ColumnMapping, *, has_step: bool) -> list[int]:
+def _time_columns(
+    frame: pd.DataFrame, name: str, mapping: ColumnMapping, advice: TableAdvice, *, has_step: bool
+) -> list[int]:
     """Return the positions of the time columns. Without a step, there must be one, or a date and a time of day."""
     headings = list(frame.columns)
     mapped = mapping.positions(headings, name)
-    timed = [at for at, heading in enumerate(headings) if _is_time_heading(heading) and at not in mapped.values()]
+    timed = [at for at, heading in enumerate(headings) if is_time_heading(heading) and at not in mapped.values()]
     by_heading = {squash(headings[at]): at for at in timed}
     if "time" in mapping.columns:
         timed = [mapped["time"]] if "time" in mapped else []
@@ -350,34 +459,22 @@ def _time_columns(frame: pd.DataFrame, name: str, mapping: ColumnMapping, *, has
         if clock.str.match(r"\d\d?:\d\d").any():
             return [by_heading["date"], by_heading["time"]]
     if has_step and not (timed or mapped) and holds_data(headings):
-        raise InputError(f"{name}: the first row holds numbers. {mapping_advice(['value'], headings)}")
+        raise InputError(f"{name}: the first row holds numbers. {advice.for_missing(['value'])}")
     if (len(timed) != 1 and not has_step) or not len(frame):
         found = f"{counted(len(timed), 'time column')} and {counted(len(frame), 'row')}"
-        advice = mapping_advice(["time", "value"] if headings[1:] else ["value"], headings)
+        fields = ["time", "value"] if headings[1:] else ["value"]
+        remedy = advice.for_missing([field for field in fields if field not in mapped] or fields)
         raise InputError(
-            f"{name}: it has {found}; expected one column named Time, and a row for each sample. {advice}. "
+            f"{name}: it has {found}; expected one column named Time, and a row for each sample. {remedy}. "
             "For a load without times, give the time between rows, as in step='5m'"
         )
     return timed
 
 
-def _selected_rows(frame: pd.DataFrame, name: str, where: Mapping[str | int, Any]) -> tuple[pd.DataFrame, list[int]]:
-    """Return the rows that have the given value in each given column, and the positions of these columns."""
-    if not isinstance(where, Mapping):
-        raise InputError(f"where is {where!r}; expected a mapping of headings to values, such as {{'pod': 'web-0'}}")
-    positions = [find_column(heading, list(frame.columns), name) for heading in where]
-    for position, value in zip(positions, where.values(), strict=True):
-        texts = frame.iloc[:, position].astype(object).map(cell_text).fillna("")
-        frame = frame[texts.isin([cell_text(value) or "", str(value)])]
-        if not len(frame):
-            raise InputError(f"{name}: {UnknownName(f'value of {texts.name}', value, texts.unique())}")
-    return frame, positions
-
-
 def _value_columns(
     frame: pd.DataFrame, others: pd.DataFrame, mapped: Mapping[str, int], label_fields: Collection[str]
-) -> pd.DataFrame:
-    """Return the series in a wide or a long table. `others` has the columns of `frame` that have no role yet."""
+) -> pd.DataFrame | None:
+    """Return the series in a wide or a long table, if any. `others` has the columns of `frame` without a role yet."""
     import pandas as pd
 
     if not mapped.keys() - {"time"}:
@@ -385,70 +482,9 @@ def _value_columns(
     columns = {squash(str(heading)): cells for heading, cells in others.items()}
     columns |= {field: frame.iloc[:, position] for field, position in mapped.items()}
     if "value" not in columns:
-        raise InputError(f"the table has no column of values. {mapping_advice(['value'], list(frame.columns))}")
+        return None
     labels = {field: columns[field] for field in label_fields if field in columns}
     return pd.DataFrame(labels | {"value": columns["value"]}) if labels else columns["value"].to_frame()
-
-
-def _read_frame(content: bytes, name: str, mapping: ColumnMapping) -> tuple[pd.DataFrame, str, list[Notice]]:
-    """Return the cells under their headings and indexed by line, the separator, and notices of what was skipped."""
-    import pandas as pd
-
-    if content.startswith(b"PAR1"):
-        frame = parquet_frame(content, name, "a time series")
-        return (
-            frame.reset_index(drop=frame.index.name is None).rename(columns=str),
-            "",
-            [],
-        )
-
-    def is_heading(heading: str) -> bool:
-        return _is_time_heading(heading) or mapping.names(heading)
-
-    text, skipped = table_text(content, name, is_heading, ("load", "series"))
-    lines = re.split(r"\r\n?|\n", text, maxsplit=_SEARCHED_LINES)
-    start = _header_position(lines[:_SEARCHED_LINES], is_heading)
-    text = "\n" * start + "\n".join(lines[start:])  # Blank lines replace the titles, so that line numbers stay right.
-    # No heading is needed to find the header, and no column is read as numbers yet.
-    header = mapping.header(text, name, lambda heading: False)
-    rows = read_rows(text, name, header, lambda heading: False).frame
-    if len(rows.columns) > len(rows):
-        # pandas keeps each column of text in an array of its own, and takes longer for an array than for many cells.
-        rows = pd.DataFrame(rows.to_numpy(dtype=object), index=rows.index, dtype=object)
-    headings = [cell.strip() for cell in header.cells]
-    notices = [Notice("skipped-sheets", skipped)] if skipped else []
-    for kind, found in _rows_without_data(rows, headings).items():
-        rows = rows.drop(index=[line for line, _ in found], errors="ignore")
-        notices += skipped_rows(name, kind, found)
-    check_extra_cells(rows, name, header)
-    frame = rows.iloc[:, : len(headings)].set_axis(headings, axis="columns")
-    if titles := [line for line in lines[:start] if line.strip(',;\t" ') and "sep=" not in line]:
-        notices.append(Notice("skipped-rows", f"{name}: skipped {counted(len(titles), 'title row')}", len(titles)))
-    has_heading = frame.columns != ""
-    has_content = frame.notna().any().to_numpy()
-    return frame.loc[:, has_heading | has_content], header.separator, notices
-
-
-def _header_position(lines: list[str], is_heading: Callable[[str], bool]) -> int:
-    """Return the position of the first line with a known heading, or 0. The other headings are arbitrary."""
-    for position, line in enumerate(lines):
-        cells = re.split("[,;\t|]", line)[:_SEARCHED_CELLS]
-        if any(map(is_heading, cells)):
-            return position
-    return 0
-
-
-def _rows_without_data(rows: pd.DataFrame, headings: list[str]) -> dict[str, list[tuple[int, str]]]:
-    """Return the line and the first cell of comments, rules, repeated headers and a last row of totals, by kind."""
-    found = find_text_rows(rows, headings, rows.index)
-    found.pop("footnote", None)  # A time without a value looks like a footnote, but is a missing sample.
-    if len(rows) and is_total_label(label := str(rows.iloc[-1, 0])):
-        found["total"] = [(rows.index[-1], label)]
-    return found
-
-
-def _is_time_heading(heading: str) -> bool:
-    return _TIME_HEADING.fullmatch(squash(heading)) is not None
 
 
 def _is_long(frame: pd.DataFrame) -> bool:
@@ -457,34 +493,13 @@ def _is_long(frame: pd.DataFrame) -> bool:
     return len(words) == 2 and words[0] in _NAME_HEADINGS and words[1] == "value"
 
 
-def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[Notice]) -> pd.Series[Any]:
-    """Return the cells of one series, given the columns other than the time."""
-    is_long = _is_long(frame)
-    names = list(frame.iloc[:, 0].astype(str).unique() if is_long else frame.columns)
-    # If no series is chosen and only one column holds numbers, that column is the series.
-    if column is None and not is_long and len(names) > 1:
-        has_numbers = [cells.astype(str).str.match(r"[-+.]?[0-9]").any() for _, cells in frame.items()]
-        if sum(has_numbers) == 1:
-            column = names[has_numbers.index(True)]
-            others = [other for other in names if other != column]
-            notices += unused_columns(f"{name}:", others, "They hold no numbers.")
-    if column is None and len(names) != 1:
-        shown = ", ".join(repr(series[:200]) for series in names[:40]) + (", ..." if names[40:] else "")
-        remedy = f": {shown}. Choose one with column=, or export their sum" if names else ". Add a column of values"
-        raise InputError(f"{name}: it has {len(names):,} series{remedy}")
-    column = names[0] if column is None else column
-    if column not in names:
-        raise InputError(f"{name}: {UnknownName('series', column, names)}")
-    if names.count(column) > 1:
-        raise InputError(f"{name}: column {column!r} appears twice. Remove or rename one of them.")
-    if is_long:
-        return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column)
-    return frame[column]
+def _has_numbers(cells: pd.Series[Any]) -> bool:
+    return bool(cells.astype(str).str.match(r"[-+.]?[0-9]").any())
 
 
 def _unit_of(times: pd.Series[Any]) -> str:
     """Return the unit that the heading states, or "ms" for Unix times of 13 digits, as Grafana exports them."""
-    match = _TIME_HEADING.fullmatch(squash(str(times.name)))
+    match = TIME_HEADING.fullmatch(squash(str(times.name)))
     if match and match[1]:
         return match[1]
     if unit := heading_unit(str(times.name), TIME_UNITS):

@@ -76,7 +76,9 @@ def read_export(
     """
     expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
     parse = partial(_amount, resource=resource)
-    table = SeriesTable.read(content, name, None, mapping, resource=resource, label_fields=_NAME_LABELS)
+    table = SeriesTable.read(
+        content, name, None, mapping, repeats="merge", resource=resource, label_fields=_NAME_LABELS
+    )
     rows = read_labeled_samples(table, _NAME_LABELS, parse, expected)
     if rows is None:
         columns = read_each_series(table, parse, expected)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import chain, islice, repeat
+from statistics import median_high
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -28,6 +29,7 @@ _LINE: Final = re.compile(r"[^\r\n]*(?:\r\n?|\n|\Z)")
 _PIECE: Final = 2**18
 # The start of a cell that is no number, no boolean and not "inf" or "nan".
 _WORD: Final = re.compile(r"(?!true|false|inf|nan)[a-z]|[0-9]+[-/:][0-9]", re.IGNORECASE | re.ASCII)
+_DIGIT_FIRST: Final = re.compile(r"\s*[-+.]?[0-9]")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?[,;\s]*', re.IGNORECASE | re.ASCII)
 
 
@@ -75,8 +77,8 @@ class Rows:
 def find_header(text: str, name: str, is_heading: Callable[[str], int]) -> Header:
     """Choose the line and the separator that give the most known headings.
 
-    If no line has two known headings, the header is the first line with content. `is_heading` can return 2 for a
-    heading that suffices.
+    If no line has two known headings, the header is the first line with content that is no title. `is_heading` can
+    return 2 for a heading that suffices.
     """
     separators, titles = _SEPARATORS, list[tuple[int, str]]()
     best, best_score = None, 1
@@ -101,7 +103,23 @@ def find_header(text: str, name: str, is_heading: Callable[[str], int]) -> Heade
         raise InputError(f"{name}: the file is empty; expected a header row and at least one data row")
     if best.end >= _MAX_HEADER_CHARACTERS:
         raise InputError(f"{name}, line {best.line}: the line is too long for a header row; expected a CSV table")
-    return best
+    return best if best_score else _below_titles(text, best, separators.replace(" ", "") or " ")
+
+
+def _below_titles(text: str, first: Header, separators: str) -> Header:
+    """Return the first line that fills most columns of the table, if it has only words. Otherwise, return `first`."""
+    lines = islice(_LINE.finditer(text, 0, _MAX_HEADER_CHARACTERS), first.line - 1, _HEADER_SEARCH_LINES)
+    filled = {number: line for number, line in enumerate(lines, first.line) if line[0].strip(_SEPARATORS + '"\r\n')}
+    separator = max(separators, key=lambda mark: sum(mark in line[0] for line in filled.values()))
+    width = median_high(line[0].count(separator) + 1 for line in filled.values())
+    titles: list[tuple[int, str]] = []
+    for number, line in filled.items():
+        cells, end = _read_record(text, line.start(), separator)
+        if sum(bool(cell.strip()) for cell in cells) > width / 2 and not line[0].startswith("#"):
+            is_header = bool(titles) and width > 1 and not any(map(_DIGIT_FIRST.match, cells))
+            return Header(cells, separator, number, end, titles) if is_header else first
+        titles.append((number, line[0].strip(_SEPARATORS + "\r\n")))
+    return first
 
 
 def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], bool], *, strip: bool = True) -> Rows:

@@ -10,6 +10,8 @@ from enum import Enum
 from typing import Final
 
 from k8slab.errors import InputError
+from k8slab.files.chunks import peek
+from k8slab.files.json_records import SNIFFED_BYTES, holds_records
 from k8slab.files.text import read_chunks
 
 _TABLE_SUFFIXES: Final = (".csv", ".tsv", ".tab", ".psv", ".parquet", ".xlsx", ".xlsm")
@@ -30,8 +32,14 @@ class Content(Enum):
 
 
 def is_manifest_file(source: object) -> bool:
-    """Return whether an input is the path of a JSON or YAML file."""
-    return isinstance(source, str | os.PathLike) and _name(source).endswith(_MANIFEST_SUFFIXES)
+    """Return whether an input is the path of a JSON or YAML file that is no table."""
+    is_named = isinstance(source, str | os.PathLike) and _name(source).endswith(_MANIFEST_SUFFIXES)
+    return is_named and not is_records_file(source)
+
+
+def is_records_file(source: object) -> bool:
+    """Return whether an input is the path of a file with a JSON list of flat records."""
+    return isinstance(source, str | os.PathLike) and os.path.isfile(source) and holds_records(_first_chunk(source))
 
 
 def loader_advice(source: object, *expected: Content) -> str:
@@ -69,8 +77,12 @@ def _content(path: str | os.PathLike[str]) -> Content | None:
     if _name(path).endswith(".swf"):
         return Content.TRACE
     # Traces and topologies are JSON too, and dumps are saved under any name, so the text decides.
+    return Content.MANIFESTS if _API_VERSION.search(_first_chunk(path)) else None
+
+
+def _first_chunk(path: str | os.PathLike[str]) -> bytes:
     try:
         with closing(read_chunks(path, "input")) as chunks:
-            return Content.MANIFESTS if _API_VERSION.search(next(chunks, b"")) else None
+            return peek(chunks, SNIFFED_BYTES)[0]
     except InputError:
-        return None
+        return b""

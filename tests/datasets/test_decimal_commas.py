@@ -11,7 +11,7 @@ from k8slab import Cluster, Workload
 from k8slab import simulation as sim
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Cells
-from k8slab.datasets.time_series import read_all_series, read_series
+from k8slab.datasets.time_series import SeriesTable, read_each_series, read_series
 from k8slab.datasets.usage_export import read_export
 from k8slab.errors import InputError
 
@@ -25,7 +25,7 @@ def load(text):
 
 
 def loads(text):
-    return read_all_series(text.encode(), "f", "s").to_numpy().ravel().tolist()
+    return pd.DataFrame(read_each_series(SeriesTable.read(text.encode(), "f", "s"))).to_numpy().ravel().tolist()
 
 
 def file_of(text):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from k8slab.datasets.time_series import read_all_series, read_series
+from k8slab.datasets.time_series import SeriesTable, read_each_series, read_series
 from k8slab.errors import InputError
 
 
@@ -16,13 +16,13 @@ from k8slab.errors import InputError
     ],
 )
 def test_only_series_and_value_make_a_long_table(text, columns):
-    assert list(read_all_series(text, "f", "s")) == columns
+    assert list(read_each_series(SeriesTable.read(text, "f", "s"))) == columns
 
 
 def test_repeated_sample_must_have_the_same_value():
-    assert read_all_series(b"Time,a\n0,1\n0,1\n5,0\n", "f", "s")["a"].to_dict() == {0: 1, 5: 0}
+    assert read_series(b"Time,a\n0,1\n0,1\n5,0\n", "f", time_unit="s", repeats="merge").to_dict() == {0: 1, 5: 0}
     with pytest.raises(InputError, match="different values at the same time"):
-        read_all_series(b"Time,a\n0,1\n0,2\n5,0\n", "f", "s")
+        read_series(b"Time,a\n0,1\n0,2\n5,0\n", "f", time_unit="s")
 
 
 @pytest.mark.parametrize(("unit", "seconds"), [(None, 120), ("s", 2)])

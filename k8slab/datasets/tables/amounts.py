@@ -54,7 +54,8 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
             value = float(parse_quantity(quantity))
         except InputError as error:
             where = table.locate(int(np.argmax(codes == code)))
-            raise QuantityError(f"{table.origin}, {where}, column {heading}: {error}") from None
+            problem = f"{table.origin}, {where}, column {heading}: {error}"
+            raise QuantityError(table.cells(column).advised(problem)) from None
         written = str(quantity) if isinstance(cell, str) else f"{cell_text(cell)}{suffix or ''}"
         if not states_base_unit and (warning := _unit_warning(table, resource, written, value)):
             warning_of_cell[code] = f"{heading} {cell_text(cell)!r} means {warning}"

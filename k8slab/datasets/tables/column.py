@@ -44,6 +44,8 @@ class Cells:
         How the table writes numbers.
     checked : bool[rows], optional
         The rows in which an invalid cell is an error. By default, all.
+    advice : str, optional
+        The last sentences of an error, from `TableAdvice`.
     """
 
     values: pd.Series[Any]
@@ -51,12 +53,17 @@ class Cells:
     locate: Callable[[int], str]
     number_format: NumberFormat = field(default_factory=NumberFormat)
     checked: Mask | None = None
+    advice: str = ""
 
     def reject(self, invalid: Mask, expected: str) -> None:
         """Raise InputError for the first invalid cell."""
         rows = np.flatnonzero(invalid if self.checked is None else invalid & self.checked)
         if len(rows):
-            raise InputError(f"{self.describe(int(rows[0]))}; expected {expected}")
+            raise InputError(self.advised(f"{self.describe(int(rows[0]))}; expected {expected}"))
+
+    def advised(self, problem: str) -> str:
+        """Return the message for a problem with a cell."""
+        return f"{problem.removesuffix('.')}. {self.advice}" if self.advice else problem
 
     def describe(self, row: int) -> str:
         """Return the file and the line of a cell, its heading, and the cell as written."""
@@ -115,7 +122,7 @@ class Cells:
                 values[code] = self._number(cell, parse)
             except AmbiguousCell as error:
                 where = self.locate(int(np.argmax(codes == code)))
-                raise InputError(f"{where}, column {self.heading}: {error}") from None
+                raise InputError(self.advised(f"{where}, column {self.heading}: {error}")) from None
             except (ValueError, ArithmeticError):
                 values[code] = np.inf
         return values

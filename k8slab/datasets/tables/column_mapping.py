@@ -1,20 +1,24 @@
-"""The arguments `columns` and `units` of the table readers, and the advice that errors give about them."""
+"""The arguments `columns`, `units` and `where` of the table readers."""
 
 from __future__ import annotations
 
 import csv
 import re
-import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.headings import squash
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import Header, find_header
 
+if TYPE_CHECKING:
+    import pandas as pd
+
 Columns: TypeAlias = Mapping[str, str | int | None] | Sequence[str | None] | None
 Units: TypeAlias = Mapping[str, str] | None
+Where: TypeAlias = Mapping[str | int, Any]
 
 # A number, a quantity, a time or a date.
 _DATA: Final = re.compile(r"[-+.]?\d|(?i:nan$)|.*(?:\d:\d\d|\d, \d{4})")
@@ -106,18 +110,14 @@ def find_column(given: str | int, headings: Sequence[str], origin: str) -> int:
     return found[0]
 
 
-def mapping_advice(missing: Sequence[str], headings: Sequence[str], flag: str = "") -> str:
-    """Return the headings of a table, and how to map the missing fields. `flag` is the option of the commands."""
-    found = " ".join(", ".join(heading[:60] for heading in headings[:40]).split()) or "no columns at all"
-    if holds_data(headings):
-        option = f" or {flag} {','.join(missing)}" if flag else ""
-        advice = f"columns={list(missing)}{option}, with '' for a column to skip"
-        found += f". If the table has no header row, list the fields in the order of its columns, as in {advice}"
-    example = {}
-    for name in missing:
-        stem = "mem" if name == "memory" else re.escape(name)
-        similar = [heading for heading in headings if re.search(rf"(?<![a-z]){stem}", heading.lower())]
-        example[name] = similar[0] if len(similar) == 1 else "HEADING"
-    options = " ".join(f"{flag} {shlex.quote(f'{name}={heading}')}" for name, heading in example.items())
-    options = f", or with {options}" if flag else ""
-    return f"Found: {found}. Name headings as in columns={example}{options}. Give units= in the same way"
+def selected_rows(frame: pd.DataFrame, origin: str, where: Where) -> tuple[pd.DataFrame, list[int]]:
+    """Return the rows that have the given value in each given column, and the positions of these columns."""
+    if not isinstance(where, Mapping):
+        raise InputError(f"where is {where!r}; expected a mapping of headings to values, such as {{'pod': 'web-0'}}")
+    positions = [find_column(heading, [*map(str, frame.columns)], origin) for heading in where]
+    for position, value in zip(positions, where.values(), strict=True):
+        texts = frame.iloc[:, position].astype(object).map(cell_text).fillna("")
+        frame = frame[texts.isin([cell_text(value) or "", str(value)])]
+        if not len(frame):
+            raise InputError(f"{origin}: {UnknownName(f'value of {texts.name}', value, texts.unique())}")
+    return frame, positions

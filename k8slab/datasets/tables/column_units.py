@@ -8,6 +8,7 @@ from fractions import Fraction
 from typing import Final
 
 from k8slab.datasets.tables.cells import units_of
+from k8slab.datasets.tables.times import same_time_unit
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import unit_of
 from k8slab.errors import UnknownName
@@ -47,7 +48,7 @@ def unit_size(resource: str, unit: str) -> Fraction:
 def checked_unit(field: str, unit: str, known: Collection[str], hint: str = "") -> str:
     """Return the name of a unit in lowercase. Raises UnknownName if it is not known."""
     if unit.lower() not in known:
-        raise UnknownName(f"unit of {field}", unit, known, hint)
+        raise UnknownName(f"unit of {field}", unit, known, hint, likely=same_time_unit(unit, known))
     return unit.lower()
 
 

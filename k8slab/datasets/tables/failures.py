@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import date
 from typing import TYPE_CHECKING, Any, Final
 
@@ -10,13 +10,13 @@ import numpy as np
 
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Cells, Numbers
-from k8slab.datasets.tables.column_mapping import ColumnMapping
+from k8slab.datasets.tables.column_mapping import ColumnMapping, Where
 from k8slab.datasets.tables.files import read_table
 from k8slab.datasets.tables.headings import Layout
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, check_seconds, read_durations, read_times
 from k8slab.datasets.tables.usage import TIME_HEADINGS, frame_table
-from k8slab.domain.notices import emit_warnings, warn_of_input
+from k8slab.domain.notices import Notice, emit_warnings, warn_of_input
 from k8slab.errors import InputError
 from k8slab.files.text import TextSource
 from k8slab.units import counted, duration_ns, is_permanent
@@ -36,15 +36,21 @@ _LAYOUT: Final = Layout(
 
 
 def read_failures(
-    source: TextSource | pd.DataFrame, mapping: ColumnMapping, start: str | date | None
+    source: TextSource | pd.DataFrame,
+    mapping: ColumnMapping,
+    start: str | date | None,
+    where: Where | None,
+    check: Callable[[Mapping[str, Any], str], object],
 ) -> list[dict[str, Any]]:
-    """See `ListedFailures.from_file`."""
+    """See `ListedFailures.from_file`. `check` takes an event and its line, and raises InputError if it is invalid."""
     import pandas as pd
 
     if isinstance(source, pd.DataFrame):
         table = frame_table(source, _LAYOUT, mapping, _WHAT)
     else:
         table = read_table(source, _LAYOUT, _WHAT, mapping)
+    if where is not None:
+        table.select(where)
     found = table.headings.keys()
     has_label = found >= {"label", "value"}
     length = "end" if "end" in found and ("duration" not in found or "end" in mapping.columns) else "duration"
@@ -54,9 +60,12 @@ def read_failures(
     is_needed = {"at": True, "node": not has_label, length: unused and "duration" not in mapping.columns}
     if missing := [name for name in is_needed if is_needed[name] and name not in found]:
         ending = ". Map 'end' for end times, or 'duration' to '' if no node returns" if length in missing else ""
-        raise InputError(f"{table.origin}: no column of {', '.join(missing)}. {table.advice(missing)}{ending}")
+        advice = table.advice.for_missing(missing)
+        raise InputError(f"{table.origin}: no column of {', '.join(missing)}. {advice}{ending}")
     if not len(table.frame):
         raise InputError(f"{table.origin}: it has no rows; expected at least one failure")
+    if not has_label:
+        _skip_rows_without_node(table)
     at_s, duration_s, are_dates = _times(table, length)
     table.report_columns(unused, f"To use one, map it to a field: at, end, duration, {', '.join(_TEXTS)}.")
     table.report_skipped("zero-duration", [(line, "0s") for line in table.frame.index[duration_s == 0]])
@@ -70,8 +79,28 @@ def read_failures(
         columns["amount"] = read_durations(table.cells("amount")).tolist()
     rows = np.flatnonzero(duration_s != 0)
     events = [{name: cells[row] for name, cells in columns.items() if pd.notna(cells[row])} for row in rows]
+    for row, event in zip(rows.tolist(), events, strict=True):
+        try:
+            check(event, f"{table.origin}, {table.locate(row)}")
+        except InputError as error:
+            # The times and the node are valid by now, so the event is valid without its other columns.
+            skipped = {name: "" for name in _TEXTS[1:] if name in used and ("node" in used or name not in _TEXTS[:3])}
+            remedy = f"Correct the row, or skip columns with {table.advice.call(skipped)}"
+            error.args = (f"{str(error).removesuffix('.')}. {table.advice.found}. {remedy}",)
+            raise
     is_dated = are_dates or at_s.min() >= MIN_UNIX_SECONDS
     return from_start(events, start, table.origin, is_unix=is_dated) if events and (is_dated or start) else events
+
+
+def _skip_rows_without_node(table: Table) -> None:
+    """Remove and report the rows that name no node. Raises InputError if no other row remains."""
+    nodes = table.cells("node")
+    is_empty = nodes.values.isna().to_numpy()
+    nodes.reject(is_empty & is_empty.all(), "the name of a node")
+    if is_empty.any():
+        message = f"{nodes.describe(int(is_empty.argmax()))}. Skipped {counted(is_empty.sum(), 'row')} without a node."
+        table.notices.append(Notice("skipped-rows", message, int(is_empty.sum())))
+        table.frame = table.frame[~is_empty].copy()
 
 
 def _times(table: Table, length: str) -> tuple[Numbers, Numbers, bool]:

@@ -22,6 +22,7 @@ from k8slab.errors import InputError
 from k8slab.extras import install_hint
 from k8slab.files.csv_reader import Header, check_extra_cells, read_rows, strip_cells
 from k8slab.files.csv_writer import csv_bytes, unescape_cell
+from k8slab.files.json_records import holds_records, records_frame
 from k8slab.files.kubectl_text import DUMP_COMMAND, USAGE_HEADINGS, reject_kubectl_text
 from k8slab.files.output import output_file
 from k8slab.files.text import TextSource, read_bytes, source_name
@@ -46,10 +47,12 @@ _SHEET_TITLES: Final = {
 
 
 def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMapping = UNMAPPED) -> Table:
-    """Read a CSV, Parquet or Excel table from a path, an open file or "-". `what` describes it in messages."""
+    """Read a CSV, Parquet, Excel or JSON table from a path, an open file or "-". `what` describes it in messages."""
     name = source_name(source)
     content = read_bytes(source, what)
     try:
+        if holds_records(content):
+            return Table(records_frame(content, name), layout, name, mapping=mapping)
         # "PAR1" is the magic number of a Parquet file.
         if name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15"):
             return _parse_parquet(content, layout, name, what, mapping)
@@ -98,7 +101,7 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
         _unescape_cells(frame)
 
     # Build the table, check that it is complete, and report what was skipped.
-    table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator, mapping)
+    table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator, mapping, header.line)
     table.notices += usage
     if table.headings:  # otherwise the missing header is the cause to report
         check_extra_cells(with_extra_cells, name, header)

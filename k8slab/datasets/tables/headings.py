@@ -8,7 +8,7 @@ one that an earlier release skipped. It must never cause an error in a table tha
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -193,11 +193,13 @@ class Layout:
             return True
         return any(re.fullmatch(added.headings, word) for added in self.added)
 
-    def resolve(self, headings: Sequence[str], origin: str, *, saved: bool = False) -> dict[int, Column]:
+    def resolve(
+        self, headings: Sequence[str], tie_error: Callable[[str, list[str]], InputError], *, saved: bool = False
+    ) -> dict[int, Column]:
         """Return the column at each position that has a known heading.
 
-        A standard heading takes precedence over other spellings. Raises InputError if two headings compete otherwise,
-        unless one of them is added: added headings are then left out.
+        A standard heading takes precedence over other spellings. If two headings compete otherwise, this raises
+        `tie_error` of the column and the two, unless one of them is added: added headings are then left out.
         With `saved`, resource names and label keys are taken exactly as written.
         """
         groups = self._candidates(headings, saved=saved)
@@ -209,11 +211,11 @@ class Layout:
                     chosen[runner_up.position] = Column("job")
 
         added = self.added_headings(headings)
-        for candidates in groups.values():
+        for name, candidates in groups.items():
             if _is_tie(candidates):
                 candidates = [candidate for candidate in candidates if headings[candidate.position] not in added]
             if _is_tie(candidates):
-                raise _tie_error([headings[candidate.position] for candidate in candidates[:2]], origin)
+                raise tie_error(name, [headings[candidate.position] for candidate in candidates[:2]])
             if candidates:
                 best = candidates[0]
                 chosen[best.position] = best.column
@@ -262,14 +264,6 @@ class Layout:
 def _is_tie(candidates: Sequence[_Candidate]) -> bool:
     """Return whether the best two of some sorted candidates have the same rank."""
     return len(candidates) > 1 and candidates[0].rank == candidates[1].rank
-
-
-def _tie_error(pair: Sequence[str], origin: str) -> InputError:
-    """Return the error for two headings that are equally good for one column."""
-    first, second = sorted(pair, reverse=True)
-    if first == second:
-        return InputError(f"{origin}: column {first!r} appears twice. Remove or rename one of them.")
-    return InputError(f"{origin}: it has both {first!r} and {second!r}; expected one of them")
 
 
 def field_of(column: str) -> str:

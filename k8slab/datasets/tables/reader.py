@@ -94,7 +94,7 @@ class FrameReader:
                 raise InputError(
                     f"{self.origin}, {self.table.locate(row)}: {self.what} {name!r} already appears in "
                     f"{self.table.locate(first_row[name])}. Give each {self.what} its own name, or add a count column."
-                    f" {self.table.advice([self.what])}. The heading '' numbers the rows."
+                    f" {self.table.advice.for_missing([self.what])}. The heading '' numbers the rows."
                 )
             first_row[name] = row
 
@@ -172,9 +172,8 @@ class FrameReader:
 
     def cells(self, column: str) -> Cells:
         """Return a column for the readers of numbers and times."""
-        values = self._column(column)
-        heading = self.table.headings[column]
-        return Cells(values, heading, lambda row: f"{self.origin}, {self.table.locate(row)}", self.table.numbers)
+        self._column(column)  # This records the use, and raises if the column is missing.
+        return self.table.cells(column)
 
     def join_lists(self, column: str, as_text: Callable[[Any, str], Any]) -> None:
         """Join the cells of a frame that hold lists with commas. `as_text` first converts the dicts in a cell."""
@@ -277,7 +276,8 @@ class FrameReader:
             return self.table.numbers.number(text, whole=True)
         except InputError as error:
             where = self.table.locate(int(np.argmax(self._column(column) == text)))
-            raise InputError(f"{self.origin}, {where}, column {self.table.headings[column]}: {error}") from None
+            problem = f"{self.origin}, {where}, column {self.table.headings[column]}: {error}"
+            raise InputError(self.table.cells(column).advised(problem)) from None
 
     def values(self, column: str) -> npt.NDArray[Any]:
         """Return a column as an array, converting strings if all are booleans or all are numbers."""
@@ -318,7 +318,8 @@ class FrameReader:
         shown = "is missing" if text is None else f"is {text if not isinstance(found, str) else repr(text[:80])}"
         named = f" ({self.what} {self._names[row]!r})" if row < len(self._names) else ""
         where = f"{self.origin}, {self.table.locate(row)}{named}"
-        raise InputError(f"{where}: {self.table.headings[column]} {shown}; expected {expected}")
+        cells = self.table.cells(column)
+        raise InputError(cells.advised(f"{where}: {cells.heading} {shown}; expected {expected}"))
 
     def _column(self, column: str) -> pd.Series[Any]:
         if column not in self:
@@ -337,7 +338,8 @@ class FrameReader:
         other, loader = _OTHER_TABLE.get(column, ("", ""))
         if other in written:
             hint = f". To read a table of {other}s, use k8slab.{loader}.load"
-        raise InputError(f"{self.origin}: no column {column!r}{also}{nearest}. {self.table.advice(missing)}{hint}")
+        advice = self.table.advice.for_missing(missing)
+        raise InputError(f"{self.origin}: no column {column!r}{also}{nearest}. {advice}{hint}")
 
 
 def _unit_name(resource: str) -> str:

@@ -6,7 +6,9 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
+import numpy.typing as npt
 
+from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import DAY_S
@@ -18,10 +20,31 @@ _OBJECT: Final = re.compile(
     "name|(?:pod|container|namespace|workload|deployment|service|app|node|host|instance|machine|server|vm"
     "|series|metric)(?:name|id)?"
 )
-IDENTIFIER: Final = re.compile(rf"(?i:(?:\b|_|\buu?|{_OBJECT.pattern})id)$|[a-z]I[dD]$")
+_IDENTIFIER: Final = re.compile(rf"(?i:(?:\b|_|\buu?|{_OBJECT.pattern})id)$|[a-z]I[dD]$")
 # Series take turns if the label changes in this share of the steps, and this share of each label's steps is regular.
 _CHANGING_SHARE: Final = 0.4
 _REGULAR_SHARE: Final = 0.8
+_SAMPLED_CELLS: Final = 100
+
+
+def is_identifier(cells: pd.Series[Any]) -> bool:
+    """Return whether a column has the heading of an identifier, and does not start with fractional amounts."""
+    if not _IDENTIFIER.search(str(cells.name)):
+        return False
+    return not cells.dropna().head(_SAMPLED_CELLS).astype(str).str.fullmatch(r"\d*[.,]\d*[1-9]\d*").any()
+
+
+def selecting_values(labels: pd.DataFrame, times: npt.NDArray[Any], values: pd.Series[Any]) -> dict[str, str]:
+    """Return an argument `where` that selects the first series, with as few labels as give each time one value."""
+    where = {}
+    is_kept = np.ones(len(times), dtype=np.bool_)
+    for heading, cells in labels.items():
+        texts = cells.astype(object).map(cell_text).fillna("")
+        has_conflict = values[is_kept].groupby(times[is_kept]).nunique().gt(1)
+        if (has_conflict & texts[is_kept].groupby(times[is_kept]).nunique().gt(1)).any():
+            where[str(heading)] = first = texts[is_kept].iloc[0]
+            is_kept &= (texts == first).to_numpy()
+    return where
 
 
 def separates_series(cells: pd.Series[Any], seconds: Numbers, *, has_step: bool) -> bool:
@@ -38,7 +61,7 @@ def separates_series(cells: pd.Series[Any], seconds: Numbers, *, has_step: bool)
     # A column of numbers under a heading such as "server" may be a series itself.
     has_numbers = labels[:10].str.fullmatch(r"[-+]?[\d,]*\.?[\d,]+(?:e-?\d+)? ?[^\d\s]*", na=False).any()
     is_object = _OBJECT.fullmatch(squash(str(cells.name))) is not None
-    names_objects = bool(IDENTIFIER.search(str(cells.name)) or (is_object and not has_numbers))
+    names_objects = is_identifier(cells) or (is_object and not has_numbers)
     if changes < len(labels):  # Each label has one period to itself.
         return has_step and names_objects and 1 < len(labels) < len(codes)
     is_listed_by_label = (np.diff(codes) >= 0).all() and np.bincount(codes).min() > 1

@@ -7,10 +7,11 @@ from fractions import Fraction
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat, units_of
 from k8slab.datasets.tables.cluster_spec import expand_cluster_spec, is_cluster_spec
 from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_columns
-from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, mapping_advice
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Where, selected_rows
 from k8slab.datasets.tables.column_units import checked_unit, heading_unit, resource_units, unit_size, unknown_unit
 from k8slab.datasets.tables.headings import (
     COUNT,
@@ -27,6 +28,7 @@ from k8slab.datasets.tables.stamp import Stamp
 from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS, Times, check_seconds, read_durations, read_times
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.loaders import loader_advice
 
@@ -77,6 +79,8 @@ class Table:
         The separator, if the frame comes from a text file. Its index then holds line numbers.
     mapping : ColumnMapping, optional
         The columns and units that the user has stated.
+    header_line : int, optional
+        The line of the header in a text file.
 
     Attributes
     ----------
@@ -86,6 +90,8 @@ class Table:
         The size of a resource's unit that has no suffix, and the unit of a column of times.
     written : list of str
         All headings.
+    advice : TableAdvice
+        What errors say about the headings.
     omitted : set of str
         The fields that the user has left without a column.
     unknown : list of str
@@ -107,6 +113,7 @@ class Table:
         origin: str,
         separator: str = "",
         mapping: ColumnMapping = UNMAPPED,
+        header_line: int = 0,
     ) -> None:
         import pandas as pd
 
@@ -132,13 +139,16 @@ class Table:
         self.origin = origin
         self.separator = separator
         self.written = written
+        takes_columns = bool(layout.flag) or layout.what == "failure"
+        self.advice = TableAdvice(written, header_line, layout.flag, mapping.columns if takes_columns else None)
         columns = self._find_columns(data, mapping, stated)
         self.omitted = stated - {field_of(column.name) for column in columns}
         self.scales: dict[str, Fraction] = {}
         self.units: dict[str, str] = {}
         self._stated_units = {field_of(layout.column_for(name).name): unit for name, unit in mapping.units.items()}
         if absent := self._stated_units.keys() - {field_of(column.name) for column in columns}:
-            raise InputError(f"{origin}: units names a field without a column. {self.advice(sorted(absent))}")
+            advice = self.advice.for_missing(sorted(absent))
+            raise InputError(f"{origin}: units names a field without a column. {advice}")
         columns = {self._with_unit(column, written[at], stated): at for column, at in columns.items()}
         self.headings = {column.name: written[position] for column, position in columns.items()}
         self.suffixes = {column.name: column.suffix for column in columns if column.suffix is not None}
@@ -147,6 +157,7 @@ class Table:
             self.frame = self.frame.reset_index(drop=True)
         self.unknown = _unknown_headings(data, written, known=set(columns.values()))
         self.unknown_cells = data.loc[:, data.columns.isin(self.unknown)].set_axis(self.frame.index)
+        self._all_cells = data.set_axis(self.frame.index)
         self.stamp: Stamp | None = None
         added = self.layout.added_headings(written)
         self.added = {column for column, heading in self.headings.items() if heading in added}
@@ -160,7 +171,7 @@ class Table:
         for position, column in enumerate(map(layout.match, free) if mapping else ()):
             if position in mapped.values() or (column and field_of(column.name) in stated):
                 free[position] = ""
-        usual = layout.resolve(free, self.origin, saved=layout.is_saved(self.written))
+        usual = layout.resolve(free, self._tie_error, saved=layout.is_saved(self.written))
         columns = {column: position for position, column in usual.items()} | mapped
         if layout.what not in ("node", "pod") or layout.holds_usage or layout.key in stated or Column(COUNT) in columns:
             return columns
@@ -199,9 +210,20 @@ class Table:
             self.scales[field] = unit_size(resource, unit)
         return Column(field, units_of(resource).get(unit.lower(), ""))
 
-    def advice(self, missing: Sequence[str]) -> str:
-        """Return the headings, and how to map the missing fields."""
-        return mapping_advice(missing, self.written, self.layout.flag)
+    def _tie_error(self, column: str, pair: Sequence[str]) -> InputError:
+        """Return the error for two headings that are equally good for one column."""
+        first, second = sorted(pair, reverse=True)
+        if first == second:
+            return InputError(f"{self.origin}: column {first!r} appears twice. Remove or rename one of them.")
+        choice = "" if self.advice.given is None else f". Choose with {self.advice.call({field_of(column): first})}"
+        both = f"it has both {first!r} and {second!r}; expected one of them"
+        return InputError(f"{self.origin}: {both}. {self.advice.found}{choice}")
+
+    def select(self, where: Where) -> None:
+        """Keep only the rows that have the given values. A column that selects is no longer unknown."""
+        selected, positions = selected_rows(self._all_cells.loc[self.frame.index], self.origin, where)
+        self.frame = self.frame.loc[selected.index].copy()
+        self.unknown = [heading for heading in self.unknown if heading not in {self.written[at] for at in positions}]
 
     def times(self, columns: Sequence[str], default_unit: str = "", series: Ints | None = None) -> Times:
         """Read columns of points in time, in the unit of the first. See `read_times`."""
@@ -252,7 +274,15 @@ class Table:
         """Return a column, with what is needed to report one of its cells."""
         values = self.frame[column]
         heading = self.headings[column]
-        return Cells(values, heading, lambda row: f"{self.origin}, {self.locate(row)}", self.numbers)
+        advice = self.advice.for_cell(field_of(column), is_optional=self._is_optional(field_of(column)))
+        return Cells(values, heading, lambda row: f"{self.origin}, {self.locate(row)}", self.numbers, advice=advice)
+
+    def _is_optional(self, field: str) -> bool:
+        """Return whether the rows keep their meaning without a field. Usage needs only one of CPU and memory."""
+        if field in (CPU, MEMORY):
+            return self.layout.holds_usage and {CPU, MEMORY} <= set(map(field_of, self.headings))
+        names = (self.layout.key, "workload", "job", "name") if self.layout.holds_usage else (self.layout.key,)
+        return field not in (*names, "arrival", "time", "age", "at", "end", "duration")
 
     def report_skipped(self, kind: str, lines: Sequence[tuple[int, str]]) -> None:
         """Add one notice for lines that are not data, given as (line number, text)."""

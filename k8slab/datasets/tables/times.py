@@ -6,7 +6,7 @@ A form is never guessed silently. If the cells have two readings, the error name
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from datetime import date
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -145,7 +145,8 @@ def read_times(
         found = f"{cells.locate(row)}: {cells.heading} {show_cell(values[row])}"
         if form == "serial" and not (_decimals(known) >= 6 and _are_whole_seconds(known)):
             remedy = f"Choose with {option.format('serial')}, or with {option.format('s')}."
-            raise InputError(f"{found} is ambiguous: the column could hold {DATE_FORMS[form]} or seconds. {remedy}")
+            problem = f"{found} is ambiguous: the column could hold {DATE_FORMS[form]} or seconds. {remedy}"
+            raise InputError(cells.advised(problem))
         message = f"{found} and the other times were read as {DATE_FORMS[form]}. For seconds, use {option.format('s')}."
         notices.append(Notice("assumed-dates", message))
     if form == "serial":
@@ -222,6 +223,11 @@ def read_durations(cells: Cells, unit: str = "", option: str = "the unit {}") ->
     values = cells.numbers(lambda text: _parse_duration(text, unit, option), expected, lambda x: _clocks(x) / scale)
     with np.errstate(over="ignore"):
         return values * scale if scale >= 1 else values / round(1 / scale)
+
+
+def same_time_unit(word: str, known: Collection[str]) -> str | None:
+    """Return the known unit that a word means in a duration, such as "min" for the "m" of "5m", or None."""
+    return next((unit for unit in TIME_UNITS if unit in known and TIME_UNITS[unit] == _WORDS.get(word.lower())), None)
 
 
 def check_seconds(cells: Cells, seconds: Numbers) -> Numbers:
@@ -330,7 +336,7 @@ def _read_dates(columns: Sequence[Cells], unit: str, option: str) -> Times:
         for row in np.flatnonzero(unsure[codes] & (not is_one_day))[:1].tolist():
             choice = ", or ".join(f"{option.format(order)} for {DATE_FORMS[order]}" for order in orders)
             shown = show_cell(cells.values.iloc[row])
-            raise InputError(f"{cells.locate(row)}: {cells.heading} {shown} is ambiguous. Use {choice}.")
+            raise InputError(cells.advised(f"{cells.locate(row)}: {cells.heading} {shown} is ambiguous. Use {choice}."))
     return Times([readings[0][codes] + clocks for codes, clocks in parts], True, [])
 
 

@@ -95,7 +95,8 @@ def usage_rows(table: Table) -> Usage:
     columns = _amount_columns(table)
     if not (key and columns):
         missing = [name for name, found in (("pod", key), (CPU, columns)) if not found]
-        raise InputError(f"{table.origin}: {_EXPECTED}. {table.advice(missing)}. In Python, pass it to RecordedUsage")
+        advice = table.advice.for_missing(missing)
+        raise InputError(f"{table.origin}: {_EXPECTED}. {advice}. In Python, pass it to RecordedUsage")
     # `kubectl top pods --containers` has the headings POD and NAME.
     container = first_column(table, "container") if key == "name" else first_column(table, "container", "name")
     used = {"workload", "pod", "namespace", key, container, *columns.values()}
@@ -225,6 +226,6 @@ def _check_amounts(table: Table, column: str, resource: str, amounts: Numbers) -
     if is_invalid.any():
         row = int(np.argmax(is_invalid))
         cell = f"{table.headings[column]} {cell_text(table.frame[column].iloc[row])!r}"
-        small = " is less than 1Mi; expected bytes, or a unit as in 512Mi"
+        small = " is less than 1Mi; expected bytes, or a unit as in 512Mi or units={'memory': 'MiB'}"
         problem = small if is_too_small[row] else "; expected 0 or more"
-        raise InputError(f"{table.origin}, {table.locate(row)}: {cell}{problem}")
+        raise InputError(table.cells(column).advised(f"{table.origin}, {table.locate(row)}: {cell}{problem}"))

@@ -74,7 +74,7 @@ class UsageSamples:
     containers : tuple of str
         The distinct names of containers. "" stands for a whole pod.
     cells : Cells, optional
-        For error messages, a table's column of times, or else of names.
+        For error messages, a table's column of times, or else of names, with the advice for rows of the same time.
     """
 
     origin: str
@@ -106,7 +106,7 @@ def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping =
     }
     if not (key and columns and len(table.frame)):
         missing = [name for name, found in (("pod", key), (CPU, columns), (MEMORY, columns)) if not found]
-        advice = f". {table.advice(missing)}" if missing else ""
+        advice = f". {table.advice.for_missing(missing)}" if missing else ""
         raise InputError(f"{table.origin} has {counted(len(table.frame), 'row')}; {_EXPECTED}{advice}")
     # `kubectl top pods --containers` has the headings POD and NAME.
     container = first_column(table, "container", "name") if key == "pod" else first_column(table, "container")
@@ -134,7 +134,9 @@ def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping =
         subject = "workload"
     else:
         subject = "pod"
-    cells = table.cells(timed or key)
+    # `sort_usage` reports two values for one time with these cells. A skipped column may tell their rows apart.
+    apart = "time" if not timed else "namespace" if container else "container"
+    cells = replace(table.cells(timed or key), advice=table.advice.for_missing([apart]))
     samples = UsageSamples(
         table.origin, subject, names, codes, seconds, clock, amounts, fractions, notices=table.notices, cells=cells
     )

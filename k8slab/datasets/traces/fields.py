@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Final
 
 import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers
-from k8slab.datasets.tables.column_mapping import mapping_advice
 from k8slab.datasets.tables.column_units import checked_unit, heading_unit, resource_units, unit_size, unknown_unit
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS
@@ -23,7 +22,6 @@ from k8slab.units import parse_quantity
 RESOURCES: Final = (CPU, MEMORY, GPU)
 INSTANTS: Final = ("submit", "start", "end")
 TEXT_FIELDS: Final = ("job", "gpu_model", "tenant", "topology_key", "depends_on")
-HOW_TO_MAP: Final = "with --column {0}=HEADING, or columns={{{0!r}: HEADING}} in Python"
 
 # The pattern for the heading of a number of things, as in "num_gpus". "{}" stands for the words for the thing.
 _COUNT: Final = "(?:n|num|numberof|req|requested)?(?:{})(?:num|count|requests?|requested|req)?"
@@ -192,6 +190,7 @@ class Fields:
         if unknown := [name for name in columns if name not in known]:
             raise UnknownName("trace field", unknown[0], known)
         self.table = table
+        self._cells: dict[str, Cells] = {}
         given = {name.removesuffix("_per_pod"): heading for name, heading in columns.items()}
         self.mapped = _mapped_headings(table, given)
         switched_off = [name for name, heading in given.items() if not heading]
@@ -242,14 +241,17 @@ class Fields:
         """Raise InputError if the table lacks a field."""
         if name not in self:
             missing = [name] if name == "duration" or "duration" in self or "end" in self else [name, "duration"]
-            advice = mapping_advice(missing, self.table.headings, "--column")
+            advice = self.table.advice.for_missing(missing)
             raise InputError(f"{self.table.rows.file}: no column of {what}. {advice}")
 
     def cells(self, name: str) -> Cells:
         """Return the column of a field."""
         if name in self.derived:
             return self.table.as_cells(self.derived[name], name)
-        return self.table.cells(self.headings[name])
+        if name not in self._cells:  # Cached, so that a column finds its distinct cells only once.
+            advice = self.table.advice.for_cell(name, is_optional=name not in (*INSTANTS, "duration"))
+            self._cells[name] = replace(self.table.cells(self.headings[name]), advice=advice)
+        return self._cells[name]
 
     def whole_numbers(self, name: str, minimum: int) -> Numbers:
         """Return a field's integers, with NaN for empty cells."""
@@ -319,7 +321,8 @@ def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, s
         best = sorted(heading for rank, heading in found if rank == best_rank)
         if len(best) > 1:
             both = f"{best[0]!r} and {best[1]!r}"
-            raise InputError(f"{table.rows.file}: both {both} could be {name}. Choose {HOW_TO_MAP.format(name)}.")
+            choice = f"{table.advice.found}. Choose with {table.advice.call({name: best[0]})}"
+            raise InputError(f"{table.rows.file}: both {both} could be {name}. {choice}")
         chosen[name] = best[0]
     if squash(chosen.get("submit", "")).startswith("timestamp") and "start" in {*chosen, *stated}:
         del chosen["submit"]  # The timestamp may be the time at which the row was logged.

@@ -43,9 +43,10 @@ def read_listed(table: Table) -> Trace:
     """Group the pods into jobs: each gang is one, and so is each other pod. A job's requests are its pods' means."""
     pods = read_workload(Workload, FrameReader(table))
     if pods.arrival_ns is None:
-        raise InputError(f"{table.origin}: no column of arrival times. {table.advice(['submit'])}")
+        raise InputError(f"{table.origin}: no column of arrival times. {table.advice.for_missing(['submit'])}")
     for pod in np.flatnonzero(pods.arrival_ns == NEVER)[:1].tolist():
-        raise InputError(f"{table.origin}, {table.locate(pod)}: the arrival time is missing")
+        advice = table.advice.for_cell("arrival", is_optional=False)
+        raise InputError(f"{table.origin}, {table.locate(pod)}: the arrival time is missing. {advice}")
     if pods.duration_ns is None:
         pods = pods.with_times(pods.arrival_ns)
     assert pods.arrival_ns is not None

@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab.datasets.opendc import looks_like_topology
-from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Columns, find_column, mapping_advice
+from k8slab.datasets.tables.advice import TableAdvice
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Columns, find_column
 from k8slab.datasets.tables.files import parquet_frame, read_table
 from k8slab.datasets.tables.headings import PODS, Layout, squash
 from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
@@ -34,17 +35,18 @@ from k8slab.datasets.traces.formats import FORMATS
 from k8slab.datasets.traces.listed import TIMED_PODS, read_listed
 from k8slab.datasets.traces.mapping import read_mapped
 from k8slab.datasets.traces.philly import philly_table
-from k8slab.datasets.traces.rows import JobRows
+from k8slab.datasets.traces.rows import STANDARD_COLUMNS, JobRows
 from k8slab.datasets.traces.slurm import sacct_text
 from k8slab.datasets.traces.swf_log import read_swf
 from k8slab.datasets.traces.table import NUMBER, TraceTable
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.traces.wfformat import workflow_table
-from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.notices import Notice, emit_warnings, warn_of_input
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import Header, find_header
 from k8slab.files.csv_writer import quoted_line
 from k8slab.files.documents import parse_json
+from k8slab.files.json_records import holds_records, records_frame
 from k8slab.files.loaders import Content, advising_loader
 from k8slab.files.text import STDIN, TextSource, decode, read_bytes, read_limited, source_name
 
@@ -120,7 +122,7 @@ def load_trace(
     Warns
     -----
     InputWarning
-        For dropped rows, imputed values and unused columns.
+        For dropped rows, imputed values and unused columns, and if no job has a run time.
 
     Notes
     -----
@@ -160,7 +162,25 @@ def load_trace(
     # The reader of workload tables has issued its own notices.
     issued = trace.listed_pods.workload.notices if trace.listed_pods else ()
     emit_warnings(notice for notice in trace.card.notices if notice not in issued)
+    warn_without_run_times(trace)
     return trace
+
+
+def warn_without_run_times(trace: Trace) -> None:
+    """Warn if every job ends at once or never, and name the skipped columns, which could hold the run times."""
+    if not len(trace) or not trace.jobs["duration_s"].isin([0, np.inf]).all():
+        return
+    if trace.listed_pods:
+        headings = trace.listed_pods.headings
+        skipped = [heading for heading in headings if not TIMED_PODS.knows(heading)]
+        ending = ". Map 'end' for end times. To keep the pods' names and gangs, add the format 'workload'"
+    else:
+        headings = tuple(trace.jobs.columns)
+        skipped = [heading for heading in headings if heading not in STANDARD_COLUMNS]
+        ending = ""
+    candidates = f" It may be in a skipped column: {', '.join(skipped[:20])}." if skipped else ""
+    advice = TableAdvice(headings, flag="--column").for_missing(["duration"])
+    warn_of_input(f"No job has a run time.{candidates} {advice}{ending}")
 
 
 def sacct_table(source: TextSource) -> TraceTable:
@@ -203,6 +223,7 @@ class _Reader:
         # The content of the file is freed before the table is read.
         found = self._from_frame(source) if isinstance(source, pd.DataFrame) else self.from_file(source)
         if isinstance(found, TraceTable):
+            found.advice = replace(found.advice, given=self.mapping.columns)
             found.rows.drop_negative_times = self.drop_negative_times
             found.rows.repair_dependencies = self.repair_dependencies
             found = read_mapped(found, FORMATS[self.format or "table"], self.columns, self.units)
@@ -246,6 +267,8 @@ class _Reader:
         file = self.file = source_name(source)
         content = _extract(read_bytes(source, "a trace"), file)
         self.sha256 = hashlib.sha256(content).hexdigest()
+        if self.format not in _FILE_FORMATS and holds_records(content):
+            return self._from_frame(records_frame(content, file))
         is_parquet = content.startswith(b"PAR1") or file.lower().endswith(".parquet")
         if self.format is None and not is_parquet and not is_workbook(content, file):
             self.format = _text_format(content, file, is_mapped=bool(self.columns or self.units))
@@ -365,7 +388,7 @@ class _Reader:
         if not self.columns and sum(map(self._is_heading, headings)) < 2 and any(map(NUMBER.fullmatch, headings)):
             names = ", ".join(name for name, format in FORMATS.items() if format.header)
             remedy = f"Add one such as job,submit,duration,cpu, or name a published format with --format: {names}"
-            advice = mapping_advice(["submit", "duration", "cpu"], headings, "--column")
+            advice = TableAdvice(headings, flag="--column").for_missing(["submit", "duration", "cpu"])
             raise InputError(f"{self.file}: the table has no header row. {remedy}. {advice}")
 
         # Take the first published format that matches, else a table of pods, else a plain table of jobs.

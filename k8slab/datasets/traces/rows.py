@@ -42,6 +42,7 @@ _DEFAULTS: Final[dict[str, Any]] = {
     "max_per_node": np.nan,
     "nodes": np.nan,
 }
+STANDARD_COLUMNS: Final = tuple(_DEFAULTS)
 _INTEGERS: Final = ("pods", "cpu_milli", "gpu_milli", "priority")
 _MAXIMUM: Final = {"pods": 2**40, "cpu_milli": 2**40, "gpu_milli": 2**40, "memory_bytes": 2**53, "priority": 2**31}
 

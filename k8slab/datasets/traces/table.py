@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.column_mapping import find_column
@@ -38,15 +39,18 @@ class TraceTable:
         The cells under their original headings.
     rows : JobRows
         The position of each row, and the notices so far.
+    advice : TableAdvice
+        What errors say about the headings.
     default_names : array
         The names of the jobs if no column has them: the index of the frame if it holds names, else the positions.
     """
 
-    def __init__(self, frame: pd.DataFrame, rows: JobRows, separator: str = "") -> None:
+    def __init__(self, frame: pd.DataFrame, rows: JobRows, separator: str = "", header_line: int = 0) -> None:
         self.frame = frame.reset_index(drop=True)
         self.rows = rows
         self._separator = separator
         self.headings = [str(heading) for heading in frame.columns]
+        self.advice = TableAdvice(self.headings, header_line, "--column")
         self.default_names = frame.index.to_numpy() if holds_names(frame.index) else rows.lines
         # A Parquet file can hold lists, which become texts with semicolons.
         for position in np.flatnonzero(frame.dtypes.to_numpy() == np.dtype(object)).tolist():
@@ -95,7 +99,8 @@ class TraceTable:
             if lines:
                 message = f"{file}: skipped {counted(len(lines), f'{kind} row')} (first in line {lines[0][0]})"
                 rows.notices.append(Notice("skipped-text", message, len(lines)))
-        return cls(frame.iloc[:, : len(headings)].set_axis(headings, axis="columns"), rows, header.separator)
+        frame = frame.iloc[:, : len(headings)].set_axis(headings, axis="columns")
+        return cls(frame, rows, header.separator, header.line)
 
     def find(self, *headings: str) -> str:
         """Return the first of these headings that the table has, or ""."""
@@ -115,7 +120,9 @@ class TraceTable:
         """Wrap one value per row as a column. Invalid cells in dropped rows are no error."""
         import pandas as pd
 
-        return Cells(pd.Series(values), heading, self.rows.locate, self.number_format, self.rows.kept)
+        return Cells(
+            pd.Series(values), heading, self.rows.locate, self.number_format, self.rows.kept, self.advice.found
+        )
 
     def texts(self, heading: str, *, keep: bool = False) -> pd.Series[str]:
         """Return a column as strings, with missing values for empty cells."""

@@ -24,6 +24,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header
+from k8slab.files.json_records import holds_records
 from k8slab.files.text import TextSource, decode, read_bytes, source_name
 from k8slab.units import counted
 
@@ -51,6 +52,8 @@ def detect_format(path: Path, content: bytes) -> str:
         return "opendc"
     if ".swf" in path.name.lower():
         return "swf"
+    if holds_records(content):
+        return "table"
     start = decode(content[:_SNIFFED_BYTES], path.name, errors="replace")
     return next((name for name, pattern in _STARTS.items() if pattern.match(start)), "table")
 

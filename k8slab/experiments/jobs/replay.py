@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, overload
 from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queues
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
-from k8slab.datasets.tables.column_mapping import mapping_advice
+from k8slab.datasets.traces.loading import warn_without_run_times
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.columns import NEVER
 from k8slab.domain.notices import warn_of_input
@@ -172,7 +172,6 @@ def replay(
         queues = _queues_or_queue(queues, settings["queue"])
     settings = _run_settings(settings, trace)
     source = _read_jobs(trace)
-    _check_run_times(source, until)
     blocks = blocks_of(source, resample, block)
     configurations = kueue_inputs.configurations(kueue or (), has_cluster=cluster is not None)
     policies, kueue_of = _queues_with_kueue(queues, configurations)
@@ -242,25 +241,16 @@ def _run_settings(given: Mapping[str, Any], trace: Jobs | None) -> dict[str, Any
     return settings
 
 
-def _check_run_times(jobs: Trace | Workload, until: str | float | None) -> None:
-    """Warn if no job has a run time. Raise InputError if such a table is replayed until its jobs complete."""
-    if isinstance(jobs, Workload):
-        if jobs.duration_ns is None or (jobs.duration_ns == NEVER).all():
-            warn_of_input("No pod has a run time, so none ends. Load the table with columns={'duration': 'HEADING'}.")
-    elif len(jobs) and jobs.jobs["duration_s"].isin([0, float("inf")]).all():
-        headings = jobs.listed_pods.headings if jobs.listed_pods else list(jobs.jobs.columns)
-        message = f"No job has a run time. {mapping_advice(['duration'], headings, '--column')}"
-        if jobs.listed_pods:
-            message += ". To keep the pods' names and gangs, add the format 'workload'"
-        if jobs.listed_pods and until in (None, "completion") and jobs.jobs["duration_s"].all():
-            raise InputError(f"{message}. Map 'end' for end times, or give until for pods that never end")
-        warn_of_input(message)
-
-
 def _read_jobs(trace: Jobs | None) -> Trace | Workload:
+    """Return the jobs, with a warning if none has a run time."""
     if trace is None:
         return example_trace()
-    if isinstance(trace, Trace | Workload):
+    if isinstance(trace, Workload):
+        if trace.duration_ns is None or (trace.duration_ns == NEVER).all():
+            warn_of_input("No pod has a run time, so none ends. Load the table with columns={'duration': 'HEADING'}.")
+        return trace
+    if isinstance(trace, Trace):
+        warn_without_run_times(trace)
         return trace
     return load_trace(trace)
 

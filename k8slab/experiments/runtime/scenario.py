@@ -74,7 +74,7 @@ _ARGUMENT_KEYS: Final = (
     "usage", "start_ready",
 )  # fmt: skip
 _MAPPING_KEYS: Final = ("columns", "units")
-_LOAD_KEYS: Final = ("file", "time_unit", "cpu_per_unit", "gaps", *_MAPPING_KEYS, "where", "step")
+_LOAD_KEYS: Final = ("file", "time_unit", "cpu_per_unit", "gaps", *_MAPPING_KEYS, "where", "step", "repeats")
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
               *_ARGUMENT_KEYS, "update", "reporter")  # fmt: skip

@@ -344,6 +344,7 @@ class ListedFailures(Fault):
         columns: Columns = None,
         units: Units = None,
         start: str | date | None = None,
+        where: Mapping[str | int, Any] | None = None,
         **settings: Any,
     ) -> ListedFailures:
         """Read a log with one row per failure.
@@ -356,18 +357,22 @@ class ListedFailures(Fault):
             The heading and the unit of each field, as for `Cluster.load`.
         start : str or datetime, optional
             The date at which the run starts. By default, dates and Unix times count from the first failure.
+        where : mapping, optional
+            Read only the rows that have these values, by heading, such as ``{"site": "north"}``.
         **settings
             `name` and `enabled`.
 
         Returns
         -------
         ListedFailures
-            The failures. One that is in progress at `start` begins at time 0.
+            The failures. One that is in progress at `start` begins at time 0. A row without a node is skipped with a
+            warning.
         """
         from k8slab.datasets.tables.column_mapping import ColumnMapping
         from k8slab.datasets.tables.failures import read_failures
 
-        return cls(events=read_failures(file, ColumnMapping.of(columns, units), start), **settings)
+        events = read_failures(file, ColumnMapping.of(columns, units), start, where, cls._checked_event)
+        return cls(events=events, **settings)
 
     def check(self) -> None:
         given: Any = self.events
@@ -398,17 +403,19 @@ class ListedFailures(Fault):
 
     def event(self, number: int) -> ListedEvent:
         """Validate and return ``events[number]``."""
-        event = self.events[number]
-        where = f"fault {self.name!r}, events[{number}]"
+        return self._checked_event(self.events[number], f"fault {self.name!r}, events[{number}]", number)
+
+    @classmethod
+    def _checked_event(cls, event: Mapping[str, Any], where: str, number: int = 0) -> ListedEvent:
         for key in event:
-            if key not in self._KEYS:
+            if key not in cls._KEYS:
                 hint = f"in {where}."
                 if key == "zone":
                     hint += f" For a zone, write 'label': {ZONE!r}, 'value': {event[key]!r}."
                 else:
                     hint += f" Found: {', '.join(map(str, event))}. To map the headings of a table, use"
                     hint += " ListedFailures.from_file(table, columns={'at': 'HEADING', 'node': 'HEADING', ...})."
-                raise UnknownName("key", key, self._KEYS, hint, likely="label" if key == "zone" else None)
+                raise UnknownName("key", key, cls._KEYS, hint, likely="label" if key == "zone" else None)
         if "at" not in event:
             raise InputError(f"{where}: missing 'at'; expected a time such as '10m'")
         target_keys = {key for key in ("node", "label", "value") if key in event}
@@ -419,12 +426,12 @@ class ListedFailures(Fault):
             raise UnknownName("effect", effect, EFFECTS, f"in {where}.")
         code = EFFECTS.index(effect)
         at_ns = duration_ns(event["at"], f"{where}, at")
-        duration = self._duration_ns(event, code, where)
-        amount = self._amount(event, code, where)
+        duration = cls._duration_ns(event, code, where)
+        amount = cls._amount(event, code, where)
         if (code == TAINT) != ("taint" in event):
             raise InputError(f"{where}: the effect 'taint' needs a taint; other effects take none")
         if code == TAINT:
-            self.taint(number)
+            checked_taint(event["taint"], f"{where}, taint")
             amount = number
         return ListedEvent(at_ns, duration, code, amount)
 

@@ -185,7 +185,8 @@ class RaftLab:
             raise InputError(f'{action!r} is after the end, until_ns={until_ns:,}; pass until="{later}"')
         for member in named_members(action):
             if member not in known:
-                raise UnknownName("member", member, known)
+                hint = f"To add a new member, run lab.play(Schedule(members, actions=..., spares=({member!r},)))."
+                raise UnknownName("member", member, known, hint)
 
     def play(self, schedule: Schedule) -> LabRun:
         """Run a schedule until it ends or a violation occurs.

@@ -13,14 +13,15 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
+from k8slab.simulation.workloads.usage_tracks import almost_only_rises
 
 if TYPE_CHECKING:
     import pandas as pd
 
 # The name of a Prometheus counter. The suffix _total alone is not enough, since a column cpu_total may be a sum.
 _COUNTER_NAME: Final = re.compile(r"\w+(?:_seconds_total|_total\{.*\})")
-# A sum of counters has no metric name, so it is recognized by rising in at least this share of its steps. It does not
-# rise in all steps, because it falls when a pod ends.
+# A sum of counters has no metric name, and falls when a pod ends. Above _MAX_PLAUSIBLE_CORES, even a short series is
+# reported if it rises in at least this share of its steps.
 _COUNTER_RISING_SHARE: Final = 0.8
 _MAX_PLAUSIBLE_CORES: Final = 1000
 
@@ -41,7 +42,9 @@ def as_cores(name: str, times_ns: Ints, values: Floats, given_cores: float) -> F
             _warn(f"cpu_per_unit applies to the numbers of {name!r} as they are, instead of the unit in that name.")
         cores = values * given_cores
     if _looks_like_counter(cores[~np.isnan(cores)]):
-        _warn(f"The series keeps rising, to {np.nanmax(cores):,.0f} cores. If it is a counter, query its rate(...).")
+        subject = "The series" if name == "None" else repr(name)
+        remedy = "If it is a counter, query its rate(...), or end its name in _seconds_total."
+        _warn(f"{subject} keeps rising, to {np.nanmax(cores):,.6g} cores. {remedy}")
     return cores
 
 
@@ -72,6 +75,8 @@ def _rates(name: str, times_ns: Ints, totals: Floats) -> Floats:
 
 
 def _looks_like_counter(cores: Floats) -> bool:
+    if almost_only_rises(cores, np.array([0, len(cores)])):
+        return True
     if len(cores) < 3 or cores.max() <= _MAX_PLAUSIBLE_CORES:
         return False
     return bool(np.mean(np.diff(cores) > 0) >= _COUNTER_RISING_SHARE)

@@ -12,12 +12,14 @@ import numpy as np
 
 from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.notices import Notice, emit_warnings, warn_of_input
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_documents
+from k8slab.files.json_records import holds_records
 from k8slab.files.text import TextSource, read_bytes, read_text, source_name
+from k8slab.simulation.workloads.load_times import median_step, with_gaps_of_table, with_missing_samples
 from k8slab.simulation.workloads.load_units import as_cores, named_as_cores, warn_if_rounded
+from k8slab.simulation.workloads.usage_tracks import Samples
 from k8slab.units import Quantity, counted, format_cpu, format_duration, parse_quantity
 
 if TYPE_CHECKING:
@@ -26,12 +28,9 @@ if TYPE_CHECKING:
     from k8slab.infrastructure.prometheus.source import PrometheusSource, Time
 
 Gaps = Literal["hold", "interpolate", "zero", "error"]
+Repeats = Literal["merge", "sum"]
 
-# Samples that are further apart than this many steps have a gap between them. Scrapes jitter by less.
-_GAP_STEPS: Final = 1.5
-# A long gap is filled at a coarser step, so that it gets about this many points at most.
-_MAX_POINTS_PER_GAP: Final = 1000
-_OPTIONS: Final = "columns, units, where, step"
+_OPTIONS: Final = "columns, units, where, step, repeats"
 _NAMES_SHOWN: Final = 10
 _MAX_CORES: Final = 1e9
 # As seconds, larger numbers are beyond int64 nanoseconds. They are probably milliseconds.
@@ -74,8 +73,8 @@ class RecordedLoad:
     A counter is converted to its rate per second, with a warning. A series is a counter if it is a stored metric that
     ends in ``_total``, or a column that ends in ``_seconds_total``. `by_workload` refuses counters.
 
-    A warning is also given if the name of the series suggests memory or percentages, if another series keeps rising
-    beyond 1,000 cores, or if the run outlasts the samples.
+    A warning is also given if the name of the series suggests memory or percentages, if another series almost only
+    rises, if equal samples of one time are merged, or if the run outlasts the samples.
 
     Examples
     --------
@@ -92,9 +91,12 @@ class RecordedLoad:
         if gaps is not None and gaps not in get_args(Gaps):
             raise UnknownName("rule for gaps", gaps, get_args(Gaps))
         times_ns, values = samples_of_series(series)
+        if merged := len(series) - len(times_ns):
+            remedy = "To add them up, pass series.groupby(level=0).sum()."
+            warn_of_input(f"load: merged {counted(merged, 'sample')} with an equal one of the same time. {remedy}")
         values = as_cores(str(series.name), times_ns, values, cores_per_unit)
-        step_ns = _median_step(times_ns)
-        times_ns, values = _with_missing_samples(times_ns, values, step_ns)
+        step_ns = median_step(times_ns)
+        times_ns, values = with_missing_samples(times_ns, values, step_ns)
         self.duration_ns = int(times_ns[-1]) + step_ns
         if np.isnan(values).any():
             _report_gaps(times_ns, values, self.duration_ns, gaps)
@@ -173,6 +175,8 @@ class RecordedLoad:
         else:
             name = source_name(file)
             series = series_of(parse_documents(read_text(file, "a range query"), name), name)
+        # The answers for adjacent ranges both have the sample at their boundary.
+        series = series[~series.to_frame("value").reset_index().duplicated().to_numpy()]
         return cls(series, cpu_per_unit=cpu_per_unit, gaps=gaps)
 
     @classmethod
@@ -188,14 +192,15 @@ class RecordedLoad:
         units: Units = None,
         where: Mapping[str | int, Any] | None = None,
         step: str | float | None = None,
+        repeats: Repeats | None = None,
     ) -> RecordedLoad:
         """Create a load from a table, such as the CSV export of a Grafana panel, or from a file for `from_json`.
 
         Parameters
         ----------
         file : str, Path or open file
-            A CSV, Parquet or .xlsx table with a column named Time and one column per series, or with the columns
-            Series, Time and Value.
+            A CSV, Parquet, JSON or .xlsx table with a column named Time and one column per series, or with the
+            columns Series, Time and Value.
         column : str, optional
             The series to read, if the table has several.
         time_unit : str, optional
@@ -212,6 +217,9 @@ class RecordedLoad:
             Read only the rows that have these values, by heading, such as ``{"pod": "web-0"}``.
         step : str or float, optional
             The time between the rows of a series, such as "5m". It replaces any time column.
+        repeats : {"merge", "sum"}, optional
+            How to combine the rows of one time. "merge" counts equal rows once, and refuses different ones. "sum" adds
+            them up, as a table with one row per request needs. The default is "merge" with a warning.
 
         Returns
         -------
@@ -233,7 +241,7 @@ class RecordedLoad:
 
         name = source_name(file)
         content = read_bytes(file, "a load")
-        options = _table_options(columns, units, where, step, cpu_per_unit)
+        options = _table_options(columns, units, where, step, repeats, cpu_per_unit)
         if not is_range_query(content, name):
             series = read_series(content, name, column, time_unit, **options)
             series = named_as_cores(series) if "value" in (units or {}) else series
@@ -261,10 +269,12 @@ class RecordedLoad:
         units: Units = None,
         where: Mapping[str | int, Any] | None = None,
         step: str | float | None = None,
+        repeats: Repeats | None = None,
     ) -> dict[str, RecordedLoad]:
         """Create the loads of several workloads, for the argument `loads` of `Simulation`.
 
-        The earliest sample of any series is at time 0 for all of them.
+        The earliest sample of any series is at time 0 for all of them. In a table with a row for each sample, every
+        series keeps its own times.
 
         Parameters
         ----------
@@ -278,7 +288,7 @@ class RecordedLoad:
             The CPU that one unit of each series needs.
         gaps : {"hold", "interpolate", "zero", "error"}, optional
             How to fill times without data. The default is "hold" with a warning.
-        columns, units, where, step : optional
+        columns, units, where, step, repeats : optional
             As for `from_file`. The field series names the workloads.
 
         Returns
@@ -297,19 +307,20 @@ class RecordedLoad:
         >>> RecordedLoad.by_workload(export)["shop/web"].cpu_milli.tolist()
         [1500, 2000]
         """
-        frame = _frame_of(source, time_unit, _table_options(columns, units, where, step, cpu_per_unit))
-        if frame.columns.has_duplicates or not len(frame.columns):
-            raise InputError(f"loads: the columns are {frame.columns.tolist()}; expected one per workload")
-        incomplete = [str(name) for name in frame.columns[frame.isna().any()]]
+        found = _series_of(source, time_unit, _table_options(columns, units, where, step, repeats, cpu_per_unit))
+        incomplete = [name for name, (series, _) in found.items() if series.hasnans]
         loads = {}
-        for name, series in frame.items():
+        for name, (series, start_ns) in found.items():
             # An explicit rule suppresses the warning of each series. One warning for all of them follows below.
-            rule = "hold" if gaps is None and str(name) in incomplete else gaps
+            rule = "hold" if gaps is None and series.hasnans else gaps
             series = named_as_cores(series) if "value" in (units or {}) else series
             try:
-                loads[str(name)] = cls(series, cpu_per_unit=cpu_per_unit, gaps=rule)
+                load = loads[name] = cls(series, cpu_per_unit=cpu_per_unit, gaps=rule)
             except InputError as error:
                 raise InputError(f"workload {name!r}: {error}") from None
+            # A series that starts within its first step has no gap. Its first value holds from time 0.
+            load.times_ns[1:] += start_ns
+            load.duration_ns += start_ns
         if incomplete and gaps is None:
             message = (
                 f"The loads of {counted(len(incomplete), 'workload')} have gaps without data: "
@@ -358,31 +369,35 @@ class RecordedLoad:
 
 def is_range_query(content: bytes, name: str) -> bool:
     """Return whether a file holds the answer of Prometheus, and not a table."""
+    if holds_records(content):
+        return False
     # Skip whitespace, byte order marks, and the zero bytes of UTF-16 and UTF-32.
     is_json = content[:1024].lstrip(b" \t\r\n\0\xef\xbb\xbf\xfe\xff").startswith((b"{", b"["))
     return is_json or name.lower().endswith((".json", ".yaml", ".yml"))
 
 
 def _table_options(
-    columns: Columns, units: Units, where: object, step: object, cpu_per_unit: Quantity
+    columns: Columns, units: Units, where: object, step: object, repeats: Repeats | None, cpu_per_unit: Quantity
 ) -> dict[str, Any]:
     """Return the given arguments for `SeriesTable.read`."""
     mapping = ColumnMapping.of(columns, units)
     if "value" in mapping.units and cpu_per_unit != 1:
         raise InputError("load: units['value'] and cpu_per_unit both give the unit; expected one of them")
-    options = {"mapping": mapping or None, "where": where, "step": step}
+    if repeats is not None and repeats not in get_args(Repeats):
+        raise UnknownName("rule for repeats", repeats, get_args(Repeats))
+    options = {"mapping": mapping or None, "where": where, "step": step, "repeats": repeats}
     if mapping:
         options["has_cpu_per_unit"] = cpu_per_unit != 1
     return {name: value for name, value in options.items() if value is not None}
 
 
-def _frame_of(
+def _series_of(
     source: pd.DataFrame | TextSource | Mapping[str, Any], time_unit: str | None, options: Mapping[str, Any]
-) -> pd.DataFrame:
-    """Return the series of a source as columns with a common index."""
+) -> dict[str, tuple[pd.Series[Any], int]]:
+    """Return each series of a source by name, with the nanoseconds by which it starts after the earliest one."""
     import pandas as pd
 
-    from k8slab.datasets.time_series import read_all_series
+    from k8slab.datasets.time_series import SeriesTable, read_each_series
     from k8slab.infrastructure.prometheus.responses import workloads_of
 
     if isinstance(source, pd.DataFrame):
@@ -393,11 +408,32 @@ def _frame_of(
         name = source_name(source)
         content = read_bytes(source, "loads")
         if not is_range_query(content, name):
-            return read_all_series(content, name, time_unit, **options)
+            return _on_one_clock(read_each_series(SeriesTable.read(content, name, time_unit, **options)))
         frame = workloads_of(parse_documents(read_text(io.BytesIO(content), "a range query"), name), name)
     if time_unit is not None or options:
         raise InputError(f"loads: each of {_OPTIONS} and time_unit applies to table files, not to a frame or a query")
-    return frame
+    if frame.columns.has_duplicates or not len(frame.columns):
+        raise InputError(f"loads: the columns are {frame.columns.tolist()}; expected one per workload")
+    return {str(name): (series, 0) for name, series in frame.items()}
+
+
+def _on_one_clock(series: Mapping[str, pd.Series[Any]]) -> dict[str, tuple[pd.Series[Any], int]]:
+    """Return the result of `_series_of` for the series of a table, which are indexed by ascending seconds."""
+    import pandas as pd
+
+    start_s = min(each.index[0] for each in series.values())
+    samples = {
+        name: Samples(_whole_microseconds_ns(each.index.to_numpy() - start_s), each.to_numpy())
+        for name, each in series.items()
+    }
+    return {
+        name: (pd.Series(values, times_ns.astype("timedelta64[ns]"), name=name), int(times_ns[0]))
+        for name, (times_ns, values) in with_gaps_of_table(samples).items()
+    }
+
+
+def _whole_microseconds_ns(seconds: Floats) -> Ints:
+    return np.asarray(np.rint(seconds * 1e6).astype(np.int64) * 1000)
 
 
 def warn_if_too_short(load: RecordedLoad, workload: str, until_ns: int) -> None:
@@ -454,8 +490,7 @@ def _index_ns(index: pd.Index[Any]) -> Ints:
         seconds = index.to_numpy(dtype=np.float64)
         if np.abs(seconds).max() > _MAX_INDEX_S:
             raise InputError(f"load: the index reaches {seconds.max():g}; {expected}. Use pd.to_datetime with a unit.")
-        # Round to whole microseconds.
-        return np.asarray(np.rint((seconds - seconds.min()) * 1e6).astype(np.int64) * 1000)
+        return _whole_microseconds_ns(seconds - seconds.min())
     try:
         if isinstance(index, pd.PeriodIndex):
             index = index.to_timestamp()
@@ -464,26 +499,6 @@ def _index_ns(index: pd.Index[Any]) -> Ints:
         return np.asarray(index.as_unit("ns").asi8)
     except (TypeError, ValueError):
         raise InputError(f"load: the index starts with {index[0]!r}; {expected}. Use pd.to_datetime.") from None
-
-
-def _median_step(times_ns: Ints) -> int:
-    if len(times_ns) == 1:
-        return SECOND_NS
-    return int(np.quantile(np.diff(times_ns), 0.5, method="lower"))
-
-
-def _with_missing_samples(times_ns: Ints, values: Floats, step_ns: int) -> tuple[Ints, Floats]:
-    """Insert NaN at each step for which the series has no sample."""
-    missing = []
-    for before in np.flatnonzero(np.diff(times_ns) > _GAP_STEPS * step_ns).tolist():
-        first_ns = times_ns[before] + step_ns
-        stop_ns = times_ns[before + 1] - step_ns // 2
-        missing.append(np.arange(first_ns, stop_ns, max(step_ns, (stop_ns - first_ns) // _MAX_POINTS_PER_GAP)))
-    if not missing:
-        return times_ns, values
-    missing_ns = np.concatenate(missing)
-    positions = np.searchsorted(times_ns, missing_ns)
-    return np.insert(times_ns, positions, missing_ns), np.insert(values, positions, np.nan)
 
 
 def _report_gaps(times_ns: Ints, values: Floats, end_ns: int, gaps: Gaps | None) -> None:

@@ -17,7 +17,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import MEMORY
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_series import Containers, Track
 
@@ -25,13 +25,16 @@ if TYPE_CHECKING:
     from k8slab.datasets.tables.usage_samples import UsageSamples
 
 # Samples that are further apart than this many steps have a gap between them. Scrapes jitter by less.
-_GAP_STEPS: Final = 1.5
+GAP_STEPS: Final = 1.5
 # With fewer samples, the intervals of a series may all be gaps, so it gets the step of the source.
-_SAMPLES_FOR_OWN_STEP: Final = 5
+SAMPLES_FOR_OWN_STEP: Final = 5
 # A series with at least this many regular samples counts as measured, and not as written by hand.
 _SAMPLES_OF_A_MEASUREMENT: Final = 3
 # Prometheus repeats the last sample of a container for this long.
 _LOOKBACK_NS: Final = 300 * SECOND_NS
+# A counter rises in at least this share of its changes, and falls only when it restarts. A few rises prove nothing.
+_COUNTER_SHARE_OF_CHANGES: Final = 0.85
+_COUNTER_LEAST_CHANGES: Final = 7
 # cAdvisor reports the total of a pod with the container name "", and its pause container as "" or "POD".
 _NOT_CONTAINERS: Final = ("", "POD")
 
@@ -79,8 +82,8 @@ class SampleTimes(NamedTuple):
         # A table that was written by hand has a row only where a value changes.
         if not self.step_ns or not (is_measured or is_replaced):
             return expiry_ns
-        step_ns = _lower_median(intervals) if len(at_ns) >= _SAMPLES_FOR_OWN_STEP else self.step_ns
-        precedes_gap = (intervals > _GAP_STEPS * step_ns) & is_measured
+        step_ns = _lower_median(intervals) if len(at_ns) >= SAMPLES_FOR_OWN_STEP else self.step_ns
+        precedes_gap = (intervals > GAP_STEPS * step_ns) & is_measured
         lasts_one_step = np.append(precedes_gap, True)  # The appended entry is for the last sample.
         expiry_ns[lasts_one_step] = at_ns[lasts_one_step] + step_ns
         return expiry_ns
@@ -97,6 +100,17 @@ class SampleTimes(NamedTuple):
 def _lower_median(values: Ints) -> int:
     middle = (len(values) - 1) // 2
     return int(np.partition(values, middle)[middle])
+
+
+def almost_only_rises(values: Floats, first: Ints) -> bool:
+    """Return whether most of the series that change often rise as counters do. `first` is as in a `Track`."""
+    signs = np.sign(np.diff(values, prepend=0.0))
+    starts = first[:-1]
+    signs[starts] = 0  # The first sample of a series has no predecessor.
+    changes = np.add.reduceat(np.abs(signs), starts)
+    rises = np.add.reduceat(np.maximum(signs, 0), starts)
+    is_rising = (rises >= _COUNTER_SHARE_OF_CHANGES * changes)[changes >= _COUNTER_LEAST_CHANGES]
+    return bool(is_rising.sum() > len(is_rising) / 2)
 
 
 def common_times(parts: Sequence[Samples]) -> Ints:
@@ -149,7 +163,7 @@ class SortedUsage(NamedTuple):
 
     track      : one series for each name
     containers : the containers of each series that has any
-    notices    : the notices about skipped series
+    notices    : the notices about skipped and doubtful series
     """
 
     track: Track
@@ -160,11 +174,15 @@ class SortedUsage(NamedTuple):
 def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUsage:
     """Sort the samples of a resource by name and time, and add up the containers of each name."""
     keys, track = _sorted_series(samples, resource, start_s)
+    notices = []
+    if resource == CPU and len(keys) and almost_only_rises(track.value, track.first):
+        remedy = "If it is a counter of CPU seconds, give its increase per second instead."
+        notices.append(Notice("doubtful-unit", f"{samples.origin}: cpu keeps rising, and was read as it is. {remedy}"))
     has_containers = len(samples.containers) != 1 or bool(samples.containers[0])
     if not has_containers:
         # Each key is then the number of a name. A name without samples starts where the next one does, so it is empty.
         series_of_name = np.searchsorted(keys, np.arange(len(samples.names) + 1))
-        return SortedUsage(track._replace(first=track.first[series_of_name]), {}, [])
+        return SortedUsage(track._replace(first=track.first[series_of_name]), {}, notices)
 
     # Add up the real containers of each name. A name without any keeps the total of its pod or its pause container.
     sampling = SampleTimes.of(track.first, track.at_ns, samples.clock == "date")
@@ -180,7 +198,6 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
             total = parts.get("") or parts.get("POD") or Samples(track.at_ns[:0], track.value[:0])
             skipped += max(len(parts) - 1, 0)
         totals.append(total)
-    notices = []
     if skipped:
         message = (
             f"{samples.origin}: skipped {skipped:,} series of {resource} for pause containers and "
@@ -254,11 +271,13 @@ def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tupl
     if len(conflicts):
         name = samples.names[keys[conflicts[0]] // container_count]
         row = np.flatnonzero(known)[order][conflicts[0] + 1]
-        where = samples.origin if samples.cells is None else samples.cells.describe(row)
-        raise InputError(
-            f"{where}: {samples.subject} {name!r} has different values of {resource} at the same time. "
+        problem = (
+            f"{samples.subject} {name!r} has different values of {resource} at the same time. "
             "Add the column time, namespace or container, or aggregate the rows."
         )
+        if samples.cells is None:
+            raise InputError(f"{samples.origin}: {problem}")
+        raise InputError(samples.cells.advised(f"{samples.cells.describe(row)}: {problem}"))
     if len(repeats):
         keys = np.delete(keys, repeats)
         at_ns = np.delete(at_ns, repeats)

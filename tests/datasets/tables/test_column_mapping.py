@@ -102,8 +102,8 @@ def test_load_selects_rows_and_counts_steps():
     table = "vm,cpu_milli\na,1\na,2\nb,3\nb,4\n"
     load = RecordedLoad.from_file(StringIO(table), where={"vm": "b"}, step="5m", units={"value": "cores"})
     assert (load.times_ns.tolist(), load.cpu_milli.tolist()) == ([0, 300e9], [3000, 4000])
-    with pytest.raises(InputError, match="'vm' separates 2 series"):
-        RecordedLoad.from_file(StringIO(table), step="5m")
+    with pytest.warns(InputWarning, match="'vm' may separate 2 series"):
+        RecordedLoad.from_file(StringIO(table), column="cpu_milli", step="5m")
     with pytest.raises(InputError, match="unknown value of vm 'c'"):
         RecordedLoad.from_file(StringIO(table), where={"vm": "c"}, step="5m")
     with pytest.raises(InputError, match=r"no header row.*columns=\['value'\]"):

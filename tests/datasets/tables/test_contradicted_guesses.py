@@ -58,9 +58,9 @@ def test_label_in_a_heading_is_no_unit(heading):
 
 @pytest.mark.parametrize(("heading", "labels"), [("pod", "ab"), ("Dienst", "ab"), ("vm_id", (7, 8))])
 @pytest.mark.parametrize("order", ["time", "value"])
-def test_series_are_never_interleaved(heading, labels, order):
+def test_interleaved_series_give_a_warning(heading, labels, order):
     table = pd.DataFrame({"time": range(0, 120, 15), heading: [*labels] * 4, "value": [1, 3] * 4}).sort_values(order)
-    with pytest.raises(InputError, match=f"'{heading}' separates 2 series.*where="):
+    with pytest.warns(InputWarning, match=f"'{heading}' may separate 2 series.*where=.*by_workload"):
         load(table, column="value")
     assert load(table, where={heading: labels[1]}).cpu_milli.tolist() == [3000] * 4
 
@@ -83,13 +83,13 @@ def test_amounts_that_rounding_changes():
         load({"time": [0], "cpu": 0.0004})
 
 
-def test_replay_needs_run_times():
+def test_trace_without_run_times_names_the_skipped_columns():
     table = pd.DataFrame({"podName": ["a", "b"], "arrivalTime": [0, 10], "work": 100, "cpu": 4, "memory": "1Gi"})
     with (
-        pytest.warns(InputWarning, match="work"),
-        pytest.raises(InputError, match=r"run time.*work.*--column duration"),
+        pytest.warns(InputWarning, match="skipped 1 column"),
+        pytest.warns(InputWarning, match=r"run time. It may be in a skipped column: work\..*--column duration"),
     ):
-        k8slab.replay(load_trace(table))
+        load_trace(table)
     trace = load_trace(table, "workload", columns={"duration": "work"})
     assert trace.jobs[["job", "duration_s"]].values.tolist() == [["a", 100], ["b", 100]]
 
@@ -126,7 +126,7 @@ def test_label_in_brackets_is_no_unit():
 
 def test_numbers_separate_series_that_are_sampled_together():
     table = {"time": [0, 1, 60, 61, 120, 121], "shard": [0, 1] * 3, "cpu": [1, 20] * 3}
-    with pytest.raises(InputError, match="'shard' separates 2 series"):
+    with pytest.warns(InputWarning, match="'shard' may separate 2 series"):
         load(table, column="cpu")
     assert load({"time": range(0, 180, 30), "second": [0, 30] * 3, "cpu": 1}, column="cpu").duration_ns == 180e9
 

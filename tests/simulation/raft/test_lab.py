@@ -254,7 +254,7 @@ def test_empty_frames_keep_their_columns():
         (lambda: RaftLab(members=3).run(Crash(MS, "nobody")), "unknown member 'nobody'"),
         (lambda: RaftLab(members=3).run(Crash(-MS, LEADER)), "before the start"),
         (lambda: RaftLab(members=3).run(Crash(5 * SECOND, LEADER)), "after the end, until_ns=4,000,000,000"),
-        (lambda: RaftLab(members=3).run(ChangeMembers(MS, (Change("voter", "n4"),))), "unknown member 'n4'"),
+        (lambda: RaftLab(members=3).run(ChangeMembers(MS, (Change("voter", "n4"),))), r"'n4'.*spares=\('n4',\)"),
         (lambda: Request(MS, client=1, kind="cas", key="x"), "kind='cas': expected put, append or get"),
     ],
 )
