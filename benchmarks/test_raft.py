@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from benchmarks.figures import publish_growth
 from benchmarks.measuring import report
 from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import raft
@@ -108,3 +109,24 @@ def test_fault_schedule_rate() -> None:
     check_answer(soak.events)
     report(f"Fault schedules of {soak.events / schedules:,.0f} events, all invariants checked", f"{speed:,.0f}/s")
     assert_full_size(speed > 5)
+
+
+@pytest.mark.published
+def test_lab_with_ten_times_the_requests() -> None:
+    """All requests use one key, which is the hardest case for the check of linearizability."""
+
+    def timed(count: int) -> tuple[float, int]:
+        kinds = ("append", "get", "append", "put")
+        times_ms = range(500, 500 + 10 * count, 10)
+        requests = [raft.Request(f"{ms}ms", 1 + n % 5, kinds[n % 4], "x", n) for n, ms in enumerate(times_ms)]
+        start = process_time()
+        run = raft.RaftLab(members=3, seed=1).run(*requests, until=f"{times_ms.stop}ms")
+        assert run.violation is None
+        ordered = run.linearizable.explained
+        return process_time() - start, ordered
+
+    rounds = [(timed(sized(200, 5)), timed(sized(2000, 50))) for _ in range(sized(3, 1))]
+    (small_s, _), (large_s, ordered) = map(min, zip(*rounds, strict=True))
+    assert ordered >= sized(2000, 50)
+    check_answer(ordered)
+    publish_growth("Run and check 200 requests in `RaftLab`", small_s, large_s, limit=12)

@@ -35,7 +35,6 @@ from k8slab.simulation.raft.faults import (
     random_switches,
 )
 from k8slab.simulation.raft.invariants import InvariantViolated
-from k8slab.simulation.raft.linearizability import check_linearizable
 from k8slab.simulation.raft.missed_actions import MissedAction, describe_missed, named_members
 from k8slab.simulation.raft.run import LabRun, Violation, collect_logs
 from k8slab.simulation.raft.setting_text import describe_lab, timers_ns
@@ -307,9 +306,11 @@ def run_schedule(
         reason = f"the run ended at {format_duration(world.now)}"
         world.record.missed += tuple(MissedAction(action, reason) for action in late)
     history = (*world.history, *world.open_operations())
-    if violation is None and not check_linearizable(history):
+    run = LabRun(schedule, config, violation, world.record, history, world.now, collect_logs(world), protocol)
+    if violation is None and not run.linearizable:
         violation = Violation("linearizability", "no order of the requests explains the responses", world.now)
-    return LabRun(schedule, config, violation, world.record, history, world.now, collect_logs(world), protocol)
+        return replace(run, violation=violation)
+    return run
 
 
 def _in_whole_ticks(schedule: Schedule, config: RaftConfig) -> tuple[Schedule, RaftConfig]:

@@ -192,58 +192,73 @@ def check_linearizable(history: Iterable[Operation], model: Model = key_value_mo
 _FOREVER: Final = float("inf")
 
 
+class _Frontier(NamedTuple):
+    """The operations that can come next. They determine which operations are linearized already.
+
+    candidates   : the ascending indices of the remaining operations that no remaining operation precedes
+    admitted     : the number of operations, in the order of invocation, that are candidates or are linearized
+    first_return : the earliest response time of any remaining operation, or infinity
+    """
+
+    candidates: tuple[int, ...]
+    admitted: int
+    first_return: float
+
+
 def _search(operations: list[Operation], model: Model) -> tuple[list[int] | None, int]:
     """Return a linearization of one key's operations or None, and the length of the longest valid order.
 
     The search is depth-first. An operation can come next if no remaining operation returned before its invocation.
-    Sets of linearized operations are bit masks, and each (set, state) pair is explored only once.
+    Each pair of a frontier and a state is explored only once, and a step looks only at concurrent operations.
     """
     returns = [_FOREVER if op.returned is None else op.returned for op in operations]
-    # The mask of the operations that returned. They must all be linearized, while the others may be left out.
-    completed = sum(1 << index for index, op in enumerate(operations) if op.returned is not None)
-    visited: set[tuple[int, State]] = set()
+    by_invocation = sorted(range(len(operations)), key=lambda index: operations[index].invoked)
+
+    def frontier_of(candidates: list[int], admitted: int) -> _Frontier:
+        first_return = min((returns[index] for index in candidates), default=_FOREVER)
+        while admitted < len(operations) and operations[by_invocation[admitted]].invoked <= first_return:
+            candidates.append(by_invocation[admitted])
+            first_return = min(first_return, returns[candidates[-1]])
+            admitted += 1
+        return _Frontier(tuple(sorted(candidates)), admitted, first_return)
+
+    # By frontier, the states from which no order was found. A state can be long, so it is hashed only if needed.
+    dead_ends: dict[_Frontier, set[State]] = {}
     order: list[int] = []
     longest = 0
-    # A stack frame holds the linearized set and the untried (operation, next state) steps. `order` has the operation
+    # A stack frame holds a frontier, its state and the untried (operation, next state) steps. `order` has the operation
     # that led to each frame but the first.
-    frames = [(0, _next_steps(operations, returns, 0, (), model))]
+    frontier = frontier_of([], 0)
+    frames: list[tuple[_Frontier, State, list[tuple[int, State]]]]
+    frames = [(frontier, (), _next_steps(operations, frontier.candidates, (), model))]
     while frames:
-        done, steps = frames[-1]
-        if done & completed == completed:
+        frontier, state, steps = frames[-1]
+        if frontier.first_return == _FOREVER:  # The operations that never returned may be left out.
             return order, len(order)
         if not steps:
+            dead_ends.setdefault(frontier, set()).add(state)
             frames.pop()
             if order:
                 order.pop()
             continue
         index, next_state = steps.pop()
-        next_done = done | 1 << index
-        if (next_done, next_state) in visited:
+        next_frontier = frontier_of([other for other in frontier.candidates if other != index], frontier.admitted)
+        if next_frontier in dead_ends and next_state in dead_ends[next_frontier]:
             continue
-        visited.add((next_done, next_state))
         order.append(index)
         longest = max(longest, len(order))
-        frames.append((next_done, _next_steps(operations, returns, next_done, next_state, model)))
+        frames.append((next_frontier, next_state, _next_steps(operations, next_frontier.candidates, next_state, model)))
     return None, longest
 
 
 def _next_steps(
-    operations: list[Operation], returns: list[float], done: int, state: State, model: Model
+    operations: list[Operation], candidates: tuple[int, ...], state: State, model: Model
 ) -> list[tuple[int, State]]:
-    """Return the (operation, next state) steps that give the observed response, the most promising last.
-
-    returns : the response time of each operation, or infinity
-    done    : the bit mask of the operations that are already linearized
-    """
-    # The operations whose bit is not set in `done`.
-    remaining = [index for index in range(len(operations)) if not done >> index & 1]
-    first_return = min((returns[index] for index in remaining), default=_FOREVER)
+    """Return the (operation, next state) steps that give the observed response, the most promising last."""
     steps = []
     no_ops = []
-    for index in remaining:
+    for index in candidates:
         operation = operations[index]
-        if operation.invoked > first_return:
-            continue
         next_state, answer = model(state, operation)
         if operation.returned is not None and operation.answer is not None and operation.answer != answer:
             continue
