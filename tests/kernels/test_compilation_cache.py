@@ -12,11 +12,15 @@ from typing import NamedTuple
 
 import numpy as np
 import pytest
+from filelock import FileLock, Timeout
+from numba.core.compiler_lock import global_compiler_lock
 from numba.core.errors import TypingError
 
 import k8slab
 from k8slab.kernels._numba import compile_notice, jit, sources, versions
+from k8slab.kernels._numba.cache_entry import CacheEntry
 from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
+from k8slab.kernels._numba.specialization import sole_compiler
 
 needs_cache_internals = pytest.mark.skipif(versions.is_newer_than_tested(), reason="Numba is newer than the tested one")
 needs_fast_compiler = pytest.mark.skipif(not versions.is_tested(), reason="Numba is not the tested version")
@@ -97,6 +101,41 @@ def test_cache_is_invalidated_only_by_changed_dependency(package, tmp_path, else
     os.utime(package / "kernels" / "inner.py", ns=(before.st_atime_ns, before.st_mtime_ns))
     assert run_in_subprocess(package, **folders) == ["compiling", "61"]
     assert run_in_subprocess(package, **folders) == ["61"]
+
+
+# Each process makes its first call only when all have imported Numba, and reports whether it saved machine code.
+RACING = """
+import pathlib, sys, time
+from k8slab.kernels._numba.cache_entry import saved_in
+from k8slab.kernels.outer import run
+run.load()
+pathlib.Path(sys.argv[1]).touch()
+while len([*pathlib.Path().glob("ready-*")]) < 3:
+    time.sleep(0.01)
+print(run(20), run(0.5), len(saved_in))
+"""
+
+
+@pytest.mark.long
+@needs_fast_compiler
+def test_each_specialization_is_compiled_by_only_one_process(package):
+    environment = {**os.environ, "PYTHONPATH": str(package.parent), "NUMBA_CACHE_DIR": str(package.parent / "cache")}
+    options = {"env": environment, "cwd": package.parent, "stdout": subprocess.PIPE, "text": True}
+    processes = [subprocess.Popen([sys.executable, "-c", RACING, f"ready-{n}"], **options) for n in range(3)]
+    outputs = [process.communicate()[0].split() for process in processes]
+    assert [output[:2] for output in outputs] == [["41", "2.0"]] * 3
+    assert sum(int(output[2]) for output in outputs) == 2
+
+
+def test_thread_with_numbas_compiler_lock_waits_for_no_entry(tmp_path):
+    entry = CacheEntry(exists=lambda: False, stems=[tmp_path / "kernel"])
+    with sole_compiler(entry):
+        with pytest.raises(Timeout):
+            FileLock(entry.lock_file()).acquire(blocking=False)
+        with global_compiler_lock, sole_compiler(entry):  # Waiting here would exceed the timeout of the test.
+            pass
+    with FileLock(entry.lock_file(), blocking=False) as lock:
+        assert lock.is_locked
 
 
 @pytest.mark.parametrize(
@@ -202,13 +241,15 @@ def test_read_only_cache_folder_is_read_and_user_cache_gets_the_rest(cache_folde
     assert doubled(21) == (42, False)
     files = {*cache_folder.rglob("*")}
 
-    def open_file(path, mode="r"):
+    def open_file(path, mode="r", *args, **options):
         # Permission bits do not stop root.
-        if "w" in mode and cache_folder in Path(path).parents:
+        if {"w", "a"} & {*mode} and cache_folder in Path(path).parents:
             raise PermissionError(path)
-        return Path(path).open(mode)
+        return open_path(Path(path), mode, *args, **options)
 
+    open_path = Path.open
     monkeypatch.setattr("numba.core.caching.open", open_file, raising=False)
+    monkeypatch.setattr(Path, "open", open_file)
     assert [doubled(21), doubled(0.25), doubled(0.25)] == [(42, True), (0.5, False), (0.5, True)]
     assert {*cache_folder.rglob("*")} == files
     assert len([*home.rglob("*.nbc")]) == 1

@@ -14,11 +14,14 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any, Final
 
-from k8slab.kernels._numba.tiers import without_interpreting
+from k8slab.kernels._numba.cache_entry import UNCACHED
+from k8slab.kernels._numba.deferred import KERNEL_OF
+from k8slab.kernels._numba.specialization import sole_compiler
+from k8slab.kernels._numba.tiers import defers_compiling, without_interpreting
 
 _LOG: Final = logging.getLogger("k8slab")
-# The state of each thread. `defers` is True inside `without_compiling`. `depth` is the number of nested compilations in
-# progress: a kernel compiles the kernels that it calls, and only the outermost compilation is moved to the background.
+# For each thread, `depth` is the number of nested compilations in progress: a kernel compiles the kernels that it
+# calls, and only the outermost compilation is moved to the background.
 _ACTIVE: Final = threading.local()
 # The kernels that a background thread is compiling now, and the kernels for which such a compilation raised an error.
 _COMPILING: Final[set[Any]] = set()
@@ -35,12 +38,8 @@ def without_compiling() -> Iterator[None]:
     if _COMPILING:
         raise KernelNotReady
     _listen()
-    _ACTIVE.defers = True
-    try:
-        with without_interpreting():
-            yield
-    finally:
-        _ACTIVE.defers = False
+    with without_interpreting(defer=True):
+        yield
 
 
 @cache
@@ -50,7 +49,7 @@ def _listen() -> None:
     class Listener(event.Listener):
         def on_start(self, event: Any) -> None:
             _ACTIVE.depth = getattr(_ACTIVE, "depth", 0) + 1
-            if _ACTIVE.depth == 1 and getattr(_ACTIVE, "defers", False):
+            if _ACTIVE.depth == 1 and defers_compiling():
                 _defer(event.data["dispatcher"], event.data["args"])
 
         def on_end(self, event: Any) -> None:
@@ -74,7 +73,8 @@ def _compile(kernel: Any, types: Any) -> None:
     name, started_s = kernel.py_func.__name__, time.monotonic()
     _LOG.info("Compiling the kernel %s in the background. NumPy makes the same decisions until it is ready.", name)
     try:
-        kernel.compile(types)
+        with sole_compiler(KERNEL_OF[kernel].cache.entry(tuple(types)) if kernel in KERNEL_OF else UNCACHED):
+            kernel.compile(types)
         _LOG.info("Compiled the kernel %s in %.0f s.", name, time.monotonic() - started_s)
     except Exception:
         _FAILED.add(kernel)

@@ -17,6 +17,7 @@ from numba.extending import intrinsic
 
 from k8slab.kernels._numba import versions
 from k8slab.kernels._numba.deferred import register_kernel_type
+from k8slab.kernels._numba.specialization import sole_compiler
 
 _FLOATS = types.CPointer(types.float64)
 _INT = types.int64
@@ -91,8 +92,9 @@ def compile_callback(function: Callable[..., None], *, cached: bool) -> Any:
     from k8slab.kernels._numba.cache import cache_for
 
     compiled = CFunc(function, (_ARGUMENTS, types.void), locals={}, options={"error_model": "numpy"})
-    compiled._cache = cache_for(function)
-    compiled.compile()
+    compiled._cache = cache = cache_for(function)
+    with sole_compiler(cache.entry(types.void(*_ARGUMENTS))):
+        compiled.compile()
     return compiled
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-MESSAGE: Final = "compiling kernels for the first time (5 to 40 s, once)"
+MESSAGE: Final = "compiling kernels for the first time (5 to 90 s, once)"
 _listeners: list[Callable[[], None]] = []
 # Whether `notify` has been called in this process. Only its first call may print MESSAGE.
 _notified = False

@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache, update_wrapper
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.kernels._numba import tiers
+from k8slab.kernels._numba.specialization import sole_compiler
 
 if TYPE_CHECKING:
     from k8slab.kernels._numba.cache_entry import KernelCache
 
 _LOADING: Final = threading.RLock()
+# The kernel of each dispatcher that has been created.
+KERNEL_OF: Final[dict[Any, DeferredKernel]] = {}
 
 
 class DeferredKernel:
@@ -52,6 +56,7 @@ class DeferredKernel:
                 register_kernel_type()
                 _register_intrinsics(self.py_func)
                 self._dispatcher = self._create(self)
+                KERNEL_OF[self._dispatcher] = self
         return self._dispatcher
 
     def use_dispatcher(self) -> Any:
@@ -60,11 +65,21 @@ class DeferredKernel:
         return self.__call__
 
     def interpreted_version(self, args: tuple[Any, ...]) -> Callable[..., Any] | None:
-        """Return the function that interprets a call with `args`, or None if the call needs machine code."""
-        return tiers.interpreted_version(self, args)
+        """Return the function that interprets a call with `args`, or else provide its machine code and return None.
+
+        The dispatcher calls this for arguments for which it has no machine code.
+        """
+        interpreted = tiers.interpreted_version(self, args)
+        if interpreted is None and not tiers.defers_compiling():
+            # After an error, the dispatcher compiles again, and raises it with its own explanation.
+            with suppress(Exception):
+                signature = tuple(map(self.load().typeof_pyval, args))
+                with sole_compiler(self.cache.entry(signature)):
+                    self.load().compile(signature)
+        return interpreted
 
     def _call_uncompiled(self, *args: Any, **keywords: Any) -> Any:
-        interpreted = None if keywords else self.interpreted_version(args)
+        interpreted = None if keywords else tiers.interpreted_version(self, args)
         return (interpreted or self.use_dispatcher())(*args, **keywords)
 
 

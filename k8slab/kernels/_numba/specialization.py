@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.kernels._numba import compile_notice
 from k8slab.kernels._numba.argument_types import sample
 from k8slab.kernels._numba.cache_entry import UNCACHED, CacheEntry
 from k8slab.kernels._numba.interpreted_time import InterpretedTime
@@ -71,27 +72,44 @@ class Specialization:
 
     def compile_unless_claimed(self) -> bool:
         """Call `compile`, unless another process is compiling the specialization. Return whether it was called."""
-        with self._claim() as is_ours:
+        self.check_saved()
+        with _claim(self.entry, wait_s=0) as is_ours:
             if is_ours:
                 self.compile()
         return is_ours
 
-    @contextmanager
-    def _claim(self) -> Iterator[bool]:
-        """Hold the lock of the cache entry during the block. Yield False if another process holds the lock."""
-        from filelock import FileLock, Timeout
 
-        with ExitStack() as held:
-            is_ours = True
-            path = None if self.check_saved() else self.entry.lock_file()
+@contextmanager
+def _claim(entry: CacheEntry, wait_s: float) -> Iterator[bool]:
+    """Hold the lock of an entry that is not saved yet. Yield False if another process still holds it after `wait_s`."""
+    with ExitStack() as held:
+        is_ours = True
+        if not entry.exists() and (path := entry.lock_file()) is not None:
+            from filelock import FileLock, Timeout
+
             try:
-                if path is not None:
-                    held.enter_context(FileLock(path, blocking=False))
+                held.enter_context(FileLock(path, timeout=wait_s))
             except Timeout:
                 is_ours = False
             except (OSError, NotImplementedError):
                 pass  # On a file system without locks, two processes may compile the same kernel.
-            yield is_ours
+        yield is_ours
+
+
+@contextmanager
+def sole_compiler(entry: CacheEntry) -> Iterator[None]:
+    """Wait for any process that compiles an entry, and keep others from compiling it during the block.
+
+    The entry's lock is always taken before Numba's compiler lock. A thread that has the latter already does not wait,
+    so that no two threads wait for each other.
+    """
+    from numba.core.compiler_lock import global_compiler_lock
+
+    entry = UNCACHED if global_compiler_lock.is_locked() else entry
+    if entry.stems and not entry.exists():
+        compile_notice.notify()
+    with _claim(entry, MAX_WAIT_S):
+        yield
 
 
 def compile_all(specializations: Sequence[Specialization], on_progress: Callable[[int, int], None]) -> None:

@@ -46,20 +46,27 @@ OUTGROWN_S: Final = 7.0
 
 class _ThreadState(threading.local):
     is_suspended = False
+    defers_compiling = False
 
 
 _thread = _ThreadState()
 
 
 @contextmanager
-def without_interpreting() -> Iterator[None]:
-    """Compile every kernel that this thread calls in the block."""
-    previous = _thread.is_suspended
+def without_interpreting(*, defer: bool = False) -> Iterator[None]:
+    """Compile every kernel that this thread calls in the block. With `defer`, `background` compiles them."""
+    previous = _thread.is_suspended, _thread.defers_compiling
     _thread.is_suspended = True
+    _thread.defers_compiling |= defer
     try:
         yield
     finally:
-        _thread.is_suspended = previous
+        _thread.is_suspended, _thread.defers_compiling = previous
+
+
+def defers_compiling() -> bool:
+    """Return whether this thread must wait neither for the compiler nor for another process that compiles."""
+    return _thread.defers_compiling
 
 
 def interpreted_version(kernel: DeferredKernel, args: tuple[Any, ...]) -> Callable[..., Any] | None:

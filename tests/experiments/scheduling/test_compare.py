@@ -716,7 +716,7 @@ def test_open_bar_announces_compilation_once(monkeypatch, capsys):
         with progress.progress_bar("comparing", 3):
             compile_notice.notify()
             compile_notice.notify()
-    assert capsys.readouterr().out == "compiling kernels for the first time (5 to 40 s, once)\n"
+    assert capsys.readouterr().out == "compiling kernels for the first time (5 to 90 s, once)\n"
     compile_notice.notify()
     assert capsys.readouterr().out == ""
 
@@ -730,7 +730,7 @@ def test_silent_bar_announces_compilation_on_stderr_if_enabled(
     monkeypatch.setattr(progress, "_compilation_announced", False)
     with progress.progress_bar("comparing", 3, **options):
         compile_notice.notify()
-    assert capfd.readouterr() == ("", "compiling kernels for the first time (5 to 40 s, once)\n" if told else "")
+    assert capfd.readouterr() == ("", "compiling kernels for the first time (5 to 90 s, once)\n" if told else "")
 
 
 def test_bar_shows_the_number_of_compiled_kernels_until_they_are_finished(monkeypatch):
