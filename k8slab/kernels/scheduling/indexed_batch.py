@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
+from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.scheduling.chunks import Chunks, score_all
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus
@@ -42,7 +42,8 @@ def place_by_index(
 
     See `scan.place_by_scan` for the other arguments.
     """
-    scratch, (departed_before, departure_order) = scratch_for(index), departures
+    scratch = scratch_for(index)
+    departed_before, departure_order = departures
     for pod in range(pods[0], pods[1]):
         while departed_before.shape[0] and departed[0] < departed_before[pod]:
             departing = departure_order[departed[0]]
@@ -52,7 +53,7 @@ def place_by_index(
                 charge_gpus(index.gpus, departing, np.int64(column[departing]), chosen[departing], -1.0)
                 rescore_one(index, chosen[departing], scratch)
         c = np.int64(column[pod])
-        node = choose_node(index, index.plugins, index.chunks, c, pod, draw_for(tie_break[2][pod], tie_break[:2]))
+        node = choose_node(index, index.plugins, index.chunks, c, pod, _draw_for_pod(pod, tie_break))
         chosen[pod] = node
         if node >= 0:
             charge(index, node, c, 1.0)
@@ -84,18 +85,14 @@ def place_scored(
     scoring     : (the constant that the index omits, weights: float64[K], scores: float64[K, N]). Resets scores to NaN
     nodes       : (requested: int64[R, N], free: int64[R, N], units: int64[R, 1], totals: float64[N]); kept current
     """
-    index, (offset, weights, scores), (requested, free, units, total) = ScoreIndex(*index_tuple), scoring, nodes
+    index = ScoreIndex(*index_tuple)
+    offset, weights, scores = scoring
+    requested, free, units, total = nodes
     if pod >= 0:
         c = np.int64(column[pod])
         for k in range(scores.shape[0]):
-            score, weight = scores[k], weights[k]
-            shift = offset if k == 0 else 0.0
-            for i in range(total.shape[0]):
-                added = total[i] + shift + weight * score[i]
-                # x - x is NaN if x is infinite. The score of a rejected node is ignored.
-                total[i] = -np.inf if total[i] == -np.inf else added + (added - added)
-                score[i] = np.nan
-        node = select_total(total, total.shape[0], draw_for(tie_break[2][pod], tie_break[:2]))
+            _add_score(total, offset if k == 0 else 0.0, weights[k], scores[k])
+        node = select_total(total, total.shape[0], _draw_for_pod(pod, tie_break))
         if node < 0:
             return pod
         chosen[pod] = node
@@ -109,6 +106,23 @@ def place_scored(
     while pod < column.shape[0] and not _score_built_in(index, index.chunks, np.int64(column[pod]), total):
         pod += 1
     return pod
+
+
+@inlined_kernel
+def _draw_for_pod(pod: int, tie_break: tuple[bool, Any, Ints]) -> float:
+    is_random, seed, pod_rows = tie_break
+    return float(draw_for(pod_rows[pod], (is_random, seed)))
+
+
+@inlined_kernel
+def _add_score(total: Floats, offset: float, weight: float, score: Floats) -> None:
+    """Add a weighted score to the feasible nodes' totals, and reset it to NaN. An infinite sum also becomes NaN."""
+    for i in range(total.shape[0]):
+        added = total[i] + offset + weight * score[i]
+        is_rejected = total[i] == -np.inf
+        checked = added if abs(added) < np.inf else np.nan
+        total[i] = -np.inf if is_rejected else checked
+        score[i] = np.nan
 
 
 @no_refcount_kernel

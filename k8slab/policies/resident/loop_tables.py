@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
@@ -36,26 +38,17 @@ def copy_tables(
     gpus = Gpus(free.copy(), size, limit.copy(), request[classes], held) if has_devices else None
     # The loop fills `chunks`, and the scan reads the nodes' amounts from there.
     amounts = np.empty((3, len(tables.allocatable), nodes))
-    no_tree = np.zeros((0, 0, 0), dtype=np.int32)
     index = ScoreIndex(
-        encoded=no_tree,
-        ties=no_tree,
-        levels=rows[:0],
         allocatable=tables.allocatable.T[:nodes].copy(),
         requested=tables.requested.T[:nodes].copy(),
         nonzero=tables.nonzero.T[:nodes].copy(),
         amount=amount,
         allowed=static.allowed.T.copy(),
-        bonus=np.zeros(0),
-        class_bonus=np.zeros((0, 0), dtype=np.int32),
-        max_request=np.zeros(0),
         largest=scoring.largest,
-        scoring=None,
-        fused=None,
-        weights=np.zeros((0, 0)),
         gpus=gpus,
         chunks=allocate_chunks.py_func(*amounts, scoring, tables.classes.adjusted),  # type: ignore[attr-defined]
         static_column=static_column,
+        **_without_scores(),
     )
     no_ports = np.zeros((0, nodes), dtype=np.bool_)
     usage = scan.NodeUsage(amounts[1], amounts[2], no_ports, tables.counts.copy(), tables.totals.copy(), gpus)
@@ -63,6 +56,18 @@ def copy_tables(
     scratch = np.empty(nodes), np.zeros(inter_pod.counter[:, DOMAINS].max(initial=0) + 1, dtype=np.bool_)
     pod_classes = tables.classes._replace(amount=amount, key=key)
     return index, TableChooser(usage, pod_classes, static, inter_pod, scratch, devices=rows[:0])
+
+
+def _without_scores() -> dict[str, Any]:
+    """Return empty values for the fields with which a `ScoreIndex` scores nodes.
+
+    The loop takes an index in every case. Beside a chooser, the index only tracks the nodes' usage and checks the fit.
+    """
+    no_tree = np.zeros((0, 0, 0), dtype=np.int32)
+    tree = {"encoded": no_tree, "ties": no_tree, "levels": np.zeros(0, dtype=np.int64), "max_request": np.zeros(0)}
+    bonuses = {"bonus": np.zeros(0), "class_bonus": np.zeros((0, 0), dtype=np.int32)}
+    scorers = {"scoring": None, "fused": None, "weights": np.zeros((0, 0))}
+    return tree | bonuses | scorers
 
 
 def is_node_local(chooser: TableChooser) -> Mask:
