@@ -6,10 +6,12 @@ import numpy as np
 import pytest
 
 import k8slab
+from benchmarks.figures import publish_change
 from benchmarks.sizes import assert_full_size, check_answer, sized
+from benchmarks.timing import cpu
 from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
 from k8slab.domain.instants import SECOND_NS
-from k8slab.simulation import Deployment, HorizontalAutoscaler, Load
+from k8slab.simulation import Deployment, HorizontalAutoscaler, Load, ThresholdAutoscaler
 from k8slab.simulation.runtime.assembly import build_autoscalers
 from k8slab.simulation.runtime.engine import new_world
 
@@ -54,3 +56,18 @@ def test_a_million_vpa_samples_of_10000_workloads(benchmark):
     check_answer(found.target_cpu_milli)
     assert (found.target_cpu_milli > 1000).mean() > 0.9
     assert_full_size(benchmark.stats.stats.median < 2)
+
+
+@pytest.mark.published
+def test_day_under_the_threshold_rule_against_an_hpa():
+    web = Deployment("web", {"cpu": 1}, replicas=10, startup="30s", load=Load(cpu=12, swing=0.7))
+
+    def day_under(autoscaler):
+        simulation = k8slab.Simulation(k8slab.Cluster.synthetic(10), web, autoscalers=[autoscaler], start_ready=True)
+        return cpu(lambda: simulation.run(sized("1d", "1h"), progress=False).frames.scaling)
+
+    hpa = day_under(HorizontalAutoscaler("web", 2, 50, target=60))
+    threshold = day_under(ThresholdAutoscaler("web", 2, 50, target_cpu=60))
+    check_answer(threshold.answer)
+    case = "Simulate a Deployment's day on 10 nodes: `ThresholdAutoscaler`, not an HPA"
+    publish_change(case, threshold.seconds, hpa.seconds, limit=1.5)

@@ -10,8 +10,9 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.application.pod_autoscaling.horizontal_sampled import SampledMetrics
 from k8slab.application.runtime.calendar import Rank, Ticks
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import AutoScalingConfig
@@ -23,6 +24,7 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.state_codes import RUNNING
 
 PERIOD_NS: Final = 15 * SECOND_NS
+_MAX_LOOKAHEAD_SYNCS: Final = 128
 
 
 @dataclass(frozen=True)
@@ -48,11 +50,15 @@ class ThresholdScaler:
     The `deployment_name` of each config names a workload in `scale`. Its `last_scale_time` is not modified.
 
     The rule is in domain.pod_autoscaling.threshold. `AutoScaler` applies the same rule to requests relative to limits.
+    `on_rollback` is called with a time when the syncs reported at or after that time are rolled back.
     """
 
     rank: int = Rank.AUTOSCALING
     watches_pods = False
     watches_nodes = False
+    # The metrics if a kernel can compute them, which a lookahead needs, and the number of syncs in the next lookahead.
+    _sampled: SampledMetrics | None = None
+    _batch = 1
 
     def __init__(
         self,
@@ -66,6 +72,7 @@ class ThresholdScaler:
         start_ns: int = 0,
         on_sync: Callable[[ThresholdSync], None] | None = None,
         name: str = "threshold-autoscaler",
+        on_rollback: Callable[[int], None] | None = None,
     ) -> None:
         self.name = name
         self.configs = tuple(configs)
@@ -74,6 +81,11 @@ class ThresholdScaler:
         self._metrics = metrics
         self._sink = sink
         self._on_sync = on_sync
+        self._on_rollback = on_rollback
+        if isinstance(metrics, SampledMetrics) and metrics.has_sources and (on_sync is None or on_rollback is not None):
+            self._sampled = metrics
+        # The time of the first sync of the last lookahead.
+        self._ahead_from_ns = start_ns
         self._ticks = Ticks(period_ns, start_ns)
         self._owners = [scale.owner(config.deployment_name) for config in configs]
         # By config: the time of its last scaling, or None.
@@ -90,15 +102,12 @@ class ThresholdScaler:
 
     def run_once(self, now_ns: int) -> None:
         self._ticks.take(now_ns)
-        spec = np.array([self._scale.replicas(owner) for owner in self._owners], dtype=np.int64)
+        spec = self._replicas()
         ready, utilization = self._utilization(now_ns)
         changes = proposed_change(utilization, self._targets)
         if self._on_sync is not None:
             self._on_sync(ThresholdSync(now_ns, spec, ready, utilization[0], utilization[1], changes))
-        # Evaluate the rule only where it might scale.
-        change = changes.max(axis=0, where=~np.isnan(utilization), initial=-1)
-        lowest, highest = self._bounds
-        for h in np.flatnonzero(np.clip(spec + change, lowest, highest) != spec).tolist():
+        for h in np.flatnonzero(self._may_scale(spec, utilization, changes)).tolist():
             before = Reading(int(spec[h]), *utilization[:, h].tolist())
             desired = desired_replicas(self.configs[h], before, self._last_ns[h], now_ns)
             if desired != before.replicas:
@@ -106,36 +115,97 @@ class ThresholdScaler:
                 self._last_ns[h] = now_ns
                 self._sink.emit("scaling", time_ns=now_ns, **scaling_row(self.configs[h], before, desired))
 
+    def look_ahead(self, now_ns: int, before_ns: int) -> int:
+        """Run the syncs before `before_ns` that scale nothing. Return the time of the next sync, or `before_ns`."""
+        ticks = self._ticks
+        first_ns = self._ahead_from_ns = ticks.next_ns
+        if first_ns >= before_ns or self._sampled is None:
+            return min(first_ns, before_ns)
+        times_ns = np.arange(first_ns, min(before_ns, first_ns + self._batch * ticks.period_ns), ticks.period_ns)
+        spec = self._replicas()
+        ready, utilization = self._sampled_utilization(self._sampled, times_ns)
+        changes = proposed_change(utilization, self._targets)
+        quiet = len(times_ns)
+        for sync, h in np.argwhere(self._may_scale(spec, utilization, changes)).tolist():
+            before = Reading(int(spec[h]), *utilization[sync, :, h].tolist())
+            if desired_replicas(self.configs[h], before, self._last_ns[h], times_ns.item(sync)) != before.replicas:
+                quiet = sync
+                break
+        if self._on_sync is not None:
+            for sync, at_ns in enumerate(times_ns[:quiet].tolist()):
+                cpu, memory = utilization[sync, 0], utilization[sync, 1]
+                self._on_sync(ThresholdSync(at_ns, spec, ready[sync], cpu, memory, changes[sync]))
+        ticks.next_ns = first_ns + quiet * ticks.period_ns
+        return min(ticks.next_ns, before_ns)
+
+    def roll_back(self, to_ns: int) -> None:
+        """Roll back the lookahead syncs at or after `to_ns`."""
+        ticks = self._ticks
+        first_ns = self._ahead_from_ns
+        if first_ns < ticks.next_ns and to_ns <= ticks.next_ns - ticks.period_ns:
+            ticks.next_ns = first_ns + len(range(first_ns, to_ns, ticks.period_ns)) * ticks.period_ns
+            if self._on_rollback is not None:
+                self._on_rollback(ticks.next_ns)
+        # The syncs after a scaling step or another event are computed in vain, so a batch follows the last success.
+        kept = (ticks.next_ns - first_ns) // ticks.period_ns
+        self._batch = min(max(2 * kept, self._batch // 2, 1), _MAX_LOOKAHEAD_SYNCS)
+
+    def _replicas(self) -> Ints:
+        return np.array([self._scale.replicas(owner) for owner in self._owners], dtype=np.int64)
+
+    def _may_scale(self, spec: Ints, utilization: Floats, changes: Ints) -> Mask:
+        """Return bool[..., H]: where the rule would scale without cooldowns. The last two inputs are [..., 2, H]."""
+        change = changes.max(axis=-2, where=~np.isnan(utilization), initial=-1)
+        lowest, highest = self._bounds
+        return np.asarray(np.minimum(np.maximum(spec + change, lowest), highest) != spec)
+
     @cached_property
     def _bounds(self) -> Ints:
         return np.array([(config.min_replicas, config.max_replicas) for config in self.configs]).T
 
-    def _utilization(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.float64]]:
-        """Return the ready pods, int64[H], and running pods' CPU and memory utilization in percent, float64[2, H]."""
+    def _running_pods(self) -> tuple[Ints, Ints]:
+        """Return the rows of the targets' running pods, and the index of the config of each."""
         state = self._state
-        count = len(self._owners)
         rows, owners = self._scale.members()
         # By workload: the index of its config, or -1 if it is not autoscaled.
         scaler = np.full(max([*self._owners, int(owners.max(initial=-1))]) + 1, -1, dtype=np.int64)
-        scaler[self._owners] = np.arange(count)
-        # Keep only the pods of autoscaled workloads. From here on, `scaler` has the config of each of these pods.
-        targeted = scaler[owners] >= 0
-        rows = rows[targeted]
-        scaler = scaler[owners][targeted]
-        running = state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_phase[rows] == RUNNING)
-        ready = np.bincount(scaler[running & (state.pod_ready_ns[rows] <= now_ns)], minlength=count)
-        utilization = np.full((2, count), np.nan)
-        resources = [state.schema.index(CPU), state.schema.index(MEMORY)]
+        scaler[self._owners] = np.arange(len(self._owners))
+        is_running = state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_phase[rows] == RUNNING)
+        is_kept = is_running & (scaler[owners] >= 0)
+        return rows[is_kept], scaler[owners[is_kept]]
+
+    def _resources(self) -> list[int]:
+        return [self._state.schema.index(CPU), self._state.schema.index(MEMORY)]
+
+    def _utilization(self, now_ns: int) -> tuple[Ints, Floats]:
+        """Return the ready pods, int64[H], and running pods' CPU and memory utilization in percent, float64[2, H]."""
+        count = len(self._owners)
+        rows, scaler = self._running_pods()
+        ready = np.bincount(scaler[self._state.pod_ready_ns[rows] <= now_ns], minlength=count)
         try:
-            used, taken_ns = self._metrics.resources(rows, resources, now_ns)
+            used, taken_ns = self._metrics.resources(rows, self._resources(), now_ns)
         except MetricUnavailable:
-            return ready, utilization
+            return ready, np.full((2, count), np.nan)
         # Sum the usage and the requests of the pods that have a sample, by config.
-        counted = running & (taken_ns != NEVER)
-        for position, resource in enumerate(resources):
-            amount = np.bincount(scaler[counted], weights=used[position, counted], minlength=count)
-            requested = np.bincount(
-                scaler[counted], weights=state.pod_request[rows[counted], resource], minlength=count
-            )
-            np.divide(100 * amount, requested, out=utilization[position], where=requested > 0)
-        return ready, np.round(utilization, 9)
+        counted = taken_ns != NEVER
+        requests = self._state.pod_request[rows[counted]].T[self._resources()]
+        amount = np.array([np.bincount(scaler[counted], each, count) for each in used[:, counted]])
+        requested = np.array([np.bincount(scaler[counted], each, count) for each in requests])
+        return ready, _percent(amount, requested)
+
+    def _sampled_utilization(self, metrics: SampledMetrics, times_ns: Ints) -> tuple[Ints, Floats]:
+        """Return the results of `_utilization` at T times, as int64[T, H] and float64[T, 2, H]."""
+        from k8slab.kernels.pod_autoscaling.threshold import sum_usage
+
+        state = self._state
+        rows, scaler = self._running_pods()
+        sources = tuple(metrics.sources(np.array(self._owners), self._resources()))
+        running = rows, state.pod_owner[rows], scaler
+        members = self._scale.members()
+        ready, amount, requested = sum_usage(times_ns, members, running, state.pod_request, state.pod_ready_ns, sources)
+        return ready, _percent(amount, requested)
+
+
+def _percent(amount: Floats, requested: Floats) -> Floats:
+    """Return the utilization, or NaN without requests. See `utilization_percent` for the rounding."""
+    return np.round(100 * amount / np.where(requested > 0, requested, np.nan), 9)

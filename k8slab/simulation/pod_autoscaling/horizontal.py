@@ -669,6 +669,7 @@ def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, n
         [scaler.config() for scaler in autoscalers],
         period_ns=period_ns,
         on_sync=record.record_threshold,
+        on_rollback=record.roll_back,
         name=name,
     )
 

@@ -71,7 +71,7 @@ class ScalingRecord:
         """Record a sync of a `ThresholdScaler`."""
         if sync.time_ns >= self._next_ns:
             # Each autoscaler has two metrics, so the values alternate between CPU and memory.
-            observed = np.stack([sync.cpu, sync.memory], axis=1).ravel()
+            observed = np.array([sync.cpu, sync.memory]).T.ravel()
             proposals = (sync.spec + sync.changes).T.ravel()
             proposals[np.isnan(observed)] = -1
             self._add(
@@ -119,7 +119,7 @@ class ScalingRecord:
     ) -> None:
         self._next_ns = (time_ns // self._every_ns + 1) * self._every_ns
         self._times.append(time_ns)
-        self._replicas.append(np.stack([spec, desired, ready]).astype(np.int32))
+        self._replicas.append(np.array([spec, desired, ready], dtype=np.int32))
         self._values.append(values)
         self._proposals.append(proposals.astype(np.int32))
 

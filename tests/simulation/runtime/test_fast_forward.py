@@ -24,7 +24,12 @@ from k8slab.policies import policy
 from k8slab.simulation.distributions import Exponential
 from k8slab.simulation.health.faults import FlappingHeartbeats, NodeFailures, OomKills, PodCrashes, PodHangs
 from k8slab.simulation.health.specs import Health, build_health
-from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric, ScalingBehavior
+from k8slab.simulation.pod_autoscaling.horizontal import (
+    HorizontalAutoscaler,
+    Metric,
+    ScalingBehavior,
+    ThresholdAutoscaler,
+)
 from k8slab.simulation.runtime.assembly import build_autoscalers
 from k8slab.simulation.runtime.engine import new_world
 from k8slab.simulation.runtime.world import World
@@ -227,13 +232,29 @@ def test_only_pods_bound_to_no_execute_node_need_single_steps():
 SWING = Load("1", swing=0.9, period="20m", peak="7m")
 
 
+def test_threshold_rule_takes_steps_only_to_scale():
+    # Two replicas use 100 % of their requests, and three 133m of 200m each. Four are below the target.
+    web = Deployment("web", {"cpu": "200m"}, replicas=2, load=Load("400m"))
+    world = new_world(NODES, [web], KUBE, 0, 900 * SECOND_NS)
+    build_autoscalers([ThresholdAutoscaler("web", 1, 5, target_cpu=60)], world)
+    steps: list[int] = []
+    world.calendar.run_until(world.until_ns, on_step=steps.append)
+    scaling = world.sink.columns("scaling")
+    assert (scaling["time_ns"] // SECOND_NS).tolist() == [15, 75]
+    assert scaling["utilization_percent"].tolist() == [100, 66.5]
+    assert set(steps).isdisjoint(range(120 * SECOND_NS, 800 * SECOND_NS, 15 * SECOND_NS))
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(examples(3)))
 @pytest.mark.parametrize("load", [SWING, Load("500m")])
-def test_hpa_lookahead_matches_stepped_run(seed, load):
+@pytest.mark.parametrize("rule", ["hpa", "threshold"])
+def test_autoscaler_lookahead_matches_stepped_run(seed, load, rule):
     crowded = PodStream("batch", Workload.of(["s"], [[100, 100, 1]]), Poisson("20s"), Exponential("3m"))
     web = Deployment("web", {"cpu": "200m", "memory": "50"}, replicas=2, startup="10s", load=load)
     scaler = HorizontalAutoscaler("web", 1, 5, [Metric(utilization=60)], scale_down=ScalingBehavior(window="2m"))
+    if rule == "threshold":
+        scaler = ThresholdAutoscaler("web", 1, 5, target_cpu=60, target_memory=250, period="10s")
     faults = [NodeFailures(mtbf="1h", repair="5m"), PodCrashes(mtbf="40m")]
     found = []
     for fast_forward in (True, False):
