@@ -4,6 +4,7 @@ python -m benchmarks                    # run those that are marked `published`
 python -m benchmarks --all              # run the others too
 python -m benchmarks --resume           # run those that have not passed yet, and keep the other measurements
 python -m benchmarks --resume -k raft   # run a part. Other arguments go to pytest, to select benchmarks.
+python -m benchmarks --update -k raft   # run a part, and replace only its rows on the pages, with each miss marked
 
 Each benchmark function runs in a new process, so that it inherits no peak memory or warm cache from another.
 The pages are written once every published benchmark has passed. benchmarks/seconds.json records how long each takes.
@@ -14,11 +15,13 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterable, Mapping
+from importlib.metadata import version
 from itertools import groupby
 from pathlib import Path
 from typing import Final
 
 import pytest
+from pytest_benchmark.plugin import pytest_benchmark_generate_machine_info
 
 from benchmarks import table
 from benchmarks.recording import PASSED, add_results, read_results
@@ -82,6 +85,7 @@ def main() -> None:
     )
     parser.add_argument("--all", action="store_true", help="also run the benchmarks that are not published")
     parser.add_argument("--resume", action="store_true", help="run only the benchmarks that have not passed yet")
+    parser.add_argument("--update", action="store_true", help="replace only the rows of the selected benchmarks")
     parser.add_argument("--results", type=Path, default=RESULTS, help="the file for the measurements")
     options, selection = parser.parse_known_args()
     results = options.results.resolve()
@@ -89,6 +93,8 @@ def main() -> None:
         parser.error("the page needs the full size. For the small one, run `pytest benchmarks --small`.")
     if options.resume and not results.exists():
         parser.error(f"there is no run to resume: {results} does not exist")
+    if options.update and options.all:
+        parser.error("--update writes only published benchmarks, so it does not take --all")
     selected = collected("-m", "" if options.all else "published", *selection)
     results.parent.mkdir(exist_ok=True)
     if not options.resume:
@@ -101,7 +107,13 @@ def main() -> None:
     finally:
         record_seconds(results)
 
-    if missing := not_passed(collected("-m", "published"), results):
+    if options.update:
+        # pytest-benchmark describes the machine only if a benchmark has used its fixture.
+        machine = pytest_benchmark_generate_machine_info() | {name: version(name) for name in ("numpy", "numba")}
+        table.update_pages(
+            read_results(results) | {"machine_info": machine}, table.PAGE, len(collected("-m", "published"))
+        )
+    elif missing := not_passed(collected("-m", "published"), results):
         print(f"{len(missing)} published benchmarks have not passed, so the pages are unchanged. {resume}")
     else:
         table.main([str(results), "--picture", str(ROOT / "docs" / "images" / "speed.png")])

@@ -1,9 +1,13 @@
 """The generated parts of docs/performance.md, which is for users, and of docs/internals/benchmarks.md."""
 
 from collections.abc import Mapping, Sequence
+from typing import Final
 
 from benchmarks.figures import Figure, Question
 from benchmarks.recording import PASSED
+
+MISS: Final = "**misses**"
+FAILURES: Final = "Which other benchmarks did not pass?"
 
 
 def headlines(figures: Sequence[Figure]) -> str:
@@ -16,20 +20,25 @@ def sections(figures: Sequence[Figure]) -> str:
     """Return the other figures, with one section for each question that has any."""
     text = ""
     for question in Question:
-        rows = [_cells(figure) for figure in figures if figure.question == question and not figure.headline]
-        if rows:
-            text += f"\n## {question}\n\n{_table(rows)}"
+        if table := table_of([figure for figure in figures if figure.question == question and not figure.headline]):
+            text += f"\n## {question}\n\n{table}"
     return text
+
+
+def table_of(figures: Sequence[Figure]) -> str:
+    """Return the table of some figures of one question."""
+    return _table([_cells(figure) for figure in figures])
 
 
 def verdict(outcomes: Mapping[str, str]) -> str:
     """Return a sentence that counts the benchmarks that passed."""
     passed = sum(outcome == PASSED for outcome in outcomes.values())
-    return (
-        f"Of {len(outcomes)} published benchmarks, {passed} gave the expected answer within their limits."
-        if outcomes
-        else ""
-    )
+    return verdict_of(len(outcomes), passed) if outcomes else ""
+
+
+def verdict_of(published: int, passed: int) -> str:
+    """Return the sentence of `verdict` for given counts."""
+    return f"Of {published} published benchmarks, {passed} gave the expected answer within their limits."
 
 
 def failures(outcomes: Mapping[str, str], figures: Sequence[Figure]) -> str:
@@ -40,7 +49,7 @@ def failures(outcomes: Mapping[str, str], figures: Sequence[Figure]) -> str:
         for name, outcome in sorted(outcomes.items())
         if outcome not in shown
     ]
-    return f"\n## Which other benchmarks did not pass?\n\n{_table(rows)}" if rows else ""
+    return f"\n## {FAILURES}\n\n{_table(rows)}" if rows else ""
 
 
 def _cells(figure: Figure) -> dict[str, str]:
@@ -72,7 +81,7 @@ def _peer_cells(figure: Figure) -> dict[str, str]:
 
 
 def _time(figure: Figure) -> str:
-    miss = f" (**misses** its limit of {_seconds(figure.limit * figure.base_s)})" if figure.miss else ""
+    miss = f" ({MISS} its limit of {_seconds(figure.limit * figure.base_s)})" if figure.miss else ""
     return _seconds(figure.seconds) + miss
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from benchmarks import figures as published
-from benchmarks import pages
+from benchmarks import page_updates, pages
 from benchmarks.measuring import PATHS
 
 if TYPE_CHECKING:
@@ -80,6 +80,17 @@ def write_pages(results: dict[str, Any], page: Path) -> None:
     texts = {path: replace_figures(path.read_text(encoding="utf-8"), part) for path, part in parts.items()}
     for path, text in texts.items():
         path.write_text(text, encoding="utf-8")
+
+
+def update_pages(results: dict[str, Any], page: Path, published_count: int) -> None:
+    """Like `write_pages`, but keep the rows that the results lack. `published_count` counts all benchmarks."""
+    paths = page, page.parent / DETAILS
+    texts = [path.read_text(encoding="utf-8") for path in paths]
+    headlines, details = (text.partition(f"{BEGIN}\n")[2].partition(END)[0] for text in texts)
+    figures = [published.Figure(*values) for values in results["figures"]]
+    parts = page_updates.updated((headlines, details), figures, results["outcomes"], machine(results), published_count)
+    for path, text, part in zip(paths, texts, parts, strict=True):
+        path.write_text(replace_figures(text, part.removesuffix("\n")), encoding="utf-8")
 
 
 def _cells(info: Info) -> list[str]:

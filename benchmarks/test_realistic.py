@@ -395,4 +395,5 @@ def test_ratio(name):
         publish_growth(case.description, base.seconds, measured.seconds, limit=case.limit)
     if name in DURATION_LIMITS:
         publish_duration(case.description, measured.seconds, limit=DURATION_LIMITS[name])
-    assert_full_size(ratio <= case.limit)
+    miss = f"{case.description}: the ratio {ratio:.1f} is above the limit of {case.limit:g}"
+    assert_full_size(ratio <= case.limit, miss)

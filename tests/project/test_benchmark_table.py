@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks import figures, pages, table
+from benchmarks import figures, page_updates, pages, table
 from benchmarks.__main__ import NO_RESULT, by_function, estimate, not_passed, record_seconds, run
 from benchmarks.figures import Figure, Headline, Question
 from benchmarks.recording import PASSED, add_results, merged, read_results
@@ -227,3 +227,28 @@ def test_readme_has_the_headline_speed_of_the_page():
     distinct = re.findall(r"distinct sizes [^|]* \| ([\d.]+ m?s)", page)
     assert len(distinct) == 2
     assert re.findall(r"([\d.]+ m?s) with", readme) == distinct
+
+
+def test_update_replaces_only_the_measured_rows_and_counts_the_misses():
+    growth = Figure(Question.GROWTH, "b", 3.0, 1.0, 2)
+    old = [growth._replace(case="a", limit=5), growth, Figure(Question.PEER, "c", 1.0, 2.0, 1, "NumPy", headline=1)]
+    outcomes = {"benchmarks/test_x.py::test_d": "too slow"}
+    machine = "Measured on: one."
+    details = f"{pages.verdict_of(4, 2)}\n{pages.sections(old)}{pages.failures(outcomes, old)}\n"
+    parts = f"{pages.headlines(old)}\n{machine}\n", details
+    assert page_updates.updated(parts, old, outcomes, machine, 4) == parts
+
+    new = [growth._replace(seconds=1.5), growth._replace(case="e")]
+    passed = dict.fromkeys(outcomes, "passed")
+    headlines, details = page_updates.updated(parts, new, passed, "Measured on: two.", 5)
+    assert headlines == parts[0]
+    assert details.splitlines()[0] == pages.verdict_of(5, 4)
+    assert details.splitlines()[6:] == [
+        "| a | 1 s | 3 s | 3.0 |",
+        "| b | 1 s † | 1.5 s | 1.5 |",
+        "| e | 1 s † | 3 s (**misses** its limit of 2 s) | 3.0 |",
+        "",
+        "† Measured on: two.",
+    ]
+    with pytest.raises(ValueError, match="two other machines"):
+        page_updates.updated((headlines, details), new, passed, "Measured on: three.", 5)
