@@ -56,7 +56,7 @@ class ThresholdScaler:
     rank: int = Rank.AUTOSCALING
     watches_pods = False
     watches_nodes = False
-    # The metrics if a kernel can compute them, which a lookahead needs, and the number of syncs in the next lookahead.
+    # The metrics of a simulation, which a lookahead needs, and the number of syncs in the next lookahead.
     _sampled: SampledMetrics | None = None
     _batch = 1
 
@@ -82,7 +82,7 @@ class ThresholdScaler:
         self._sink = sink
         self._on_sync = on_sync
         self._on_rollback = on_rollback
-        if isinstance(metrics, SampledMetrics) and metrics.has_sources and (on_sync is None or on_rollback is not None):
+        if isinstance(metrics, SampledMetrics) and (on_sync is None or on_rollback is not None):
             self._sampled = metrics
         # The time of the first sync of the last lookahead.
         self._ahead_from_ns = start_ns
@@ -119,7 +119,7 @@ class ThresholdScaler:
         """Run the syncs before `before_ns` that scale nothing. Return the time of the next sync, or `before_ns`."""
         ticks = self._ticks
         first_ns = self._ahead_from_ns = ticks.next_ns
-        if first_ns >= before_ns or self._sampled is None:
+        if first_ns >= before_ns or self._sampled is None or not self._sampled.has_sources:
             return min(first_ns, before_ns)
         times_ns = np.arange(first_ns, min(before_ns, first_ns + self._batch * ticks.period_ns), ticks.period_ns)
         spec = self._replicas()
