@@ -16,7 +16,7 @@ import numpy as np
 
 from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
-from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
+from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_columns
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Where, holds_data, selected_rows
 from k8slab.datasets.tables.column_units import any_unit, heading_unit, resource_units, unit_size, unknown_unit
 from k8slab.datasets.tables.headings import USAGE, squash
@@ -310,6 +310,9 @@ class SeriesTable(NamedTuple):
             by_time = series.groupby(level=0)
             if self.repeats != "sum":
                 self._reject_different(series, cells, separating)
+            else:
+                empty = [(line, str(cell)) for line, cell in cells[~is_valid].items()]
+                self.notices.extend(skipped_rows(self.name, "valueless", empty))
             series = by_time.sum(min_count=1) if self.repeats == "sum" else by_time.first()
         if is_repeat.any() and self.repeats is None:
             where = self._cells(cells, NumberFormat()).locate(int(is_repeat.argmax()))
@@ -387,6 +390,8 @@ class SeriesTable(NamedTuple):
             (column,) = choices
             others = [other for other in names if other != column]
             self.notices.extend(unused_columns(f"{self.name}:", others, "They hold no numbers."))
+        in_any_case = [name for name in names if name.casefold() == str(column).casefold() and not is_long]
+        column = in_any_case[0] if len(in_any_case) == 1 else column
         if column not in names:
             raise InputError(f"{self.name}: {UnknownName('series', column, names)}")
         if names.count(column) > 1:

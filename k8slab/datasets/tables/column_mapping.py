@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import csv
 import re
+import unicodedata
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.headings import squash
+from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import Header, find_header
 
@@ -117,7 +119,15 @@ def selected_rows(frame: pd.DataFrame, origin: str, where: Where) -> tuple[pd.Da
     positions = [find_column(heading, [*map(str, frame.columns)], origin) for heading in where]
     for position, value in zip(positions, where.values(), strict=True):
         texts = frame.iloc[:, position].astype(object).map(cell_text).fillna("")
-        frame = frame[texts.isin([cell_text(value) or "", str(value)])]
+        wanted = [cell_text(value) or "", str(value)]
+        frame = frame[texts.isin(wanted)]
         if not len(frame):
             raise InputError(f"{origin}: {UnknownName(f'value of {texts.name}', value, texts.unique())}")
+        if alike := [text for text in texts.unique() if text not in wanted and _spelling(text) == _spelling(wanted[1])]:
+            warn_of_input(f"{origin}: where skipped the rows whose {texts.name} is {alike[0]!r}, and not {value!r}")
     return frame, positions
+
+
+def _spelling(text: str) -> str:
+    """Return a text without the differences that typing causes: case, Unicode forms and a final period."""
+    return unicodedata.normalize("NFKC", text).casefold().rstrip(". ")

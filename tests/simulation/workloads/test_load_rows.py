@@ -151,3 +151,14 @@ def test_pods_without_run_times_are_replayed_with_one_warning(tmp_path):
         result = k8slab.replay(file, cluster, workers=1, progress=False)
     assert result.frame["wait_mean"].tolist() == [0, 0]
     assert sum("No job has a run time" in str(warning.message) for warning in warned) == 1
+
+
+def test_selection_reports_values_that_differ_only_in_spelling():
+    table = {"time": [0, 60, 120], "pod": ["web", "web", "Web"], "CPU": [1, 2, 3]}
+    with pytest.warns(InputWarning, match="skipped the rows whose pod is 'Web'"):
+        assert RecordedLoad.from_file(csv(table), column="cpu", where={"pod": "web"}).cpu_milli.tolist() == [1000, 2000]
+
+
+def test_sum_reports_rows_without_a_value():
+    with pytest.warns(InputWarning, match="skipped 1 valueless row: line 3"):
+        assert RecordedLoad.from_file(csv({"time": [0, 0], "cpu": [1, None]}), repeats="sum").at(0) == 1000
