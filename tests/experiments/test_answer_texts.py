@@ -40,6 +40,12 @@ def test_curve_names_its_turning_point_in_the_order_of_the_values():
     )
 
 
+def test_curve_of_few_seeds_has_its_ends_and_no_trend():
+    assert answer({1: 8, 2: 2, 3: 9}, seeds=3)[1] == (
+        "As x goes from 1 to 3, wait goes from 8 to 9 (+12 %), which may be chance. In between, it is 2 at x=2."
+    )
+
+
 def test_zigzag_is_no_trend():
     assert "goes from" not in answer({1: 5, 2: 9, 3: 2, 4: 7})[1]
 

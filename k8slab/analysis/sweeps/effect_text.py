@@ -38,7 +38,9 @@ def grid_answer(sweep: Sweep, metrics: Sequence[str], notes: Sequence[str]) -> s
     notes = [*omission_sentences(sweep.trials, metric, sweep.describe), *notes]
     idle = [effect for effect in effects if effect.parameter not in [one.parameter for one in found]]
     if not found:
-        return answer_lines(first, [_no_effect(sweep, metric, idle)], [_lack_of_seeds(sweep, metric), *notes])
+        contrast = contrast_of(sweep, metric)
+        advice = seeds_sentence(contrast) if contrast.lacks_seeds else ""
+        return answer_lines(first, [_no_effect(sweep, metric, idle)], [advice, *notes])
     others, required = _on_other_metrics(by_metric, found, is_tradeoff=leads_with_tradeoff(metrics))
     # The word limit drops the last entries, but not those up to the `required` ones.
     entries = [(metric, found[0]), *others[:required], *((metric, effect) for effect in found[1:]), *others[required:]]
@@ -96,11 +98,6 @@ def _no_effect(sweep: Sweep, metric: str, effects: Sequence[ParameterEffect]) ->
     values = " to ".join(map(label_text, largest.ends))
     possible = f"a change of {with_gap_unit(record, ends)} remains possible"
     return f"{claim} As {largest.parameter} goes from {values}, {possible}."
-
-
-def _lack_of_seeds(sweep: Sweep, metric: str) -> str:
-    contrast = contrast_of(sweep, metric)
-    return seeds_sentence(contrast) if any(test.verdict == "too few seeds" for test in contrast.tests.values()) else ""
 
 
 def _names(effects: Sequence[ParameterEffect]) -> str:

@@ -132,6 +132,11 @@ class Contrast:
         """Whether any variant is distinguishable from its baseline."""
         return any(map(self.is_distinguishable, self.others))
 
+    @property
+    def lacks_seeds(self) -> bool:
+        """Whether the seeds are too few for some test."""
+        return any(test.verdict == "too few seeds" for test in self.tests.values())
+
     def better_sides(self, variant: int, value: float, reference: float) -> list[int]:
         """Return the variant or its baseline, whichever has the better mean. Both, in a tie or without a direction."""
         sides = [variant, int(self.baselines[variant])]

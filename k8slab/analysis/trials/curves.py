@@ -13,6 +13,7 @@ import numpy as np
 from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.amounts import change, gap_number, level, number
 from k8slab.analysis.trials.contrast import Contrast
+from k8slab.analysis.trials.effects import SEEDS_FOR_A_TEST
 from k8slab.analysis.trials.findings import Finding, sentence
 from k8slab.domain.arrays import Ints
 from k8slab.domain.directions import as_cost
@@ -49,11 +50,9 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
         shapes = [_shape(contrast, curve, significance / len(curves)) for curve in curves]
     found = sorted(filter(None, shapes), key=lambda shape: -np.ptp(contrast.means[list(shape.points)]))
     if not found:
-        return None
+        return _untested_finding(contrast, curves)
     lead = found[0]
-    parameter = pairing.compared[0]
-    first, last = (_value(contrast, parameter, end) for end in curves[0, [0, -1]])
-    claim = f"As {parameter} goes from {first} to {last}, {contrast.record.subject}"
+    claim = _opening(contrast, curves[0])
     where = f" at {contrast.conditions[lead.points[0]]}" if len(curves) > 1 else ""
     course, short_course = _courses(contrast, lead)
     alike = sum(shape.verbs == lead.verbs for shape in found)
@@ -68,8 +67,23 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
         sentences.append(f"It turns in {alike:,} of {len(curves):,} conditions.")
     elif not where and (baseline := int(contrast.baselines[0])) not in lead.points:
         mean = level(contrast.record, contrast.means[baseline])
-        sentences.append(f"The baseline, {_value(contrast, parameter, baseline)}, gives {mean}.")
+        sentences.append(f"The baseline, {_value(contrast, baseline)}, gives {mean}.")
     return Finding(sentences, [variant for shape in (lead, other) if shape for variant in _best(contrast, shape)])
+
+
+def _untested_finding(contrast: Contrast, curves: Ints) -> Finding | None:
+    """Give the ends and the extremes of the curve that changes most, if the seeds are too few for any test."""
+    if not contrast.is_complete.all() or not contrast.lacks_seeds or len(contrast.trials.seeds) >= SEEDS_FOR_A_TEST:
+        return None
+    curve = curves[np.ptp(contrast.means[curves], axis=1).argmax()]
+    means = contrast.means[curve]
+    shape = _Shape((int(curve[0]), int(curve[-1])), ("goes",))
+    where = f" at {contrast.conditions[curve[0]]}" if len(curves) > 1 else ""
+    versions = (f"{_opening(contrast, curve)} {text}{where}, which may be chance" for text in _courses(contrast, shape))
+    inner = [int(curve[point]) for point in (means.argmin(), means.argmax()) if means[point] not in means[[0, -1]]]
+    extremes = [f"{level(contrast.record, contrast.means[variant])} at {contrast.names[variant]}" for variant in inner]
+    sentences = [sentence(*versions), *([f"In between, it is {' and '.join(extremes)}."] if inner else [])]
+    return Finding(sentences, _best(contrast, shape._replace(points=(*shape.points, *inner))), is_untested=True)
 
 
 def condition_sentence(contrast: Contrast, significance: float) -> str:
@@ -151,5 +165,10 @@ def _best(contrast: Contrast, shape: _Shape) -> list[int]:
     return [shape.points[as_cost(contrast.means[list(shape.points)], contrast.record.direction).argmin()]]
 
 
-def _value(contrast: Contrast, parameter: str, variant: int) -> str:
-    return label_text(contrast.trials.keys[parameter].tolist()[variant])
+def _opening(contrast: Contrast, curve: Ints) -> str:
+    first, last = (_value(contrast, end) for end in curve[[0, -1]])
+    return f"As {contrast.pairing.compared[0]} goes from {first} to {last}, {contrast.record.subject}"
+
+
+def _value(contrast: Contrast, variant: int) -> str:
+    return label_text(contrast.trials.keys[contrast.pairing.compared[0]].tolist()[variant])

@@ -231,7 +231,8 @@ class _Writer:
     def _no_difference(self, groups: list[list[_Gap]]) -> str:
         gap = _leading([gap for group in groups for gap in group])
         names = [group[0].name for group in groups]
-        counted = f"the {len(names):,} other variants"
+        compared = self._contrast.pairing.compared
+        counted = f"the {len(names):,} other {f'values of {compared[0]}' if len(compared) == 1 else 'variants'}"
         if gap.state is _State.EQUAL:
             claim = f"{self._subject} is the same with {joined(names) if len(names) <= _MAX_NAMED else counted}"
             if not gap.where:
@@ -260,7 +261,7 @@ class _Writer:
         counts = []
         for side in LOWER, HIGHER:
             if count := sum(gap.state is _State.SIGNIFICANT and gap.side == side for gap in others):
-                counts.append(f"{side} with {count:,}")
+                counts.append(f"{side} with {'all' if count == len(others) else f'{count:,}'}")
         opening = f"Of the {len(others):,} other variants,"
         if counts:
             summary = f"{opening} it is {joined(counts)}, most with {largest.name}"

@@ -39,7 +39,7 @@ def focused_answer(
     winners: list[Favored] = []
     names_baseline = is_untested = False
     for contrast in contrasts:
-        significance = further_significance(contrast)
+        significance = _further_significance(contrast)
         finding = curve_finding(contrast, significance) if contrast.others else _levels(contrast)
         if finding is None:
             finding = named_finding(contrast, significance, ranking)
@@ -60,10 +60,9 @@ def focused_answer(
     )
 
 
-def further_significance(contrast: Contrast) -> float:
+def _further_significance(contrast: Contrast) -> float:
     """Return the p-value that a trend, or an average over the conditions, must reach."""
-    lacks_seeds = any(test.verdict == "too few seeds" for test in contrast.tests.values())
-    return SIGNIFICANCE if contrast.has_difference or lacks_seeds else _FURTHER_SIGNIFICANCE
+    return SIGNIFICANCE if contrast.has_difference or contrast.lacks_seeds else _FURTHER_SIGNIFICANCE
 
 
 def seeds_sentence(contrast: Contrast) -> str:
