@@ -49,7 +49,7 @@ def packing_uses_fewer_nodes():
     )
 
 
-@planted("cpu from 1 to 3 lowers.*placed", "placed.* by cpu")
+@planted("placed is .* lower with cpu=3", "placed.* by cpu")
 def large_pods_do_not_fit_under_any_policy():
     def trial(policy, cpu, seed):
         return k8slab.schedule(nodes(), pods(10, cpu), policy)
@@ -90,7 +90,7 @@ def low_target_doubles_the_replicas_among_idle_nodes():
     return k8slab.backtest(simulation, variants, until=600, seeds=2, **QUIET)
 
 
-@planted("above requests.*depends on", "above requests.* by (startup|peak)")
+@planted("above requests is .* higher with peak=8", "above requests.* by (startup|peak)")
 def slow_start_matters_only_in_a_surge():
     def trial(startup, peak, seed):
         return run(
@@ -128,7 +128,7 @@ def containers_hang_without_a_probe():
     return run(web(replicas=6), faults=[sim.PodHangs(mtbf=900)])
 
 
-@planted("toleration from 20 to 400 raises.*recover", "recover.* by toleration")
+@planted("recover is .* higher with toleration=400", "recover.* by toleration")
 def toleration_matters_more_than_startup():
     def trial(startup, toleration, seed):
         tolerations = [f"node.kubernetes.io/unreachable:NoExecute@{toleration}"]
@@ -162,7 +162,7 @@ def new_version_never_starts():
 # -- Raft
 
 
-@planted("timeout from 150ms to 600ms raises.*without a leader", "without a leader.* by timeout")
+@planted("without a leader is .* higher with timeout=600ms", "without a leader.* by timeout")
 def election_timeout_sets_the_failover_time():
     def trial(members, timeout, seed):
         return raft.RaftLab(members, seed=seed, election_timeout=timeout).run(raft.Crash("2s", raft.LEADER), until="4s")

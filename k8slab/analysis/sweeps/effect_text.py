@@ -12,6 +12,7 @@ from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.amounts import gap_number, with_gap_unit
 from k8slab.analysis.trials.contrast import Contrast, contrast_of
 from k8slab.analysis.trials.curves import SIGNIFICANCE, curve_finding
+from k8slab.analysis.trials.effects import Certainty
 from k8slab.analysis.trials.findings import Finding, named_finding
 from k8slab.analysis.trials.focused import answer_lines, opening, seeds_sentence
 from k8slab.analysis.trials.guardrails import guardrail_sentence
@@ -55,8 +56,9 @@ def grid_answer(sweep: Sweep, metrics: Sequence[str], notes: Sequence[str]) -> s
         last_of_first = sum(contrast.metric == metric for contrast, _ in shown) - 1
         lines[last_of_first] = " ".join([lines[last_of_first], *remarks])
         favored = [one for contrast, finding in shown for one in contrast.pairing.favoring(finding.favored)]
-        # A parameter can drop work even if its sentence is omitted.
-        favored += [one for contrast, _ in findings[count:] for one in contrast.pairing.best([contrast.metric])]
+        # The table still shows the winners in the other metrics. To have less of a guardrail is no such win.
+        unsaid = [contrast for contrast, _ in findings[count:] if not contrast.record.guardrail]
+        favored += [one for contrast in unsaid for one in contrast.pairing.best([contrast.metric])]
         untested = [seeds_sentence(contrast) for contrast, finding in shown if finding.is_untested]
         return answer_lines(first, [*lines, guardrail_sentence(favored, metrics)], [*untested[:1], *notes])
 
@@ -71,11 +73,13 @@ def _contrast(sweep: Sweep, metric: str, effect: ParameterEffect) -> Contrast:
 def _finding(sweep: Sweep, metric: str, effect: ParameterEffect) -> tuple[Contrast, Finding]:
     """Describe an effect in the sentences of a stated question."""
     contrast = _contrast(sweep, metric, effect)
-    if curve := curve_finding(contrast, SIGNIFICANCE):
+    # The test of the grid allows for the choice of the metric and of the values. Without it, no further test may pass.
+    significance = 0.0 if effect.test.certainty is Certainty.UNTESTED else SIGNIFICANCE
+    if curve := curve_finding(contrast, significance):
         return contrast, curve
     if not contrast.has_difference:  # The effect may be between two other values.
         contrast = contrast_of(sweep, metric, {effect.parameter: effect.ends[0]})
-    return contrast, named_finding(contrast, SIGNIFICANCE, prefix=f"against {contrast.short_baseline}, ")
+    return contrast, named_finding(contrast, significance, prefix=f"against {contrast.short_baseline}, ")
 
 
 def _holds_in_all_conditions(sweep: Sweep, metric: str, effect: ParameterEffect) -> bool:

@@ -13,7 +13,6 @@ import numpy as np
 from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.amounts import change, gap_number, level, number
 from k8slab.analysis.trials.contrast import Contrast
-from k8slab.analysis.trials.effects import SEEDS_FOR_A_TEST
 from k8slab.analysis.trials.findings import Finding, sentence
 from k8slab.domain.arrays import Ints
 from k8slab.domain.directions import as_cost
@@ -50,7 +49,8 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
         shapes = [_shape(contrast, curve, significance / len(curves)) for curve in curves]
     found = sorted(filter(None, shapes), key=lambda shape: -np.ptp(contrast.means[list(shape.points)]))
     if not found:
-        return _untested_finding(contrast, curves)
+        is_untested = contrast.lacks_seeds and _least_p_value(contrast) > significance
+        return _untested_finding(contrast, curves) if is_untested and contrast.is_complete.all() else None
     lead = found[0]
     claim = _opening(contrast, curves[0])
     where = f" at {contrast.conditions[lead.points[0]]}" if len(curves) > 1 else ""
@@ -71,10 +71,8 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
     return Finding(sentences, [variant for shape in (lead, other) if shape for variant in _best(contrast, shape)])
 
 
-def _untested_finding(contrast: Contrast, curves: Ints) -> Finding | None:
+def _untested_finding(contrast: Contrast, curves: Ints) -> Finding:
     """Give the ends and the extremes of the curve that changes most, if the seeds are too few for any test."""
-    if not contrast.is_complete.all() or not contrast.lacks_seeds or len(contrast.trials.seeds) >= SEEDS_FOR_A_TEST:
-        return None
     curve = curves[np.ptp(contrast.means[curves], axis=1).argmax()]
     means = contrast.means[curve]
     shape = _Shape((int(curve[0]), int(curve[-1])), ("goes",))
@@ -110,6 +108,11 @@ def _ordered(contrast: Contrast, parameters: tuple[str, ...], curves: Ints) -> I
     return curves[:, np.argsort(scale[curves[0]], kind="stable")]
 
 
+def _least_p_value(contrast: Contrast) -> float:
+    """Return the p-value of seeds that all agree."""
+    return float(2 / 2 ** len(contrast.trials.seeds))
+
+
 def _agree(shapes: list[_Shape | None]) -> bool:
     return all(shapes) and len({shape.verbs for shape in shapes if shape}) == 1
 
@@ -121,8 +124,8 @@ def _shape(contrast: Contrast, curve: Ints, significance: float) -> _Shape | Non
         return None
     means = contrast.means[curve]
     last = len(curve) - 1
-    # A turning point or a reversal is the most extreme of several. No p-value is below that of seeds that all agree.
-    corrected = max(significance / (last - 1), 2 / 2 ** len(trials.seeds))
+    # A turning point or a reversal is the most extreme of several.
+    corrected = min(significance, max(significance / (last - 1), _least_p_value(contrast)))
 
     def differ(start: int, end: int, limit: float) -> bool:
         test = trials.test_groups(contrast.metric, curve[[end]], curve[[start]])

@@ -84,7 +84,7 @@ def named_finding(
 ) -> Finding:
     """Compare the other variants with the baseline.
 
-    level_of_average : if no single condition shows a difference, the p-value that their average must reach
+    level_of_average : if no single condition shows a difference, the p-value that the average of one name must reach
     ranking          : the names of the variants, best first, if not the metric decides that
     prefix           : the words before the first sentence
     """
@@ -92,7 +92,7 @@ def named_finding(
     groups = sorted(contrast.groups(), key=lambda group: ranks.get(contrast.names[group[0]], len(ranks)))
     gaps = [[_gap(contrast, [variant], contrast.tests.get(variant)) for variant in group] for group in groups]
     if len(groups[0]) > 1 and not contrast.has_difference:
-        averages = [[_average(contrast, group, level_of_average / len(groups))] for group in groups]
+        averages = [[_average(contrast, group, level_of_average)] for group in groups]
         if any(gap.state is _State.SIGNIFICANT for (gap,) in averages):
             gaps = averages
             prefix = f"{prefix}averaged over {joined(contrast.pairing.given)}, "
@@ -212,7 +212,10 @@ class _Writer:
             )
         claim = f"{subject} is {self._relation(gap)}"
         if gap.state is _State.UNTESTED:
-            return sentence(f"{claim} ({levels}), which may be chance", f"{claim}, which may be chance")
+            where = ""
+            if len(group) > 1 and all(one.mean * gap.mean > 0 for one in group):
+                claim, where = self._in_every_condition(group, gap), gap.where
+            return sentence(f"{claim} ({levels}{where}), which may be chance", f"{claim}, which may be chance")
         if len(group) == 1:
             interval = self._interval(gap) if is_alone else ""
             return sentence(f"{claim}: {levels}{interval}", f"{claim}: {levels}", claim)
@@ -220,13 +223,16 @@ class _Writer:
         if gap.contrary:
             return sentence(f"{subject} is {self._relation(gap, with_levels=True)}", claim)
         if len(firm) == len(group):
-            claim = f"{subject} is {self._range(firm)} {gap.side} with {gap.name} in every condition"
+            claim = self._in_every_condition(group, gap)
             return sentence(f"{claim} ({levels}{gap.where})", claim)
         verdict = gap.side if math.isnan(gap.low) else f"significantly {gap.side}"
         claim = f"{subject} is {verdict} with {gap.name} in {len(firm):,} of {len(group):,} conditions"
         where = f"{claim},{' most' if len(firm) > 1 else ''}{gap.where}"
         signed = self._change(gap, signed=True)
         return sentence(f"{where}: {levels} ({signed})", f"{where} ({signed})", f"{claim} ({signed})")
+
+    def _in_every_condition(self, group: list[_Gap], gap: _Gap) -> str:
+        return f"{self._subject} is {self._range(group)} {gap.side} with {gap.name} in every condition"
 
     def _no_difference(self, groups: list[list[_Gap]]) -> str:
         gap = _leading([gap for group in groups for gap in group])

@@ -42,7 +42,7 @@ def focused_answer(
         significance = _further_significance(contrast)
         finding = curve_finding(contrast, significance) if contrast.others else _levels(contrast)
         if finding is None:
-            finding = named_finding(contrast, significance, ranking)
+            finding = named_finding(contrast, significance / len(contrast.groups()), ranking)
             names_baseline = True
             # The condition matters most if the variants do not differ, or if the user has singled out no parameter.
             if len(finding.sentences) == 1 and (not contrast.has_difference or question_of(result).baseline is None):

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
+from k8slab.analysis.frames.added_metrics import LAST_METRICS
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.amounts import gap_number
 from k8slab.analysis.trials.pairing import Favored, Pairing
@@ -34,12 +35,16 @@ _MAX_NAMED: Final = 3
 
 
 class _Loss(NamedTuple):
-    """The amount by which a variant is worse in one column than the variant `reference`, in its worst condition."""
+    """The amount by which a variant is worse in one column than the variant `reference`, in its worst condition.
+
+    varies : whether the amount depends on the condition
+    """
 
     column: str
     amount: float
     variant: int
     reference: int
+    varies: bool
 
 
 def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
@@ -53,8 +58,11 @@ def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
         means = _means(_undone(trials, column))
         known = means[np.isfinite(means)]
         differs = len(known) > 1 and np.ptp(known) > max(_TOLERANCE, guardrail.least_share * np.abs(known).max())
+        # A newer guardrail needs no column if it only repeats a released one.
         same_work = [other for other in shown if _work(trials.record(other)) == guardrail.work]
-        is_repeated = any(np.allclose(means, _means(_undone(trials, other))) for other in same_work)
+        is_repeated = column in LAST_METRICS and any(
+            np.allclose(means, _means(_undone(trials, other))) for other in same_work
+        )
         if (differs and not guardrail.beside and not is_repeated) or (guardrail.is_always_shown and known.any()):
             shown.append(column)
     overfilled = [trials.column(OVERFILLED)] if trials.impossible.any() else []
@@ -86,6 +94,7 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
     claimed = {trials.record(claim).name for claim in claims if trials.column(trials.record(claim).name)}
     # A note gives the number of unfinished outages behind the metric of a claim.
     noted = [outages.unfinished for metric in claims if (outages := trials.record(metric).outages)]
+    names = np.array(pairing.names)
     by_work: dict[str, _Loss] = {}
     for column, guardrail in trials.guardrails.items():
         is_unused = any(map(trials.column, guardrail.unless)) or (
@@ -109,9 +118,13 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
         if matters.any():
             worst = int(np.where(matters, amounts, 0).argmax())
             amount = amounts[worst] if guardrail.is_relative else _means(undone)[variants[worst]]
+            against_same = amounts[names[references] == names[references[worst]]]
+            varies = not (against_same > amounts[worst] - least).all()
             first = by_work.get(guardrail.work)
             if first is None or (trials.record(first.column).unit == record.unit and amount > first.amount + least):
-                by_work[guardrail.work] = _Loss(column, float(amount), int(variants[worst]), int(references[worst]))
+                by_work[guardrail.work] = _Loss(
+                    column, float(amount), int(variants[worst]), int(references[worst]), varies
+                )
     return sorted(by_work.values(), key=lambda loss: (not trials.record(loss.column).is_share, -loss.amount))
 
 
@@ -151,9 +164,9 @@ def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> str:
     ordered = sorted(losses, key=lambda loss: [names[one.reference] for one in losses].index(names[loss.reference]))
     for reference, group in groupby(ordered, key=lambda loss: names[loss.reference]):
         found = list(group)
-        conditions = {pairing.conditions[loss.variant] for loss in found}
-        clauses = [_clause(pairing.trials, loss, is_largest=any(conditions)) for loss in found]
-        where = f" (at {conditions.pop()})" if len(conditions) == 1 and any(conditions) else ""
+        conditions = {pairing.conditions[loss.variant] for loss in found if loss.varies}
+        clauses = [_clause(pairing.trials, loss) for loss in found]
+        where = f" (at {conditions.pop()})" if len(conditions) == 1 else ""
         parts.append(
             f"against {reference}, {names[found[0].variant]} {joined(_without_repeated_verbs(clauses))}{where}"
         )
@@ -168,10 +181,10 @@ def _without_repeated_verbs(clauses: Sequence[str]) -> list[str]:
     return [clauses[0], *(clause.removeprefix(verb) for clause in clauses[1:])]
 
 
-def _clause(trials: Trials, loss: _Loss, *, is_largest: bool) -> str:
+def _clause(trials: Trials, loss: _Loss) -> str:
     amount = format_metric(loss.amount, "s") if trials.record(loss.column).unit == "s" else gap_number(loss.amount)
     endings = {"s": "", "ies": "y"} if amount == "1" else {"s": "s", "ies": "ies"}
-    return trials.guardrails[loss.column].loss.format(amount=f"up to {amount}" if is_largest else amount, **endings)
+    return trials.guardrails[loss.column].loss.format(amount=f"up to {amount}" if loss.varies else amount, **endings)
 
 
 def _undone(trials: Trials, column: str) -> Floats:
