@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 import numpy as np
@@ -32,6 +33,7 @@ def accepted_models(spec: str) -> list[str]:
     return [model for model in spec.split("|") if model]
 
 
+@lru_cache(maxsize=4096)
 def shape_of(cpu: int, milli: int, spec: str | None) -> Shape:
     """Return the shape of a request for mCPU and milli-GPU, which is a share of one GPU or whole GPUs.
 
@@ -58,10 +60,12 @@ def most_frequent(counts: Iterable[tuple[Shape, int]]) -> list[tuple[Shape, int]
     ranked = sorted(((count, shape) for shape, count in counts), reverse=True)
     pods = sum(count for count, _ in ranked)
     frequent: list[tuple[Shape, int]] = []
+    covered = 0
     for count, shape in ranked:
-        if 100 * sum(number for _, number in frequent) >= TYPICAL_PERCENT * pods:
+        if 100 * covered >= TYPICAL_PERCENT * pods:
             break
         frequent.append((shape, count))
+        covered += count
     return frequent
 
 
@@ -140,7 +144,9 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
     request_of_pod, first_pod = number_distinct_rows([cpu, milli, specs.codes])
     # The distinct requests are numbered in sorted order. List them in the order of their first pods.
     by_appearance = first_pod.argsort()
-    shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in first_pod[by_appearance].tolist()]
+    pods_in_order = first_pod[by_appearance]
+    requests = cpu[pods_in_order].tolist(), milli[pods_in_order].tolist(), specs.take(pods_in_order).to_array().tolist()
+    shapes = list(map(shape_of, *requests))
     position_of_request = by_appearance.argsort()  # The inverse permutation.
     return shapes, position_of_request[request_of_pod]
 
