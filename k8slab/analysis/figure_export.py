@@ -106,14 +106,17 @@ def _fit(figure: Figure, width: float, height: float | None, font_size: float, t
     """Resize a figure, and adapt its text and legends."""
     old_width, old_height = figure.get_size_inches()
     plot_height = max(width * old_height / old_width, min(0.6 * old_height, 0.66 * width))
+    if any(ax.get_gid() == style.PANEL for ax in figure.axes):
+        plot_height = old_height * (font_size - 1) / style.PANEL_FONT
     for text in figure.findobj(Text):
         text.set_fontsize(min(float(text.get_fontsize()), font_size - 1))
     legend_height = 0.0
     for ax in figure.axes:
         ax.tick_params(which="both", labelsize=font_size - 1)
         across, down = np.divide(style.panel_inches(ax) or (old_width, old_height), (old_width, old_height))
-        _fit_titles(ax, across * width, font_size, keep=title)
-        plot_height = max(plot_height, _wrap_names(ax, _NAMES_SHARE * across * width, font_size - 1) / down)
+        if ax.get_gid() != style.PANEL:
+            _fit_titles(ax, across * width, font_size, keep=title)
+            plot_height = max(plot_height, _wrap_names(ax, _NAMES_SHARE * across * width, font_size - 1) / down)
         _wrap(ax.xaxis.label, 0.8 * across * width, font_size)
         _wrap(ax.yaxis.label, 0.8 * down * (height or plot_height), font_size)
         legend_height += across * _move_legend(figure, ax, across * width, font_size - 1)
@@ -156,7 +159,7 @@ def _wrap_to_fit(figure: Figure, font_size: float) -> None:
         room = 2 * min(center, figure.bbox.width - center)
         if ax.xaxis.label.get_window_extent().width > room:
             _wrap(ax.xaxis.label, room / figure.dpi, font_size)
-        if heading := ax.get_title(loc="left"):
+        if ax.get_gid() != style.PANEL and (heading := ax.get_title(loc="left")):
             line = style.characters((figure.bbox.width - ax.bbox.x0) / figure.dpi, font_size)
             _set_title(ax, heading.splitlines(), line, font_size)
 

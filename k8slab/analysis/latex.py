@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import re
+import textwrap
 import unicodedata
+from collections.abc import Sequence
+from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +25,17 @@ _COMMANDS: Final = {
     "−": "$-$", "×": r"$\times$", "±": r"$\pm$", "≤": r"$\le$", "≥": r"$\ge$", "\u00a0": "~",
     "†": r"\dag{}",
 }  # fmt: skip
+# In TeX points: both columns and one column of a paper, and the space on either side of a cell of a grouped table.
+PAGE_POINTS: Final = 505
+_COLUMN_POINTS: Final = 240
+_CELL_PADDING: Final = 3
+# The widths of characters in Computer Modern at 8 points. A digit and an average letter take `_CHARACTER_POINTS`.
+_CHARACTER_POINTS: Final = 4.3
+_WIDTHS: Final = {
+    **dict.fromkeys(" .,;il", 2.6),
+    **dict.fromkeys("()tfr", 3.3),
+    **dict.fromkeys("+-=%mwABCDEFGHKLMNOPQRSTUVWXYZ", 6.7),
+}
 _GREEK: Final = re.compile(r"GREEK SMALL LETTER (?!OMICRON)([A-Z]+)")
 # A caption is LaTeX. Outside commands, formulas and arguments, four characters can only be meant literally.
 _CAPTION_PART: Final = re.compile(r"(\\.|\$[^$]*\$|(?<=\w)\{[^}%]*\})|([%&#_])")
@@ -64,11 +78,84 @@ def latex_table(
     lines = [rf"\begin{{tabular}}{{{alignment}}}", r"\toprule", heading, r"\midrule", *rows, r"\bottomrule"]
     if note:
         lines.append(rf"\multicolumn{{{len(table.columns)}}}{{p{{0.9\linewidth}}}}{{\footnotesize {escape(note)}}} \\")
-    lines.append(r"\end{tabular}")
+    return _written([*lines, r"\end{tabular}"], "table", path, caption, label)
+
+
+def grouped_latex(
+    blocks: Sequence[pd.DataFrame], path: str | Path | None, caption: str | None, label: str | None, note: str
+) -> str:
+    """Return tables with two levels of headings, one below the other and in small print, as one box.
+
+    The columns without a group are aligned left. Rows with different values in the index are set apart.
+    """
+    width = min(max(map(grouped_points, blocks)), PAGE_POINTS)
+    lines = [rf"{{\footnotesize\setlength{{\tabcolsep}}{{{_CELL_PADDING}pt}}%", r"\begin{tabular}{@{}l@{}}"]
+    for block in blocks:
+        lines += [*_grouped_lines(block), r"\addlinespace"]
+    note_width = max(width, _COLUMN_POINTS)
+    lines += [rf"\parbox{{{note_width:.0f}pt}}{{{escape(note)}}}", r"\end{tabular}}"]
+    return _written(lines, "table*" if width > _COLUMN_POINTS else "table", path, caption, label)
+
+
+def _grouped_lines(table: pd.DataFrame) -> list[str]:
+    headings = []
+    rules = []
+    start = 1
+    for heading, widths in _groups(table):
+        stacked = r" \\ ".join(map(escape, _wrapped_heading(heading, sum(widths))))
+        headings.append(rf"\multicolumn{{{len(widths)}}}{{c}}{{\shortstack{{{stacked}\strut}}}}")
+        rules += [rf"\cmidrule(lr){{{start}-{start + len(widths) - 1}}}"] if heading else []
+        start += len(widths)
+    alignment = "".join("r" if group else "l" for group, _ in table.columns)
+    lines = [
+        rf"\begin{{tabular}}{{@{{}}{alignment}@{{}}}}",
+        r"\toprule",
+        " & ".join(headings) + r" \\",
+        " ".join(rules),
+    ]
+    lines += [" & ".join(escape(name) for _, name in table.columns) + r" \\", r"\midrule"]
+    # The other cells of a column with stars leave room for one, so that the numbers stay aligned.
+    has_stars = table.map(lambda cell: cell.endswith("*")).any()
+    for number, row in enumerate(table.to_numpy(object)):
+        if number and table.index[number] != table.index[number - 1]:
+            lines.append(r"\addlinespace")
+        pads = (
+            r"\phantom{*}" * (starred and cell[-1:] not in "*") for cell, starred in zip(row, has_stars, strict=True)
+        )
+        lines.append(" & ".join(map(str.__add__, map(escape, row), pads)) + r" \\")
+    return [*lines, r"\bottomrule", r"\end{tabular} \\"]
+
+
+def grouped_points(table: pd.DataFrame) -> float:
+    """Estimate the width of a block of `grouped_latex`, in TeX points."""
+    total = -2.0 * _CELL_PADDING  # The table has no outer padding.
+    for heading, widths in _groups(table):
+        total += max(sum(widths), *map(_points, ["", *_wrapped_heading(heading, sum(widths))]))
+    return total
+
+
+def _groups(table: pd.DataFrame) -> list[tuple[str, list[float]]]:
+    """Return the heading of each group, with the widths of its columns."""
+    widths = [(group, max(map(_points, [name, *table[group, name]]))) for group, name in list(table.columns)]
+    return [(group, [width for _, width in columns]) for group, columns in groupby(widths, key=lambda pair: pair[0])]
+
+
+def _points(text: str) -> float:
+    """Estimate the width of a cell with its padding. A hyphen is narrower than a minus sign."""
+    characters = re.sub(r"-(?!\d)", ".", text)
+    return 2 * _CELL_PADDING + sum(_WIDTHS.get(character, _CHARACTER_POINTS) for character in characters)
+
+
+def _wrapped_heading(heading: str, points: float) -> list[str]:
+    return textwrap.wrap(heading, max(int(points / _CHARACTER_POINTS), 12), break_long_words=False)
+
+
+def _written(lines: list[str], kind: str, path: str | Path | None, caption: str | None, label: str | None) -> str:
+    """Return the lines of a table, in a float of this kind if it has a caption or a label, and write them to `path`."""
     if caption is not None or label is not None:
-        opening = [r"\begin{table}", r"\centering", rf"\caption{{{_escape_caption(caption or '')}}}"]
+        opening = [rf"\begin{{{kind}}}", r"\centering", rf"\caption{{{_escape_caption(caption or '')}}}"]
         label_lines = [] if label is None else [rf"\label{{{label}}}"]
-        lines = [*opening, *label_lines, *lines, r"\end{table}"]
+        lines = [*opening, *label_lines, *lines, rf"\end{{{kind}}}"]
     text = "\n".join(lines) + "\n"
     if path is not None:
         write_text(path, text)

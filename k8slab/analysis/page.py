@@ -9,6 +9,7 @@ import threading
 import warnings
 from collections.abc import Callable, Iterable, Sequence
 from importlib.resources import files
+from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
 import jinja2
@@ -94,6 +95,17 @@ def section(
         "rows": [] if table is None else table.head(_MAX_TABLE_ROWS).to_numpy(object).tolist(),
         "omitted": 0 if table is None else max(0, len(table) - _MAX_TABLE_ROWS),
         "plain": plain,
+    }
+
+
+def grouped_block(table: pd.DataFrame) -> dict[str, Any]:
+    """Return a table with two levels of headings for the list `blocks` of a section. Its index groups the rows."""
+    shown = table.head(_MAX_TABLE_ROWS)
+    return {
+        "groups": [(name, len(list(columns))) for name, columns in groupby(table.columns.get_level_values(0))],
+        "columns": list(table.columns),
+        "bodies": [rows.to_numpy(object).tolist() for _, rows in shown.groupby(level=0, sort=False)],
+        "omitted": len(table) - len(shown),
     }
 
 

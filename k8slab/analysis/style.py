@@ -46,6 +46,9 @@ EMBEDDED_FONTS: Final[dict[Any, Any]] = {"pdf.fonttype": 42, "ps.fonttype": 42}
 # The ids of the artists that `save_figure` removes or moves.
 SUBTITLE = "k8slab-subtitle"
 SIDE_LEGEND = "k8slab-legend"
+# The id of axes whose title names their content. A figure of them has this font size, and is no taller if it is wider.
+PANEL: Final = "k8slab-panel"
+PANEL_FONT: Final = 9.0
 # The id of a text within the axes that describes one result.
 REMARK = "k8slab-remark"
 
@@ -420,6 +423,12 @@ def _lower_legend(ax: Axes) -> None:
         box.set_bbox_to_anchor((0, 0), ax.transAxes + ScaledTranslation(0, -inches, ax.figure.dpi_scale_trans))
 
 
+def label_row(ax: Axes, row: float, text: str) -> None:
+    """Write a text to the right of the axes, at the height of a row."""
+    place: dict[str, Any] = {"xycoords": ("axes fraction", "data"), "textcoords": "offset points", "va": "center"}
+    show_literally(ax.annotate(text, (1, row), (4, 0), fontsize=9, color=theme().ink, **place))
+
+
 def names_on_y(ax: Axes) -> None:
     """Hide the spine and ticks of a categorical y axis."""
     ax.spines["left"].set_visible(False)
@@ -434,7 +443,7 @@ def thousands(axis: Axis) -> None:
     axis : matplotlib.axis.Axis
         The axis to format, such as `ax.xaxis`.
     """
-    axis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.10g}"))
+    axis.set_major_formatter(FuncFormatter(lambda value, _: typeset(f"{value:,.10g}")))
 
 
 def whole_ticks(axis: Axis) -> None:

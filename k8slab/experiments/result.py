@@ -13,13 +13,14 @@ from k8slab._aliases import FrameResult, TextFromAnswer
 from k8slab._html import without_math
 from k8slab.analysis.cautions import with_cautions
 from k8slab.analysis.frames.run_metrics import outcome_of
-from k8slab.analysis.latex import TextTable, latex_table
-from k8slab.analysis.trials.contrast import Contrast, contrast_of
+from k8slab.analysis.latex import TextTable, grouped_latex, latex_table
+from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.effects import other_outcomes_text
 from k8slab.analysis.trials.guardrails import with_guardrails
+from k8slab.analysis.trials.page_table import page_note, page_tables
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
-from k8slab.analysis.trials.table import focused_table, pairing_note
+from k8slab.analysis.trials.table import focused_table
 from k8slab.domain.study_metrics import definition_of
 from k8slab.errors import InputError
 from k8slab.files.output import OutputFolder, write_text
@@ -159,10 +160,26 @@ class TrialResult(FrameResult, TextFromAnswer):
         """Return the first `count` of `main_metrics`, the other `leading_metrics`, and the guardrails that differ."""
         return with_guardrails(self.trials, [*self.main_metrics[:count], *self.leading_metrics])
 
-    def _focused_table(self, count: int | None = None) -> TextTable:
-        """Return the default `table` of a result with a question. `count` is as in `_table_metrics`."""
-        metrics = question_of(self).metrics or self._table_metrics(count)
-        return focused_table(self, with_guardrails(self.trials, metrics))
+    def _focused_metrics(self, count: int | None = None) -> list[str]:
+        """Return the metrics of the table of a question. `count` is as in `_table_metrics`."""
+        return with_guardrails(self.trials, question_of(self).metrics or self._table_metrics(count))
+
+    def _focused_order(self) -> list[int]:
+        """Return the numbers of the variants in the order of the rows of that table."""
+        return list(range(len(self.trials.keys)))
+
+    def _mean_cells(self, contrast: Contrast) -> list[str]:
+        """Return the text of each variant's mean for that table."""
+        return contrast.cells()
+
+    def _focused_table(self) -> TextTable:
+        """Return the default `table` of a result with a question."""
+        table = focused_table(self, self._focused_metrics(), self._mean_cells)
+        return TextTable(table.iloc[self._focused_order()].reset_index(drop=True))
+
+    def __k8slab_page_tables__(self) -> list[pd.DataFrame]:
+        """Return the table of a question in the layout for LaTeX and HTML."""
+        return page_tables(self, self._focused_metrics(3), self._focused_order())
 
     def _plot_metrics(self) -> list[str]:
         """Return `leading_metrics`, and then the other `main_metrics`."""
@@ -267,6 +284,8 @@ class TrialResult(FrameResult, TextFromAnswer):
     ) -> str:
         """Return `table` as a LaTeX table, which needs the package booktabs. Warnings about the result are its note.
 
+        The table of a question groups its headings by metric, gives changes in percent, and marks the significant ones.
+
         Parameters
         ----------
         path : str or Path, optional
@@ -283,12 +302,15 @@ class TrialResult(FrameResult, TextFromAnswer):
         from k8slab.analysis.trials.text import omission_cautions
 
         names = self._table_metrics(3) if metrics is None else self.trials.select(metrics)
-        if metrics is None and question_of(self):
+        is_question = metrics is None and bool(question_of(self))
+        if is_question:
             names = list(question_of(self).metrics or names)
-            table, note = self._focused_table(3), pairing_note(contrast_of(self))
-        else:
-            table, note = self._page_table(names)
-        note = with_cautions(note, [*omission_cautions(self, names), *self._cautions(names)])
+        cautions = [*omission_cautions(self, names), *self._cautions(names)]
+        if is_question:
+            note = with_cautions(page_note(self), cautions)
+            return grouped_latex(self.__k8slab_page_tables__(), path, caption, label, note)
+        table, note = self._page_table(names)
+        note = with_cautions(note, cautions)
         return latex_table(table, path, caption, label, text_columns=self.trials.keys.shape[1], note=note)
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
@@ -334,7 +356,15 @@ class TrialResult(FrameResult, TextFromAnswer):
 
     @without_math
     def _repr_html_(self) -> str:
-        cells, note = (self.table(), pairing_note(contrast_of(self))) if question_of(self) else self._page_table(None)
+        if question_of(self):
+            tables, note = self.__k8slab_page_tables__(), page_note(self)
+        else:
+            table, note = self._page_table(None)
+            tables = [table]
         note = f"{note} {other_outcomes_text(self)}".strip()
-        table: str = cells.to_html(index=False, border=0, max_rows=40) + (f"<p>{escape(note)}</p>" if note else "")
-        return f"<p><b>{escape(self.answer())}</b></p>" + table.replace("<td>", "<td style='white-space:nowrap'>")
+        html = "".join(table.to_html(index=False, border=0, max_rows=40) for table in tables)
+        html = html.replace("<td>", "<td style='white-space:nowrap'>").replace(
+            'halign="left"', 'style="text-align:center"'
+        )
+        answer = "<br>".join(map(escape, self.answer().splitlines()))
+        return f"<p><b>{answer}</b></p>{html}" + (f"<p>{escape(note)}</p>" if note else "")

@@ -50,6 +50,7 @@ DEFAULT_BECAME_NONE = {
     "k8slab:Backtest.pareto": {"x"},
     "k8slab:KubernetesOrchestrator.add_node": {"heartbeats"},
     "k8slab:QueueComparison.caution": {"metrics"},
+    "k8slab:Sweep.plot->.tradeoff": {"x", "y"},
     "k8slab:backtest": {"seeds"},
     "k8slab:compare": {"seeds"},
     "k8slab:replay": {"queues", "seeds"},

@@ -5,6 +5,7 @@ import pickle
 import re
 from functools import cache
 
+import matplotlib.pyplot as plt
 import numpy as np
 import pytest
 from matplotlib.figure import Figure
@@ -12,6 +13,7 @@ from matplotlib.figure import Figure
 import k8slab
 from k8slab import simulation as sim
 from k8slab._typography import typeset
+from k8slab.analysis import latex
 from k8slab.domain.study_metrics import direction_of
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -59,6 +61,16 @@ def assert_rounds(text, values):
         assert abs(float(number.replace(",", "")) - value) <= 0.51 / 10 ** len(number.partition(".")[2]) + 1e-6
 
 
+def plain(text):
+    return text.replace("−", "-").replace("\u00a0", " ")
+
+
+def drawn_values(ax, kind):
+    """Return the values of the marks in one panel of a question's figure. Only a numeric grid has them on y."""
+    marks = [line for line in ax.lines if line.get_marker() not in ("", "None")]
+    return sorted(value for line in marks for value in (line.get_ydata() if kind == "sweep" else line.get_xdata()))
+
+
 def table_rows(page):
     rows = re.findall(r"<tr.*?</tr>", page, re.DOTALL)
     return [[html.unescape(cell) for cell in re.findall(r"<td[^>]*>(.*?)</td>", row)] for row in rows]
@@ -89,16 +101,37 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     assert list(zero.get_xdata()) == [0, 0]
     assert list(points.get_xdata()) == pytest.approx(expected["difference"].tolist(), abs=1e-6)
     report = result.report()
+    means_by_key = {tuple(map(str, row[:-1])): row[-1] for row in original.means(metric).to_numpy(object)}
     for row, label in zip(expected.to_dict("records"), ax.texts, strict=False):
         key = tuple(str(row[column]) for column in keys)
         _, difference, verdict, *_ = table[key]
         assert_rounds(difference, [row["difference"], row["low"], row["high"]])
         assert verdict.startswith(row["verdict"])
-        assert label.get_text() == typeset(f"{difference}\n{verdict}")
-        assert verdict in result.to_latex()
+        change = label.get_text().removesuffix(" n.s.")
+        assert (change != label.get_text()) == (row["verdict"] == "not distinguishable")
+        # A share changes in percentage points, and a change from 0 has no percentage.
+        if change.endswith(" %"):
+            percent = 100 * row["difference"] / (means_by_key[key] - row["difference"])
+            assert_rounds(change.replace("−", "-"), [percent if abs(percent) < 1000 else float(f"{percent:.3g}")])
         for page in (report, result._repr_html_()):
-            cells = [cell for cells in table_rows(page) if cells[:1] == [typeset(key[0])] for cell in cells]
-            assert {typeset(difference), verdict} <= set(cells)
+            # On a page, the condition comes first.
+            start = list(map(typeset, reversed(key)))
+            mean, gap, *rest = next(cells[len(key) :] for cells in table_rows(page) if cells[: len(key)] == start)
+            assert float(re.match(NUMBER, plain(mean))[0].replace(",", "")) == pytest.approx(
+                means_by_key[key], rel=0.006
+            )
+            assert float(re.match(NUMBER, plain(gap))[0].replace(",", "")) == pytest.approx(
+                row["difference"], rel=0.06, abs=1e-6
+            )
+            marked = gap if result.trials.record(metric).is_share else rest[0]
+            assert marked.endswith("*") == row["distinguishable"]
+            assert not change.endswith(" %") or plain(marked).removesuffix("*") == plain(change)
+            assert latex.escape(plain(marked)) in result.to_latex()
+
+    levels, differences = result.plot().figure.axes
+    assert drawn_values(levels, kind) == pytest.approx(sorted(means_by_key.values()), abs=1e-6)
+    assert drawn_values(differences, kind) == pytest.approx(sorted(expected["difference"]), abs=1e-6)
+    plt.close(levels.figure)
 
     opening, finding, *_ = result.text.splitlines()
     assert re.match(rf"Against (design=)?{name}, ", opening)

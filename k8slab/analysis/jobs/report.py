@@ -24,7 +24,7 @@ from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.analysis.trials.question import question_of
-from k8slab.analysis.trials.report import differences_sections, means_figures, page
+from k8slab.analysis.trials.report import differences_sections, means_lead, page
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import counted, format_duration
 
@@ -92,7 +92,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
     metric = "jct_mean" if leads_with_jct and not question_of(comparison).metrics else comparison._plot_metrics()[0]
     # The means of a single seed have no intervals, so the distribution of JCT says more.
     shows_distribution = distributions and seeds == 1 and metric == "jct_mean"
-    lead = distributions.pop(0) if shows_distribution else means_figures(comparison, [metric])[0]
+    lead = distributions.pop(0) if shows_distribution else means_lead(comparison, metric)
     details = [section("All metrics", table=metric_table(comparison, comparison.trials.metrics))]
     if len(jobs):
         sections += _waits(comparison)

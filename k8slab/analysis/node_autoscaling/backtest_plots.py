@@ -14,7 +14,7 @@ from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.plot_namespace import bind
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
 from k8slab.analysis.trials.plots import TrialPlots
-from k8slab.analysis.trials.report import differences_sections, means_figures, means_section, page
+from k8slab.analysis.trials.report import differences_sections, means_lead, means_section, page
 from k8slab.analysis.trials.text import omission_marks
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
@@ -51,7 +51,7 @@ def render(result: Backtest) -> str:
         ("wait time SLO", format_duration(result.slo_ns)),
     ]
     # Without a drawback, there is no trade-off to show.
-    lead = _embedded_pareto(result, default_x(result)) if drawbacks(result) else means_figures(result, metrics[:1])[0]
+    lead = _embedded_pareto(result, default_x(result)) if drawbacks(result) else means_lead(result, metrics[0])
     means = means_section(result, metrics)
     if zeros:
         means["text"] += f" Omitted because they are 0 in every run: {joined(_name(result, name) for name in zeros)}."

@@ -22,6 +22,7 @@ from k8slab.analysis.scheduling.comparison_notes import (
 from k8slab.analysis.scheduling.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
 from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.analysis.scheduling.report_figures import figure_sections, lead_figure
+from k8slab.analysis.trials.contrast import compares_variants
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.report import question_sections
 from k8slab.units import counted, joined
@@ -43,7 +44,8 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
     ranked = comparison.ranked()
     references = [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]
     examples = comparison.example_placements()
-    lead, first_sections, further_sections = question_sections(comparison, lead_figure(comparison))
+    own_lead = None if compares_variants(comparison) else lead_figure(comparison)
+    lead, first_sections, further_sections = question_sections(comparison, own_lead)
     return template("report.html").render(
         title=_title(comparison),
         answer=comparison.answer(),

@@ -10,6 +10,7 @@ from matplotlib.ticker import FuncFormatter, NullFormatter
 
 from k8slab.analysis import style
 from k8slab.analysis.overlays import shares_axes
+from k8slab.analysis.trials.contrast import compares_variants
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.units import counted
 
@@ -67,9 +68,9 @@ class SuitePlots(TrialPlots):
         return ax
 
     def __call__(self, ax: Axes | None = None, *, label: str | None = None, color: Any = None) -> Axes:  # type: ignore[override]
-        """Draw `profile`, or after `focus`, and without a label or color, `differences`."""
-        if label is None and color is None and self._shows_differences():
-            return self.differences(ax=ax)
+        """Draw `profile`, or after `focus`, and without a label or color, the figure of the question."""
+        if label is None and color is None and compares_variants(self._result):
+            return TrialPlots.__call__(self, ax=ax)
         return self.profile(ax, label=label, color=color)
 
     def leads(self, policy: str | None = None, ax: Axes | None = None) -> Axes:

@@ -11,6 +11,8 @@ from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
 from k8slab.analysis.suites.plots import SuitePlots
 from k8slab.analysis.suites.text import worst_row
+from k8slab.analysis.trials.contrast import compares_variants
+from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted
 
@@ -56,9 +58,9 @@ class SuiteBacktestPlots(SuitePlots):
         return ax
 
     def __call__(self, ax: Axes | None = None, *, label: str | None = None, color: Any = None) -> Axes:  # type: ignore[override]
-        """Draw `pareto`, or after `focus`, and without a label or color, `differences`."""
-        if label is None and color is None and self._shows_differences():
-            return self.differences(ax=ax)
+        """Draw `pareto`, or after `focus`, and without a label or color, the figure of the question."""
+        if label is None and color is None and compares_variants(self._result):
+            return TrialPlots.__call__(self, ax=ax)
         return self.pareto(ax, label=label, color=color)
 
     def replicas(self, load: str | None = None, ax: Axes | None = None) -> Axes:

@@ -16,10 +16,14 @@ from k8slab.analysis import style
 from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
+from k8slab.analysis.trials.contrast import compares_variants
+from k8slab.analysis.trials.figure_layout import is_geometric
 from k8slab.analysis.trials.plots import TrialPlots
+from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.errors import InputError, UnknownName
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.experiments.sweeps.result import Sweep
@@ -28,7 +32,7 @@ Where = Mapping[str, Label] | None
 _MAX_LINES: Final = 12
 _MAX_TICKS: Final = 12
 _MAX_ANNOTATED_CELLS: Final = 100
-_LOG_AXIS_RATIO: Final = 30
+_DETECTOR_METRICS: Final = ("detection_delay_mean", "false_alarms")
 
 
 class SweepPlots(TrialPlots):
@@ -121,13 +125,14 @@ class SweepPlots(TrialPlots):
             raise InputError("a heatmap needs two parameters that `where` does not fix. Use plot.line() for one")
         return _draw_heatmap(_Section.of(self._sweep, metric, x, y, where), ax)
 
-    def tradeoff(self, x: str = "detection_delay_mean", y: str = "false_alarms", ax: Axes | None = None) -> Axes:
+    def tradeoff(self, x: str | None = None, y: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot the means of two metrics against each other, with a point per combination and 95 % intervals.
 
         Parameters
         ----------
         x, y : str, optional
-            Two of `Sweep.metrics`; by default the detection delay and the false alarms of the failure detector.
+            Two of `Sweep.metrics`; by default the first two of the question. Without these, the detection delay and the
+            false alarms of a failure detector, or else the sweep's leading metrics.
         ax : matplotlib.axes.Axes, optional
             The axes to draw on. By default, a new figure is created.
 
@@ -136,15 +141,53 @@ class SweepPlots(TrialPlots):
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        return _draw_tradeoff(self._sweep, x, y, ax)
+        sweep = self._sweep
+        defaults = list(question_of(sweep).metrics)
+        if len(defaults) < 2:
+            has_detector = set(_DETECTOR_METRICS) <= set(sweep.metrics)
+            defaults = list(_DETECTOR_METRICS) if has_detector else [*sweep._plot_metrics(), *sweep.metrics]
+        x = x or next((name for name in defaults if name != y), None)
+        y = y or next((name for name in (*defaults[1:], *defaults[:1]) if name != x), None)
+        if x is None or y is None:
+            raise InputError("a trade-off needs two metrics. Use plot.line() for one")
+        return _draw_tradeoff(sweep, x, y, ax)
+
+    @shares_axes
+    def cdf(self, metric: str | None = None, *, where: Where = None, ax: Axes | None = None) -> Axes:
+        """Plot the distribution of a metric over the seeds, with one cumulative curve per combination.
+
+        Parameters
+        ----------
+        metric : str, optional
+            One of `Sweep.metrics`; by default the first of `Sweep.leading_metrics`, if there is one.
+        where : mapping of str to value, optional
+            Show only the combinations with these values. At most 12 may remain.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot. A curve ends below 100 % if some runs have no finite value.
+        """
+        sweep = self._sweep
+        if not sweep.metrics:
+            raise InputError(f"nothing to plot: {sweep.failure_summary()}")
+        self._free_parameters(where)
+        numbers = np.arange(len(sweep.trials.keys)).reshape([len(labels) for labels in sweep.grid.values()])
+        fixed = {name: sweep.position(name, value) for name, value in (where or {}).items()}
+        chosen = np.ravel(numbers[tuple(fixed.get(name, slice(None)) for name in sweep.grid)]).tolist()
+        if len(chosen) > _MAX_LINES:
+            raise InputError(f"{len(chosen):,} curves are too many; choose at most {_MAX_LINES} with `where`")
+        return _draw_cdf(sweep, metric or sweep._plot_metrics()[0], chosen, ax)
 
     def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
         """Draw the picture with which the report opens, or `means` of a given metric."""
         sweep = self._sweep
-        if metric or not sweep.grid or not sweep.metrics or self._shows_differences():
+        if metric or not sweep.grid or not sweep.metrics or compares_variants(sweep):
             return super().__call__(metric, ax)
         if leads_with_tradeoff(sweep.leading_metrics):
-            return self.tradeoff(ax=ax)
+            return self.tradeoff(*_DETECTOR_METRICS, ax=ax)
         return self._largest_effects(sweep._plot_metrics()[0], ax)
 
     def _largest_effects(self, metric: str, ax: Axes | None) -> Axes:
@@ -192,7 +235,7 @@ class _Section:
     number           : the format of the metric's values
     seeds            : the words on the number of seeds, for the subtitle
     fixed            : the words on the values of the other parameters, for the subtitle
-    unfinished       : int64[rows, x values]  the number of recoveries that each mean leaves out
+    unfinished       : int64[rows, x values]  the recoveries without an elapsed time, in a result of an earlier release
     runs             : int64[rows, x values]  the number of runs behind each mean
     planned_runs     : the number of runs behind a complete mean
     """
@@ -286,9 +329,8 @@ def _draw_lines(section: _Section, ax: Axes | None) -> Axes:
             handles += ax.plot(shifted, mean, linestyle="", color=style.color(row), **marker)
         handles[-1].set_label(label_text(label))
     _label_missing_runs(ax, section, positions)
-    handles += _mark_unfinished(ax, section, positions)
-    if section.rows is not None or section.unfinished.any():
-        style.legend(ax, section.rows or "", handles[1:] if section.rows is None else handles)
+    if section.rows is not None:
+        style.legend(ax, section.rows, handles)
     if numeric:
         _scale_numeric_axis(ax, positions)
     else:
@@ -298,6 +340,27 @@ def _draw_lines(section: _Section, ax: Axes | None) -> Axes:
     note = section.note(", with 95 % confidence intervals" if np.isfinite(section.low).any() else "")
     title = f"{section.heading} by {section.x}"
     return style.finish(ax, title, section.x, section.heading, note=note, grid="both" if numeric else "y")
+
+
+def _draw_cdf(sweep: Sweep, metric: str, combinations: Sequence[int], ax: Axes | None) -> Axes:
+    values = sweep.trials.values(metric)
+    omissions = sweep.trials.omissions(metric)
+    run_counts = (omissions.used | omissions.lost).sum(axis=1)
+    ax = style.new_axes(ax, 7.6, 4.2)
+    for position, number in enumerate(combinations):
+        ordered = np.sort(values[number][np.isfinite(values[number])])
+        shares = 100 * np.arange(1, len(ordered) + 1) / max(run_counts[number], 1)
+        # Each curve starts at 0 %.
+        points = np.append(ordered[:1], ordered), np.append(np.zeros_like(shares[:1]), shares)
+        ax.step(
+            *points, where="post", linewidth=1.4, label=sweep.describe(number) or sweep.name, **style.line(position)
+        )
+    ax.set_ylim(-2, 102)
+    style.thousands(ax.xaxis)
+    style.legend(ax)
+    heading = style.sentence(sweep.heading(metric))
+    note = f"Over {counted(len(sweep.seeds), 'seed')}.{unfinished_note(int(omissions.left_out[combinations].sum()))}"
+    return style.finish(ax, f"Distribution of {sweep.heading(metric)}", heading, "Share of runs (%)", note=note)
 
 
 def _draw_tradeoff(sweep: Sweep, x: str, y: str, ax: Axes | None) -> Axes:
@@ -341,23 +404,6 @@ def _label_missing_runs(ax: Axes, section: _Section, positions: Floats) -> None:
             )
 
 
-def _mark_unfinished(ax: Axes, section: _Section, positions: Floats) -> list[Any]:
-    """Mark the means that leave out recoveries, and return the legend's entry. Without a mean, mark the top edge."""
-    rows, columns = np.nonzero(section.unfinished)
-    if not len(rows):
-        return []
-    x = positions[columns]
-    mean = section.mean[rows, columns]
-    if not _is_numeric(section.x_labels):
-        x = x + _shift(rows, len(section.row_labels))
-    cross: dict[str, Any] = {"marker": "x", "markersize": 9, "linestyle": "", "clip_on": False}
-    for position, row in zip(x[np.isnan(mean)], rows[np.isnan(mean)], strict=True):
-        ax.plot(position, 1.0, color=style.color(row), transform=ax.get_xaxis_transform(), **cross)
-        ax.update_datalim([(position, 0.0)], updatey=False)
-    ax.autoscale_view()
-    return ax.plot(x, mean, color=style.theme().ink, label="some still recovering", **cross)
-
-
 def _shift(row: Any, rows: int) -> Any:
     """Return how far the points of a row are moved sideways on an axis of categories."""
     return 0.6 * ((row + 0.5) / rows - 0.5)
@@ -365,9 +411,7 @@ def _shift(row: Any, rows: int) -> Any:
 
 def _scale_numeric_axis(ax: Axes, values: Floats) -> None:
     """Use a logarithmic axis if the values are spaced geometrically, with a tick on each value if there are few."""
-    geometric = values.min() > 0 and values.max() >= _LOG_AXIS_RATIO * values.min()
-    # Evenly spaced values would have their median near half of the maximum.
-    if geometric and np.median(values) < values.max() / 4:
+    if is_geometric(values):
         ax.set_xscale("log")
         ax.xaxis.set_minor_locator(NullLocator())
         if len(values) <= 8:
@@ -390,8 +434,7 @@ def _draw_heatmap(section: _Section, ax: Axes | None) -> Axes:
         for (row, column), value in np.ndenumerate(section.mean):
             on_fill = "white" if brightness[row, column] < 0.55 else style.INK
             color = on_fill if np.isfinite(value) else style.theme().ink
-            text = section.number(value) + ("*" if section.unfinished[row, column] else "")
-            text = "\n".join(filter(None, [text, section.runs_text(row, column)]))
+            text = "\n".join(filter(None, [section.number(value), section.runs_text(row, column)]))
             ax.text(column, row, text, ha="center", va="center", fontsize=9, color=color)
     _label_categories(ax.xaxis, section.x_labels)
     _label_categories(ax.yaxis, section.row_labels)

@@ -12,7 +12,7 @@ from k8slab.analysis.outcomes import leads_with_tradeoff
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, effects_table
 from k8slab.analysis.sweeps.labels import label_text
-from k8slab.analysis.trials.contrast import contrast_of
+from k8slab.analysis.trials.contrast import compares_variants
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.report import differences_sections, means_figures, means_section, page
@@ -30,10 +30,13 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     shown = list(question_of(sweep).metrics) or shown
     sections = [_failures(sweep)] if len(sweep.failures) else []
     lead = None
-    if shown:
+    if compares_variants(sweep):  # `page` adds the figure and the table
+        lead = _tradeoff(sweep, *shown[:2]) if len(question_of(sweep).metrics) > 1 else None
+        sections += differences_sections(sweep, sweep.leading_metrics or shown[:1])
+    elif shown:
         figures = {metric: _plots(sweep, metric) for metric in shown if sweep.grid}
         if leads_with_tradeoff(shown):
-            lead = embed_plot(lambda ax: sweep.plot.tradeoff(ax=ax), 4.0, "False alarms against mean detection delay")
+            lead = _tradeoff(sweep, "detection_delay_mean", "false_alarms")
         else:
             lead = figures[shown[0]].pop(0) if figures else means_figures(sweep, shown[:1])[0]
         # The report has the test of each metric that its text names.
@@ -41,8 +44,7 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
         tables = [effects_table(sweep, metric) for metric in tested if sweep._parameter_effects(metric)]
         if tables and not question_of(sweep):
             sections.append(section("Effects of the parameters", EFFECTS_METHOD, table=pd.concat(tables)))
-        if not question_of(sweep) or not contrast_of(sweep).others:  # `page` adds the table of a question
-            sections.append(means_section(sweep, with_guardrails(sweep.trials, shown)))
+        sections.append(means_section(sweep, with_guardrails(sweep.trials, shown)))
         sections += differences_sections(sweep, tested)
         sections += folded(section(_title(sweep, metric), figures=plots) for metric, plots in figures.items() if plots)
     counts = {"combinations": sweep.trials.keys, "seeds": sweep.seeds, "runs": sweep.frame, "failed": sweep.failures}
@@ -51,6 +53,13 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     title += f" by {joined(sweep.grid)}" if sweep.grid else ""
     answer = sweep.answer(None if metrics is None else next(iter(shown), None))
     return page(sweep, title, lead, facts, sections, answer=answer, metric=next(iter(shown), None))
+
+
+def _tradeoff(sweep: Sweep, x: str, y: str) -> dict[str, str] | None:
+    """Return the plot of two metrics against each other, unless no combination has both."""
+    if not (sweep.intervals(x)["mean"].notna() & sweep.intervals(y)["mean"].notna()).any():
+        return None
+    return embed_plot(lambda ax: sweep.plot.tradeoff(x, y, ax), 4.0, f"{_title(sweep, y)} against {sweep.heading(x)}")
 
 
 def _title(sweep: Sweep, metric: str) -> str:

@@ -28,6 +28,7 @@ class Contrast:
 
     record      : the record of the metric
     others      : the variants that are no baseline
+    intervals   : by variant, the `mean`, `low`, `high` and `seeds`
     means       : float64[variants]
     is_complete : bool[variants]: whether a mean leaves out nothing, and its variant is possible
     """
@@ -46,10 +47,10 @@ class Contrast:
         self.baseline = self.names[self.baselines[0]]
         self.short_baseline = self.short_names[self.baselines[0]]
         self.others = [variant for variant, baseline in enumerate(self.baselines) if variant != baseline]
-        self._intervals = self.trials.intervals(metric)
-        self.means: Floats = self._intervals["mean"].to_numpy()
+        self.intervals = self.trials.intervals(metric)
+        self.means: Floats = self.intervals["mean"].to_numpy()
         self.is_complete = self.trials.omissions(metric).complete & ~self.trials.excluded
-        self._mean_format = NumberFormat(self._intervals)
+        self._mean_format = NumberFormat(self.intervals)
 
     @cached_property
     def tests(self) -> dict[int, Difference]:
@@ -94,7 +95,7 @@ class Contrast:
     def cells(self) -> list[str]:
         """Return each mean with its interval, and with what it leaves out."""
         cells = []
-        for row, mark in zip(self._intervals.itertuples(), omission_marks(self.trials, self.metric), strict=True):
+        for row, mark in zip(self.intervals.itertuples(), omission_marks(self.trials, self.metric), strict=True):
             cell = self._mean_format.cell(row)
             cells.append(f"{cell}; {mark}" if mark else cell)
         return cells
@@ -152,3 +153,8 @@ def contrast_of(result: TrialResult, metric: str | None = None, baseline: Any = 
 def asked_contrasts(result: TrialResult, default: str | None = None) -> list[Contrast]:
     """Return the contrast of each stated metric, or else of `default` or the metric that the result leads with."""
     return [contrast_of(result, metric) for metric in question_of(result).metrics or [default]]
+
+
+def compares_variants(result: TrialResult) -> bool:
+    """Return whether a result has a stated question, and a variant to compare with its baseline."""
+    return bool(question_of(result) and result.trials.metrics and contrast_of(result).others)

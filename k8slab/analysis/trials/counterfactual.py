@@ -215,12 +215,12 @@ def render(result: Counterfactual, difference: RunExplanation | None) -> str:
     sections = [section("Metrics that changed", text, table=table(result, changed))] if changed else []
     leading = list(question_of(result).metrics) or [effect.metric for effect in result._effects]
     sections += differences_sections(result, [name for name in leading if name not in changed])
-    lead, *others = means_figures(result, leading or result.main_metrics[:1])
-    sections += [section("Other main changes", figures=others)] if others else []
+    figures = means_figures(result, leading or result.main_metrics[:1])
+    sections += [section("Other main changes", figures=figures[1:])] if figures[1:] else []
     if difference is not None:
         sections.append(section("First difference", " ".join([difference.answer, *difference.details])))
     same = [name for name in result.main_metrics if name not in changed]
     values = table(result, same).iloc[:, :2].set_axis(["metric", "value"], axis="columns")
     sections += [section("Metrics with equal means", table=values)] if same else []
     facts = [("seeds", f"{len(result.pairs):,}"), ("simulated time", format_duration(result.manifest()["until_ns"]))]
-    return page(result, f"{second} against {first}", lead, facts, sections, result.notices)
+    return page(result, f"{second} against {first}", next(iter(figures), None), facts, sections, result.notices)

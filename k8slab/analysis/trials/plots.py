@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 from matplotlib.axes import Axes
 
-from k8slab._typography import typeset
 from k8slab.analysis import style
 from k8slab.analysis.plot_namespace import PlotNamespace
-from k8slab.analysis.trials.contrast import contrast_of
+from k8slab.analysis.trials.contrast import asked_contrasts, compares_variants, contrast_of
+from k8slab.analysis.trials.figure import change_label, draw_question
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import key_cells, omission_marks, seeds_note, unfinished_note
 from k8slab.domain.directions import HIGHER, LOWER
@@ -28,7 +28,7 @@ def differences_height(count: int) -> float:
 
 
 class TrialPlots(PlotNamespace):
-    """The plots of an experiment, available as `result.plot`. Calling it draws `means`, or `differences`.
+    """The plots of an experiment, available as `result.plot`. Calling it draws `means`, or the figure of a question.
 
     Parameters
     ----------
@@ -82,7 +82,9 @@ class TrialPlots(PlotNamespace):
         return style.finish(ax, heading, heading, "", note=note, grid="x")
 
     def differences(self, metric: str | None = None, ax: Axes | None = None, *, baseline: Any = None) -> Axes:
-        """Plot each variant's paired difference from the baseline, with its 95 % confidence interval and its verdict.
+        """Plot each variant's paired difference from the baseline, with its 95 % confidence interval.
+
+        Beside each row is the change in percent, with "n.s." if it is not significant.
 
         Parameters
         ----------
@@ -104,20 +106,12 @@ class TrialPlots(PlotNamespace):
         largest = contrast.gaps["mean"][contrast.others].abs().fillna(0).nlargest(_MAX_DIFFERENCES)
         shown = sorted(largest.index)
         rows = np.arange(len(shown))
-        ax = style.new_axes(ax, 8.6, differences_height(len(rows)))
+        ax = style.new_axes(ax, 7.6, differences_height(len(rows)))
         ax.axvline(0, color=style.theme().ink, linewidth=1)
         style.intervals(ax, rows, contrast.gaps.loc[shown])
         for row, variant in enumerate(shown):
-            ax.annotate(
-                typeset(f"{contrast.difference(variant)}\n{contrast.verdict(variant)}"),
-                (1, row),
-                (6, 0),
-                xycoords=("axes fraction", "data"),
-                textcoords="offset points",
-                va="center",
-                fontsize=9,
-                color=style.theme().ink if contrast.is_distinguishable(variant) else style.theme().faint,
-            )
+            is_doubtful = contrast.verdict(variant).startswith("not distinguishable")
+            style.label_row(ax, row, change_label(contrast, variant) + (" n.s." if is_doubtful else ""))
         ax.set_yticks(rows, list(map(contrast.describe, shown)))
         ax.set_ylim(len(rows) - 0.5, -0.5)
         style.thousands(ax.xaxis)
@@ -126,15 +120,25 @@ class TrialPlots(PlotNamespace):
             note += f" {contrast.direction.capitalize()} is better."
         if len(shown) < len(contrast.others):
             note += f" The {len(shown)} largest of {len(contrast.others):,}."
+        # The axis names the baseline too, because an exported figure has no title.
         title = f"Difference from {contrast.baseline}"
-        return style.finish(ax, title, f"Difference in {contrast.heading}", "", note=note, grid="x")
+        label = f"Difference from {contrast.short_baseline} in {contrast.heading}"
+        return style.finish(ax, title, label, "", note=note, grid="x")
 
     def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
-        """Draw `differences` if the result has a stated question. Otherwise, or for a metric, draw `means`."""
-        return self.differences(ax=ax) if metric is None and self._shows_differences() else self.means(metric, ax)
+        """Draw the figure of a stated question, and return its first axes. Otherwise, or for a metric, draw `means`.
 
-    def _shows_differences(self) -> bool:
-        return bool(question_of(self._result) and contrast_of(self._result).others)
+        For each metric, that figure has the levels, and under them the paired differences. With `ax`, there is room
+        only for `differences`.
+        """
+        if metric is not None or not compares_variants(self._result):
+            return self.means(metric, ax)
+        if ax is not None:
+            return self.differences(ax=ax)
+        import matplotlib.pyplot as plt
+
+        contrasts = asked_contrasts(self._result)
+        return draw_question(plt.figure(layout="constrained", FigureClass=style.PaperFigure), contrasts)
 
     def _variant_names(self) -> list[str]:
         return [", ".join(cells) for cells in key_cells(self._result.trials.keys)]

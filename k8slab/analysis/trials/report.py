@@ -10,13 +10,17 @@ from typing import TYPE_CHECKING, Any
 
 import pandas as pd
 
-from k8slab.analysis.page import embed_plot, section, template
-from k8slab.analysis.trials.contrast import Contrast, asked_contrasts, contrast_of
+from k8slab.analysis.page import embed_figure, embed_plot, folded, grouped_block, section, template
+from k8slab.analysis.style import PaperFigure
+from k8slab.analysis.trials.contrast import Contrast, asked_contrasts, compares_variants, contrast_of
 from k8slab.analysis.trials.effects import other_outcomes_text
+from k8slab.analysis.trials.figure import draw_question
+from k8slab.analysis.trials.page_table import page_note
 from k8slab.analysis.trials.plots import differences_height
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.table import pairing_note
 from k8slab.analysis.trials.text import key_cells
+from k8slab.units import joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
@@ -58,19 +62,30 @@ def question_sections(
 ) -> tuple[Figure | None, list[Section], list[Section]]:
     """Return a report's first figure, and the sections to put before and after its own first section.
 
-    With a question, the paired differences take the place of `lead`, which is the report's own first figure.
+    With a question, its figure and its table come first. The report's own first figure, `lead`, then follows them.
     """
     contrasts = asked_contrasts(result, metric) if result.trials.metrics else []
     if not contrasts or not contrasts[0].others:
         return lead, [], []
-    figures = [_differences_figure(result, contrast) for contrast in contrasts]
     others = other_outcomes_text(result)
     further = [section("Other outcomes", others)] if others else []
-    title = f"Against {contrasts[0].baseline}"
+    title = f"Against {contrasts[0].short_baseline if question_of(result) else contrasts[0].baseline}"
     if not question_of(result):
-        return lead, [], [section(title, figures=figures), *further]
-    figures += [lead] if lead else []
-    return figures[0], [section(title, pairing_note(contrasts[0]), figures=figures[1:], table=result.table())], further
+        return lead, [], [section(title, figures=[_differences_figure(result, contrasts[0])]), *further]
+    blocks = [grouped_block(table) for table in result.__k8slab_page_tables__()]
+    first = [section(title, page_note(result)) | {"blocks": blocks}]
+    first += [section("Overview", figures=[lead])] if lead else []
+    return _question_figure(contrasts), first, further
+
+
+def _question_figure(contrasts: Sequence[Contrast]) -> Figure:
+    def make() -> PaperFigure:
+        figure = PaperFigure(layout="constrained")
+        draw_question(figure, contrasts, is_wide=True)
+        return figure
+
+    metrics = joined(contrast.heading for contrast in contrasts)
+    return embed_figure(make, f"Means of {metrics}, and their paired differences from {contrasts[0].baseline}")
 
 
 def _differences_figure(result: TrialResult, contrast: Contrast) -> Figure:
@@ -86,9 +101,16 @@ def means_section(result: TrialResult, metrics: Sequence[str]) -> Section:
 
 
 def means_figures(result: TrialResult, metrics: Sequence[str]) -> list[dict[str, str]]:
-    """Return one plot of the means per metric."""
+    """Return one plot of the means per metric, unless the figure of a question has the means."""
+    if compares_variants(result):
+        return []
     height = 1.4 + 0.3 * len(result.trials.keys)
     return [embed_plot(partial(result.plot.means, name), height, result.heading(name)) for name in metrics]
+
+
+def means_lead(result: TrialResult, metric: str) -> Figure | None:
+    """Return the plot of one metric's means, as the first figure of a report without a question."""
+    return next(iter(means_figures(result, [metric])), None)
 
 
 def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Section]:
@@ -104,4 +126,5 @@ def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Se
     if not rows:
         return []
     table = pd.DataFrame(rows, columns=[*result.trials.keys, "metric", "difference", "p-value", "verdict"])
-    return [section("Differences", pairing_note(contrasts[0]), table=table)]
+    sections = [section("Differences", pairing_note(contrasts[0]), table=table)]
+    return folded(sections) if question_of(result) else sections

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from k8slab.analysis.latex import TextTable
@@ -14,14 +14,19 @@ if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
 
 
-def focused_table(result: TrialResult, metrics: Sequence[str]) -> TextTable:
-    """Return the means of `metrics`, with the difference and the verdict in each metric of the question."""
+def focused_table(
+    result: TrialResult, metrics: Sequence[str], means: Callable[[Contrast], list[str]] = Contrast.cells
+) -> TextTable:
+    """Return the means of `metrics`, with the difference and the verdict in each metric of the question.
+
+    means : gives the cells of a metric's means
+    """
     contrasts = asked_contrasts(result)
     keys = contrasts[0].trials.keys
     columns = []
     for metric in metrics:
         contrast = contrast_of(result, metric)
-        columns.append((contrast.heading, contrast.cells()))
+        columns.append((contrast.heading, means(contrast)))
         if metric in question_of(result).metrics:
             columns += _difference_columns(contrast, names_metric=len(contrasts) > 1)
     if not question_of(result).metrics:  # The columns of the default table keep their positions.

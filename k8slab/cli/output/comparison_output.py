@@ -40,7 +40,7 @@ def print_summary(result: Comparison, report: Path | None) -> None:
     if result.leading_metrics:  # The gaps and the notes are about the headline metric.
         print_table(result.table())
         note = gpu_model_note(result) if result.gpu_model == "pooled" else ""
-        show_answer(f"{result.answer()} {note}".strip(), report)
+        show_answer(f"{result.answer()}\n{note}".strip(), report)
         return
     console = Console()
     table = _ranking(result)

@@ -25,7 +25,7 @@ from k8slab.analysis.input_sentences import placement_sentences, size_sentence
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
-from k8slab.analysis.trials.contrast import contrast_of
+from k8slab.analysis.trials.contrast import Contrast, contrast_of
 from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, question_of
@@ -302,16 +302,22 @@ class Comparison(TrialResult):
         name = baseline or self.baseline
         return Pairing.by_name(self._trials_against(name), name)
 
-    def _focused_table(self, count: int | None = None) -> TextTable:
-        table = super()._focused_table(count)
+    def _focused_order(self) -> list[int]:
+        contrast = contrast_of(self)
         if question_of(self).metrics:
-            return TextTable(table.iloc[contrast_of(self).ranking()].reset_index(drop=True))
-        # A baseline alone keeps the cells of the default table. The current placement may follow the policies.
-        order = [*map(self._names.index, self.ranked()), *range(len(self._names), len(table))]
-        table = TextTable(table.iloc[order].reset_index(drop=True))
-        default = self.table(self._table_metrics(count))
-        table.iloc[: len(default), : default.shape[1]] = default.to_numpy()
-        return table
+            return contrast.ranking()
+        # The current placement may follow the policies.
+        return [*map(self._names.index, self.ranked()), *range(len(self._names), len(contrast.names))]
+
+    def _mean_cells(self, contrast: Contrast) -> list[str]:
+        """With only a baseline stated, the policies keep the cells of the default table."""
+        from k8slab.analysis.scheduling.metric_text import cell_text
+
+        cells = contrast.cells()
+        if not question_of(self).metrics:
+            rows = self._summary[self._summary["metric"] == contrast.metric]
+            cells[: len(rows)] = map(cell_text, rows.itertuples())
+        return cells
 
     def _trials_against(self, name: str) -> Trials:
         """Return the trials that include this baseline."""

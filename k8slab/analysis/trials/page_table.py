@@ -1,0 +1,167 @@
+"""The table of a question for a page, in LaTeX or HTML. Its headings are grouped by metric."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+import pandas as pd
+
+from k8slab.analysis.latex import PAGE_POINTS, grouped_points
+from k8slab.analysis.trials import amounts
+from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast, asked_contrasts, contrast_of
+from k8slab.analysis.trials.text import key_cells, omission_marks
+
+if TYPE_CHECKING:
+    from k8slab.experiments.result import TrialResult
+
+# The cells of each variant, by the heading of the group and of the column.
+Columns = dict[tuple[str, str], list[str]]
+
+_MAX_DIGITS: Final = 6
+
+
+def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int]) -> list[pd.DataFrame]:
+    """Return the table in as few blocks as fit a page. Their columns have two levels, and their index is the condition.
+
+    The metrics of the question have their differences. The other `metrics` follow, with only their means.
+    """
+    asked = asked_contrasts(result)
+    first = asked[0]
+    others = [contrast_of(result, name) for name in metrics if name not in [contrast.metric for contrast in asked]]
+    keys = _key_columns(first)
+    conditions = {condition: number for number, condition in enumerate(dict.fromkeys(first.conditions))}
+    rows = sorted(order, key=lambda variant: conditions[first.conditions[variant]])
+
+    def table(columns: Columns) -> pd.DataFrame:
+        return pd.DataFrame(keys | columns, index=list(first.conditions)).iloc[rows]
+
+    def fit(*groups: Columns) -> bool:
+        merged = dict(chain.from_iterable(group.items() for group in groups))
+        # Equal headings would replace each other.
+        return len(merged) == sum(map(len, groups)) and grouped_points(table(merged)) <= PAGE_POINTS
+
+    blocks: list[Columns] = []
+    for groups in [_compared_columns(contrast) for contrast in asked], [_mean_column(one) for one in others]:
+        for number, group in enumerate(groups):
+            # The other metrics stay together if they can.
+            if blocks and fit(blocks[-1], *(groups if number == 0 else [group])):
+                blocks[-1] |= group
+            else:
+                blocks.append(group)
+    return list(map(table, blocks))
+
+
+def page_note(result: TrialResult) -> str:
+    """Say how to read `page_tables`."""
+    contrasts = asked_contrasts(result)
+    first = contrasts[0]
+    noun = "sample" if first.trials.blocks else "seed"
+    seeds = len(first.trials.seeds)
+    note = (
+        f"Means over {seeds:,} {noun}s, with 95 % confidence intervals in parentheses." if seeds > 1 else f"One {noun}."
+    )
+    if not first.others:
+        return note
+    scope = " in the same condition" if any(first.conditions) else ""
+    note += f" Differences are from {first.short_baseline}{scope}, paired by {noun}"
+    note += " (pp: percentage points)." if any(contrast.record.is_share for contrast in contrasts) else "."
+    is_exact = first.trials.seed_independent
+    if is_exact.all():
+        return f"{note} * Exact difference."
+    return f"{note} * Significant after Holm's correction within the metric{', or exact' if is_exact.any() else ''}."
+
+
+def _key_columns(contrast: Contrast) -> Columns:
+    """Return the columns that name a variant. In a grid, the conditions come first, and constants are left out."""
+    keys = contrast.trials.keys
+    names = [*contrast.pairing.given, *contrast.pairing.compared] or list(keys)
+    cells = key_cells(keys[names])
+    return {("", name): [row[number] for row in cells] for number, name in enumerate(names)}
+
+
+def _mean_column(contrast: Contrast) -> Columns:
+    cells = [cell + _star(contrast, variant) for variant, cell in enumerate(_means(contrast, has_intervals=False))]
+    return {(contrast.heading, "mean"): cells}
+
+
+def _compared_columns(contrast: Contrast) -> Columns:
+    """Return the means, the differences and the changes. A difference in a share is its change."""
+    heading = contrast.heading
+    columns = {(heading, "mean"): _means(contrast, has_intervals=True)}
+    if not contrast.others:
+        return columns
+    differences, changes, stars = ([""] * len(contrast.names) for _ in range(3))
+    for variant in contrast.others:
+        if contrast.verdict(variant) == NOT_RANKED:
+            differences[variant] = NOT_RANKED
+            continue
+        gap, low, high = contrast.gaps.loc[variant]
+        differences[variant] = _cell(gap, low, high, 3 if abs(gap) >= 100 else 2, signed=True)
+        if contrast.names[variant] in contrast.pairing.unreliable:
+            differences[variant] += "; unreliable"
+        percent = amounts.percent_change(contrast.record, gap, contrast.means[contrast.baselines[variant]])
+        changes[variant] = "n/a" if math.isnan(percent) else f"{amounts.gap_number(percent, signed=True)} %"
+        stars[variant] = _star(contrast, variant)
+    if contrast.record.is_share:
+        return columns | {(heading, "difference (pp)"): list(map(str.__add__, differences, stars))}
+    return columns | {(heading, "difference"): differences, (heading, "change"): list(map(str.__add__, changes, stars))}
+
+
+def _star(contrast: Contrast, variant: int) -> str:
+    return "*" if contrast.is_distinguishable(variant) else ""
+
+
+def level_digits(contrast: Contrast) -> int:
+    """Return the significant digits of the means: three, or as many as tell apart those that differ."""
+    differing = filter(contrast.is_distinguishable, contrast.others)
+    return max([3, *(_digits_apart(*contrast.means[[one, contrast.baselines[one]]]) for one in differing)])
+
+
+def _means(contrast: Contrast, *, has_intervals: bool) -> list[str]:
+    digits = level_digits(contrast)
+    cells = []
+    marks = omission_marks(contrast.trials, contrast.metric)
+    for (mean, low, high), mark in zip(contrast.intervals[["mean", "low", "high"]].to_numpy(), marks, strict=True):
+        cell = _cell(mean, low, high, digits)
+        cells.append((cell if has_intervals else cell.partition(" (")[0]) + (f"; {mark}" if mark else ""))
+    return cells
+
+
+def _digits_apart(first: float, second: float, least: int = 1) -> int:
+    """Return the fewest significant digits with which two values differ."""
+    candidates = range(least, _MAX_DIGITS)
+    return next((n for n in candidates if amounts.number(first, n) != amounts.number(second, n)), _MAX_DIGITS)
+
+
+def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = False) -> str:
+    """Return a value with its interval. Trailing zeros stay, unless the value is a whole number without an interval.
+
+    >>> _cell(15.0, 14.31, 15.62, 3), _cell(1358.0, 1111.0, 1683.0, 3), _cell(-1.5, -2.97, 0.21, 2, signed=True)
+    ('15.0 (14.3 to 15.6)', '1,360 (1,110 to 1,680)', '-1.5 (-3.0 to +0.2)')
+    """
+    if not math.isfinite(mean):
+        return "n/a"
+    # A narrower interval is a rounding error.
+    has_interval = high - low > abs(mean) / 10**_MAX_DIGITS
+    if has_interval:
+        digits = _digits_apart(low, high, digits)
+    elif mean == round(mean):
+        return f"{mean:{'+' if signed and mean else 'z'},.0f}"
+
+    def text(value: float, scale: float, *, has_sign: bool) -> str:
+        """Give a value the decimals that `scale` would have."""
+        if not value:
+            return "0"
+        # As in a text, a difference of 100 or more has three digits.
+        own_digits = max(digits, 3) if scale >= 100 else digits
+        decimals = own_digits - 1 - math.floor(math.log10(float(f"{scale:.{own_digits}g}")))
+        return f"{round(value, decimals):{'+' if has_sign else ''},.{max(decimals, 0)}f}"
+
+    cell = text(mean, abs(mean), has_sign=signed)
+    if not has_interval:
+        return cell
+    ends = (text(end, max(abs(mean), (high - low) / 2), has_sign=signed and low < 0) for end in (low, high))
+    return f"{cell} ({' to '.join(ends)})"
