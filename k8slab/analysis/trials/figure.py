@@ -86,7 +86,7 @@ def _series_styles(contrast: Contrast, layout: Layout) -> dict[str, dict[str, An
     for position, name in enumerate(sorted(names, key=lambda name: name not in compared)):
         marker = style.MARKERS[position % len(style.MARKERS)]
         color = style.color(position) if name in compared else style.theme().faint
-        styles[name] = style.line(position) | {"color": color, "marker": marker}
+        styles[name] = style.line(position) | {"color": color, "marker": marker, "markersize": 4, "linewidth": 1.1}
     return {name: styles[name] | ({} if layout.parameter else {"linestyle": ""}) for name in names}
 
 
@@ -147,8 +147,10 @@ class _Cell:
             own = [variant for variant in variants if self._layout.series[variant] == name]
             # The series are moved apart on the page, so that their data keep the parameter's values.
             inches = step * (index - (len(names) - 1) / 2) / style.POINTS_PER_INCH
-            shift = ScaledTranslation(*((0, -inches) if is_turned else (inches, 0)), ax.figure.dpi_scale_trans)
-            look = self._series[name] | {"transform": ax.transData + shift, "markersize": 4, "linewidth": 1.1}
+            shift = ScaledTranslation(
+                0 if is_turned else inches, -inches if is_turned else 0, ax.figure.dpi_scale_trans
+            )
+            look: dict[str, Any] = {**self._series[name], "transform": ax.transData + shift}
             positions = np.array([variants[variant] for variant in own])
             mean, low, high = frame[["mean", "low", "high"]].to_numpy(np.float64)[own].T
             draw_intervals = ax.hlines if is_turned else ax.vlines
@@ -156,11 +158,14 @@ class _Cell:
             order = slice(None, None, -1 if is_turned else 1)
             ax.update_datalim(np.column_stack([np.tile(positions, 3), np.concatenate([mean, low, high])])[:, order])
             if not is_difference:
-                ax.plot(*(positions, mean)[order], **look | {"marker": ""})
+                ax.plot(*(positions, mean)[order], **look)[0].set_marker("")
             marks = [self._mark(variant, is_difference) for variant in own]
             for mark in dict.fromkeys(marks):
                 chosen = np.equal(marks, mark)
-                changes = {"hollow": {"markerfacecolor": style.theme().background}, "cross": {"marker": "x"}}
+                changes: dict[str, Any] = {
+                    "hollow": {"markerfacecolor": style.theme().background},
+                    "cross": {"marker": "x"},
+                }
                 ax.plot(*(positions[chosen], mean[chosen])[order], **look | {"linestyle": ""} | changes.get(mark, {}))
 
     def _mark(self, variant: int, is_difference: bool) -> str:
@@ -234,7 +239,7 @@ def _add_legend(figure: Figure, series: dict[str, dict[str, Any]], width: float)
     columns = min(max(line // (max(map(len, labels)) + 4), 1), len(labels))
     # The labels are set afterwards, because matplotlib omits labels that start with an underscore.
     legend = figure.legend(
-        [Line2D([], [], markersize=4, linewidth=1.1, **look) for look in series.values()],
+        [Line2D([], [], **look) for look in series.values()],
         [" "] * len(labels),
         loc="outside upper center",
         ncols=columns,

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+import numpy as np
 import pandas as pd
 
 from k8slab.analysis.latex import PAGE_POINTS, grouped_points
@@ -115,9 +116,11 @@ def _star(contrast: Contrast, variant: int) -> str:
 
 
 def level_digits(contrast: Contrast) -> int:
-    """Return the significant digits of the means: three, or as many as tell apart those that differ."""
-    differing = filter(contrast.is_distinguishable, contrast.others)
-    return max([3, *(_digits_apart(*contrast.means[[one, contrast.baselines[one]]]) for one in differing)])
+    """Return the significant digits of the means: three, or as many as show their range and significant differences."""
+    means = contrast.means[np.isfinite(contrast.means)]
+    gaps = [contrast.gaps["mean"][variant] for variant in contrast.others if contrast.is_distinguishable(variant)]
+    steps = [np.ptp(means) / 2, *map(abs, gaps)] if len(means) else []
+    return max([3, *(_digits_to_show(step, np.abs(means).min()) for step in steps)])
 
 
 def _means(contrast: Contrast, *, has_intervals: bool) -> list[str]:
@@ -130,10 +133,11 @@ def _means(contrast: Contrast, *, has_intervals: bool) -> list[str]:
     return cells
 
 
-def _digits_apart(first: float, second: float, least: int = 1) -> int:
-    """Return the fewest significant digits with which two values differ."""
-    candidates = range(least, _MAX_DIGITS)
-    return next((n for n in candidates if amounts.number(first, n) != amounts.number(second, n)), _MAX_DIGITS)
+def _digits_to_show(step: float, value: float) -> int:
+    """Return the significant digits with which a value shows a step; 0 if the step is a rounding error."""
+    if not abs(value) / 10**_MAX_DIGITS < step < abs(value):
+        return 0
+    return math.floor(math.log10(abs(value))) - math.floor(math.log10(step)) + 1
 
 
 def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = False) -> str:
@@ -141,13 +145,15 @@ def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = F
 
     >>> _cell(15.0, 14.31, 15.62, 3), _cell(1358.0, 1111.0, 1683.0, 3), _cell(-1.5, -2.97, 0.21, 2, signed=True)
     ('15.0 (14.3 to 15.6)', '1,360 (1,110 to 1,680)', '-1.5 (-3.0 to +0.2)')
+    >>> _cell(99.953, 99.941, 99.964, 3)
+    '99.95 (99.94 to 99.96)'
     """
     if not math.isfinite(mean):
         return "n/a"
     # A narrower interval is a rounding error.
     has_interval = high - low > abs(mean) / 10**_MAX_DIGITS
     if has_interval:
-        digits = _digits_apart(low, high, digits)
+        digits = max(digits, _digits_to_show(high - low, mean))
     elif mean == round(mean):
         return f"{mean:{'+' if signed and mean else 'z'},.0f}"
 
@@ -157,7 +163,7 @@ def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = F
             return "0"
         # As in a text, a difference of 100 or more has three digits.
         own_digits = max(digits, 3) if scale >= 100 else digits
-        decimals = own_digits - 1 - math.floor(math.log10(float(f"{scale:.{own_digits}g}")))
+        decimals = own_digits - 1 - math.floor(math.log10(scale))
         return f"{round(value, decimals):{'+' if has_sign else ''},.{max(decimals, 0)}f}"
 
     cell = text(mean, abs(mean), has_sign=signed)

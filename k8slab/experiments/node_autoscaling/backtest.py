@@ -33,7 +33,7 @@ from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
 from k8slab.analysis.trials.records import records_of
-from k8slab.analysis.varied_settings import varied_sentences
+from k8slab.analysis.varied_settings import Variant, varied_sentences
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.directions import as_cost
@@ -287,7 +287,9 @@ def _remarks(runs: Sequence[_Outcome], variant_count: int, relocated: Sequence[s
     if assumptions := list(dict.fromkeys(sentence for run in runs for sentence in run.assumptions)):
         remarks["assumptions"] = assumptions
     # The runs are ordered by seed, so the first `variant_count` runs have the first seed.
-    of_first_seed = {(run.row["autoscaler"],): run.input_sentences for run in runs[:variant_count]}
+    of_first_seed: dict[Variant, Sequence[str]] = {
+        (run.row["autoscaler"],): run.input_sentences for run in runs[:variant_count]
+    }
     remarks["input_sentences"] = varied_sentences(["autoscaler"], of_first_seed)
     remarks["cautions"] = cautions
     by_variant: dict[str, list[str]] = {}
