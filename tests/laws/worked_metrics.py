@@ -52,7 +52,7 @@ WORKED = {
             "traffic_within_nodes traffic_between_nodes traffic_between_zones traffic_cost"
         ),
     },
-    "experiments/test_dropped_work.py": {
+    "experiments/test_guardrails.py": {
         "test_run_counts_the_nodes_that_its_policy_overfilled": "nodes_overfilled_by_policy",
         "test_load_without_requests_is_named_beside_the_overload": "unrequested_load_percent",
         "test_replay_shows_the_wait_of_a_job_that_never_started": "unstarted_wait_max",
