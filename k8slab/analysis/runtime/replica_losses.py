@@ -136,9 +136,10 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
         evicted_ns=next_time_ns(np.flatnonzero(is_eviction[rows])),
         left_ns=next_time_ns(np.flatnonzero(is_release[rows])),
     )
+    if world.parts.lives is None:
+        return stays
     # A pod of the input whose node had long been down moved before the run.
-    down_before = [] if world.parts.lives is None else world.parts.lives.down_before
-    is_real = (stays.left_ns > 0) | ~np.isin(stays.node, down_before)
+    is_real = (stays.left_ns > 0) | ~np.isin(stays.node, world.parts.lives.down_before)
     return Stays(*(column[is_real] for column in stays))
 
 

@@ -76,13 +76,8 @@ def _downtime_percent(run: RunRecord, desired: dict[int, CountSeries]) -> float:
     shares = []
     for owner, steps in desired.items() if run.until_ns else ():
         load = None if steps.value.all() else run.world.usage.loads_by_owner.get(owner)
-        changes_ns = [
-            [0],
-            steps.at_ns,
-            serving[owner].at_ns,
-            [0] if load is None else load_steps_ns(load, run.until_ns),
-        ]
-        at_ns = np.unique(np.concatenate(changes_ns).clip(0, run.until_ns))
+        changes_ns = [steps.at_ns, serving[owner].at_ns, *([] if load is None else [load_steps_ns(load, run.until_ns)])]
+        at_ns = np.union1d([0], np.concatenate(changes_ns).clip(0, run.until_ns))
         is_needed = (steps.at(at_ns) > 0) | (load is not None and load.at(at_ns) > 0)
         if is_needed.any():
             is_down = is_needed & (serving[owner].at(at_ns) == 0)
