@@ -31,7 +31,7 @@ class SampledMetrics(MetricsPort, Protocol):
 
     @property
     def has_sources(self) -> bool:
-        """Whether `sources` describes the usage of all pods. It cannot describe samples."""
+        """Whether `sources` now describes the usage of all pods. It cannot describe samples or hung pods."""
 
     def sources(self, owners: Ints, resources: Sequence[int]) -> UsageSources:
         """Return the inputs from which `resources` computes usage, valid until the state changes.
@@ -92,6 +92,15 @@ class SampledSyncs:
         self._seen_version = 0
         self._outages = metrics.outages
         self._buffers = self._allocate(0)
+
+    @property
+    def applies(self) -> bool:
+        """Whether the sources describe the usage now."""
+        return self._metrics.has_sources
+
+    def invalidate(self) -> None:
+        """Forget the cached counts, which a sync by other means has overwritten."""
+        self._engine.counts.settled_ns[:] = NEVER
 
     def refresh(self, target: Ints) -> None:
         """Invalidate the counts of targets whose pods changed since the last call. `target` maps workloads to HPAs."""

@@ -322,10 +322,12 @@ class HorizontalScaler:
 
     def _decide(self, now_ns: int) -> tuple[np.ndarray, np.ndarray]:
         """Run a sync. Return two bool[H] masks: the autoscalers that rescale, and those with an event to emit."""
-        if self._sampled is not None:
+        if self._sampled is not None and self._sampled.applies:
             self._sampled.decide(now_ns, self._rules)
         else:
             self._engine.decide(now_ns, self._rules, self._metric_columns, self._read(now_ns))
+            if self._sampled is not None:
+                self._sampled.invalidate()
         verdict = self._engine.verdict
         rescaled = verdict.desired != self._rules.spec
         # Comparing bytes is a shortcut for the case in which no reason has changed.

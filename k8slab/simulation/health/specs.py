@@ -453,7 +453,7 @@ class _HealthControllers:
         world = self._world
         is_ready_early = any(world.workloads.spec(owner).startup_ns < ns for owner, ns in self._startup_ns.items())
         if is_ready_early or any(isinstance(fault, PodHangs) for fault in faults):
-            world.usage.idle = IdlePods(world)
+            world.usage.idle = IdlePods(world, is_ready_early=is_ready_early)
         keys = PodKeys(world.state, lambda: world.workloads.names)
         for fault in faults:
             sequence = world.streams.sequence(f"faults/{fault.name}")

@@ -121,8 +121,9 @@ class SimulatedMetrics:
 
     @property
     def has_sources(self) -> bool:
-        """Whether `sources` describes the usage. It does not if limits are enforced, or if pods can be idle."""
-        return self._delivered is None and self._usage.idle is None
+        """Whether `sources` describes the usage. It does not if limits are enforced, or while pods are idle."""
+        idle = self._usage.idle
+        return self._delivered is None and (idle is None or not idle.may_affect_samples())
 
     def sources(self, owners: Ints, resources: Sequence[int]) -> UsageSources:
         """Return the arrays from which a kernel computes the usage of these workloads."""
@@ -160,7 +161,9 @@ class SimulatedMetrics:
 
     def steady_until_ns(self, now_ns: int) -> int:
         """Return NEVER if the metrics cannot change unless the state does, and otherwise `now_ns`."""
-        usage_varies = not self.has_sources or any(load.varies for load in self._usage.loads_by_owner.values())
+        # A hang, too, changes the usage without any journal entry.
+        usage_varies = self._delivered is not None or self._usage.idle is not None
+        usage_varies = usage_varies or any(load.varies for load in self._usage.loads_by_owner.values())
         sources_vary = not all(isinstance(source, Series) and not source.swing for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.
         if usage_varies or sources_vary or self._has_node_faults() or self._next_scrape_differs(now_ns):

@@ -69,19 +69,31 @@ def hang_intervals(world: World) -> PodIntervals:
 
 
 class IdlePods:
-    """Finds, during a run, the ready pods whose application hangs or has not started, so that they use no CPU."""
+    """Finds, during a run, the ready pods whose application hangs or has not started, so that they use no CPU.
 
-    def __init__(self, world: World) -> None:
+    is_ready_early : whether the probes of a workload call its pods ready before their application has started
+    """
+
+    def __init__(self, world: World, *, is_ready_early: bool) -> None:
         self._world = world
+        self._is_ready_early = is_ready_early
         # int64[4, K]: the pod, the start of its container, and the start and the end of each recent hang.
         self._hangs: Ints = np.zeros((4, 0), dtype=np.int64)
 
     def add_hang(self, rows: Ints, now_ns: int, end_ns: int) -> None:
         """Record that pods hang from now on, until a time or until their containers restart."""
-        runs_ns = self._world.state.pod_runs_ns
-        pod, container_ns, _, until_ns = self._hangs
-        is_recent = (runs_ns[pod] == container_ns) & (until_ns > now_ns - _MAX_SAMPLE_AGE_NS)
-        self._hangs = np.hstack([self._hangs[:, is_recent], np.broadcast_arrays(rows, runs_ns[rows], now_ns, end_ns)])
+        state = self._world.state
+        rows = rows[np.isin(state.pod_owner[rows], list(self._world.usage.loads_by_owner))]
+        self._hangs = np.hstack([self._hangs, np.broadcast_arrays(rows, state.pod_runs_ns[rows], now_ns, end_ns)])
+
+    def may_affect_samples(self) -> bool:
+        """Return whether a pod can be idle in the latest sample, or in a later one before the next hang."""
+        if self._hangs.size:
+            state = self._world.state
+            pod, container_ns, _, end_ns = self._hangs
+            is_running = (state.pod_runs_ns[pod] == container_ns) & (state.pod_node[pod] >= 0)
+            self._hangs = self._hangs[:, is_running & (end_ns > self._world.clock.now() - _MAX_SAMPLE_AGE_NS)]
+        return self._is_ready_early or bool(self._hangs.size)
 
     def at(self, rows: Ints, at_ns: int) -> Mask:
         """Return bool[n]: the pods that are idle at a recent time."""
@@ -89,6 +101,8 @@ class IdlePods:
         runs_ns = world.state.pod_runs_ns
         pod, container_ns, start_ns, end_ns = self._hangs
         hangs = np.isin(rows, pod[(runs_ns[pod] == container_ns) & (start_ns <= at_ns) & (at_ns < end_ns)])
+        if not self._is_ready_early:
+            return hangs
         is_starting = at_ns - runs_ns[rows] < application_startup_ns(world, rows)
         if (is_first := is_starting & (runs_ns[rows] == 0)).any():
             is_starting[is_first] = ~started_before_run(world, rows[is_first])

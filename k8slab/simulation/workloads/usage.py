@@ -475,8 +475,9 @@ class PodUsage:
                 now_ns,
                 used[index],
             )
-            if self.idle is not None and resource == self._cpu and self.loads_by_owner:
-                used[index, np.isin(owner, list(self.loads_by_owner)) & self.idle.at(pod_rows, now_ns)] = 0
+            if resource == self._cpu and self.idle is not None and self.idle.may_affect_samples():
+                (idle,) = self.idle.at(pod_rows, now_ns).nonzero()
+                used[index, idle[np.isin(owner[idle], list(self.loads_by_owner))]] = 0
             if self.series is not None and self.has_samples(resource):
                 covered = self.series.covers(pod_rows, resource) & (state.pod_runs_ns[pod_rows] <= now_ns)
                 used[index, covered] = np.rint(self.series.current(pod_rows[covered], resource, now_ns).amount)
