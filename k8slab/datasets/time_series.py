@@ -373,9 +373,8 @@ class SeriesTable(NamedTuple):
         each = self.advice.call({"series" if self.is_load else "pod": next(iter(where)), "value": value_heading})
         if not self.is_load:
             return f"Read each with {each}."
-        return (
-            f"Select one with where={ {**self.where, **where} }, or read each with RecordedLoad.by_workload and {each}."
-        )
+        selected = dict([*self.where.items(), *where.items()])
+        return f"Select one with where={selected}, or read each with RecordedLoad.by_workload and {each}."
 
     def select(self, column: str | None) -> pd.Series[Any]:
         """Return the cells of one series. `column` names it, unless it is the only column with numbers."""

@@ -189,8 +189,8 @@ class ThresholdScaler:
         # Sum the usage and the requests of the pods that have a sample, by config.
         counted = taken_ns != NEVER
         requests = self._state.pod_request[rows[counted]].T[self._resources()]
-        amount = np.array([np.bincount(scaler[counted], each, count) for each in used[:, counted]])
-        requested = np.array([np.bincount(scaler[counted], each, count) for each in requests])
+        amount = np.array([np.bincount(scaler[counted], each, count) for each in used[:, counted]], np.float64)
+        requested = np.array([np.bincount(scaler[counted], each, count) for each in requests], np.float64)
         return ready, _percent(amount, requested)
 
     def _sampled_utilization(self, metrics: SampledMetrics, times_ns: Ints) -> tuple[Ints, Floats]:

@@ -83,8 +83,9 @@ def read_failures(
         try:
             check(event, f"{table.origin}, {table.locate(row)}")
         except InputError as error:
-            # The times and the node are valid by now, so the event is valid without its other columns.
-            skipped = {name: "" for name in _TEXTS[1:] if name in used and ("node" in used or name not in _TEXTS[:3])}
+            # An event needs only its times and its target.
+            targets = {"node"} if "node" in used else {"label", "value"}
+            skipped = dict.fromkeys(sorted(used - {"at", length, *targets}), "")
             remedy = f"Correct the row, or skip columns with {table.advice.call(skipped)}"
             error.args = (f"{str(error).removesuffix('.')}. {table.advice.found}. {remedy}",)
             raise

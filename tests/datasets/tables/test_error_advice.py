@@ -32,9 +32,11 @@ CASES = {
         "failures", "Unit,Went dark,Lasted\nu1,0,1h\nu2,60,30m", 1,
         {"node": "Unit", "at": "Went dark", "duration": "Lasted"}, [3600, 1800],
     ),
-    "unknown headings of jobs": ("jobs", "When,Took,What\n0,60,a\n5,30,b", 1, {"submit": "When", "duration": "Took"}, [60, 30]),
-    "unknown headings of a load": ("load", "When,Cores\n0,1\n60,2", 1, {"time": "When", "value": "Cores"}, [1000, 2000]),
-    "unknown headings of usage": ("usage", "Who,Busy\na,1\nb,2", 1, {"pod": "Who", "cpu": "Busy", "memory": ""}, [1, 2]),
+    "unknown headings of jobs": (
+        "jobs", "When,Took,What\n0,60,a\n5,30,b", 1, {"submit": "When", "duration": "Took"}, [60, 30]
+    ),
+    "unknown headings of a load": ("load", "When,Cores\n0,1\n9,2", 1, {"time": "When", "value": "Cores"}, [1000, 2000]),
+    "unknown headings of usage": ("usage", "Who,Busy\na,1", 1, {"pod": "Who", "cpu": "Busy", "memory": ""}, [1]),
     "two headings of cores": ("nodes", "node,vCPUs,Cores,memory\na,8,4,1Gi", 1, {}, [8000]),
     "two headings of run times": ("jobs", "submit,runtime,elapsed\n0,50,60", 1, {}, [60]),
     "priority of a job": ("jobs", "job,submit,runtime,cores,priority\na,0,60,2,1\nb,5,30,1,Urgent", 3, {}, [60, 30]),
@@ -49,7 +51,8 @@ CASES = {
     "two pods in a load": ("load", "time,pod,cpu\n0,a,1\n0,b,5\n60,a,2\n60,b,5", 3, {}, [1000, 2000]),
     "two labels in a load": ("load", "time,pod,part,cpu\n0,a,x,1\n0,a,y,3\n0,b,x,5\n0,b,y,7", 3, {}, [1000]),
     "pods and resources in a load": (
-        "load", "Timestamp,Namespace,Pod,CPU (m),Memory (MiB)\n0,s,a,100,1\n0,s,b,300,2\n30,s,a,150,1", 1, {}, [100, 150]
+        "load", "Timestamp,Namespace,Pod,CPU (m),Memory (MiB)\n0,s,a,100,1\n0,s,b,300,2\n30,s,a,150,1",
+        1, {}, [100, 150],
     ),
 }  # fmt: skip
 
