@@ -13,6 +13,7 @@ from k8slab.analysis.outcomes import NO_EFFECT, leads_with_tradeoff, shortened
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, grid_answer
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.contrast import Contrast, contrast_of
+from k8slab.analysis.trials.curves import TREND_METHOD, has_scale
 from k8slab.analysis.trials.effects import NO_CLEAR_EFFECT, are_doubtful, chance_sentence, ranges_sentence, subject_of
 from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.guardrails import guardrail_sentence
@@ -188,6 +189,8 @@ def methods(sweep: Sweep) -> str:
     combinations = math.prod(map(len, sweep.grid.values()))
     parameters = [f"{name} ({values_text(labels)})" for name, labels in sweep.grid.items()]
     design = f"each of {counted(combinations, 'combination')} of {joined(parameters)}" if parameters else "one setting"
+    is_grid = len(sweep._grid_effects.grid) > 1
+    has_curve = any(has_scale(sweep._pairing("", None), name) for name in sweep.grid)
     failed = f"The statistics omit {counted(len(sweep.failures), 'failed run')}." if len(sweep.failures) else ""
     return paragraph(
         f"We ran {sweep.name} with {software(sweep.versions)} for {design}, with {seeds_text(sweep.seeds)}.",
@@ -196,7 +199,8 @@ def methods(sweep: Sweep) -> str:
         *sweep.input_sentences,
         *sweep.assumptions,
         statistics_sentences(len(sweep.seeds), compared="combinations" if combinations > 1 else ""),
-        EFFECTS_METHOD if len(sweep._grid_effects.grid) > 1 else "",
+        EFFECTS_METHOD if is_grid and not question_of(sweep) else "",
+        TREND_METHOD if has_curve and (is_grid or question_of(sweep)) else "",
         checksum_sentence({"code and inputs": sweep.fingerprint, "seeds": sweep.seeds}),
         data_sentences(sweep.sources),
     )

@@ -14,10 +14,14 @@ from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.amounts import change, gap_number, level, number
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.findings import Finding, sentence
+from k8slab.analysis.trials.pairing import Pairing
 from k8slab.domain.arrays import Ints
 from k8slab.domain.directions import as_cost
 
 SIGNIFICANCE: Final = 0.05
+TREND_METHOD: Final = (
+    "A curve counts as rising or falling if its ends differ in the same test, and no part of it significantly reverses."
+)
 _MIN_POINTS: Final = 3
 # A larger rise is hard to read in percent.
 _MAX_FACTOR: Final = 10
@@ -100,11 +104,17 @@ def condition_sentence(contrast: Contrast, significance: float) -> str:
     )
 
 
+def has_scale(pairing: Pairing, parameter: str) -> bool:
+    """Return whether a parameter has enough numeric values for a curve."""
+    scale = pairing.scale(parameter)
+    return scale is not None and len(set(scale.tolist())) >= _MIN_POINTS
+
+
 def _ordered(contrast: Contrast, parameters: tuple[str, ...], curves: Ints) -> Ints | None:
     """Sort the variants in each row by the only parameter. Return None unless it has enough numeric values."""
-    scale = contrast.pairing.scale(parameters[0]) if len(parameters) == 1 else None
-    if scale is None or curves.shape[1] < _MIN_POINTS:
+    if len(parameters) != 1 or not has_scale(contrast.pairing, parameters[0]):
         return None
+    scale = np.asarray(contrast.pairing.scale(parameters[0]))
     return curves[:, np.argsort(scale[curves[0]], kind="stable")]
 
 
