@@ -145,7 +145,8 @@ class SweepPlots(TrialPlots):
         defaults = list(question_of(sweep).metrics)
         if len(defaults) < 2:
             has_detector = set(_DETECTOR_METRICS) <= set(sweep.metrics)
-            defaults = list(_DETECTOR_METRICS) if has_detector else [*sweep._plot_metrics(), *sweep.metrics]
+            own = [*sweep.leading_metrics, *sweep.main_metrics, *sweep.metrics]
+            defaults = list(_DETECTOR_METRICS) if has_detector else own
         x = x or next((name for name in defaults if name != y), None)
         y = y or next((name for name in (*defaults[1:], *defaults[:1]) if name != x), None)
         if x is None or y is None:
