@@ -27,6 +27,15 @@ EVICTION: Final = Guardrail("running pods", "evicts {amount} more running pod{s}
 # For results of earlier releases. If nodes can fail, the evicted pods may not have been running.
 _ANY_EVICTION: Final = EVICTION._replace(unless=("pods_disrupted", "undetected_outages"))
 
+# Without a load, nothing else shows that a controller gave up on replicas by no longer desiring them.
+_FEWER_REPLICAS: Final = Guardrail(
+    "desired replicas",
+    "provides {amount} fewer replica-hour{s}",
+    counts_delivered=True,
+    unless=("unserved_load_percent",),
+    least_share=0.2,
+)
+
 _STATISTICS: Final = {"mean": "mean", "p50": "median", "p95": "p95", "p99": "p99", "max": "maximum"}
 _JOB_STATISTICS: Final = ("mean", "p50", "p95", "max")
 
@@ -194,7 +203,13 @@ _WORKLOADS: Final = (
         "The share of traffic that went to ready pods that did not serve",
         guardrail=UNSERVED_LOAD._replace(unless=("unserved_load_percent",)),
     ),
-    Metric("replica_hours", "replica-hours", "replica-hours", "The desired replicas, integrated over time"),
+    Metric(
+        "replica_hours",
+        "replica-hours",
+        "replica-hours",
+        "The desired replicas, integrated over time",
+        guardrail=_FEWER_REPLICAS,
+    ),
     Metric(
         "downtime_percent",
         "downtime",

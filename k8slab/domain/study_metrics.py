@@ -72,15 +72,25 @@ _PLACEMENTS: Final = (
     DEFINITIONS[OVERFILLED],
 )
 
+_LEADERLESS: Final = Guardrail(
+    "leadership", f"spends {POINTS} more of the time without a leader", counts_delivered=True
+)
 _LABS: Final = (
     Metric("ended_ns", "ended ns", "", direction=None, noun="end of the run in ns"),
-    Metric("availability_percent", "time with a leader", "percent", direction=HIGHER),
     Metric(
         "availability_after_start_percent",
         "time with a leader after the first election",
         "percent",
         direction=HIGHER,
-        guardrail=Guardrail("leadership", f"spends {POINTS} more of the time without a leader", counts_delivered=True),
+        guardrail=_LEADERLESS,
+    ),
+    # The first election is no outage, unless a design puts it off for much of the run.
+    Metric(
+        "availability_percent",
+        "time with a leader",
+        "percent",
+        direction=HIGHER,
+        guardrail=_LEADERLESS._replace(least_share=0.2),
     ),
     Metric(
         "without_leader_max_ms",
@@ -118,6 +128,7 @@ _BACKTESTS: Final = (
         title="SLO violations (% of pods)",
     ),
     DEFINITIONS["pods_evicted"]._replace(name="evictions", label="evictions", title="evictions (pods)"),
+    DEFINITIONS["replica_hours"]._replace(guardrail=None),  # `FEWER_RUNNING` takes its place.
     Metric("cpu_requested_percent", "mean CPU requested", "percent", noun="share of CPU requested"),
     *(
         DEFINITIONS[name]._replace(title=title)

@@ -44,6 +44,13 @@ def trade_off(metrics, grid=None, metric="cost", **question):
             {"cost": [2, 1], "overload_percent": [1, 91], "recoveries_unfinished": [0, 1]},
             "against old, new leaves 90 percentage points more of the load unserved and 1 more recovery unfinished",
         ),
+        ({"cost": [2, 1], "replica_hours": [8, 1]}, "against old, new provides 7 fewer replica-hours"),
+        ({"cost": [2, 1], "replica_hours": [8, 1], "unserved_load_percent": [0, 0]}, ""),
+        (
+            {"cost": [2, 1], "availability_percent": [88, 27], "availability_after_start_percent": [95, 100]},
+            "against old, new spends 61 percentage points more of the time without a leader",
+        ),
+        ({"cost": [2, 1], "availability_percent": [88, 86], "availability_after_start_percent": [95, 95]}, ""),
         ({"cost": [2, 1], "placed": [8, 9]}, ""),
         ({"cost": [2, 1], "placed": [9, 4], "pods": [9, 4]}, ""),
         ({"cost": [2, 1], "overload_percent": [1, 1.09]}, ""),
@@ -63,6 +70,12 @@ def test_grid_gives_the_condition_in_which_the_favored_value_gave_up_most():
 
 def test_stated_guardrail_is_left_to_its_own_sentence():
     assert trade_off({"cost": [2, 1], "overload_percent": [1, 91]}, metric=["cost", "overload_percent"]) == ""
+
+
+def test_tie_favors_a_variant_only_if_no_metric_has_a_winner():
+    metrics = {"cost": [1, 2], "energy": [5, 5], "placed": [9, 8]}
+    assert trade_off(metrics, metric="energy") == "Trade-off: against old, new leaves 1 more pod unplaced."
+    assert trade_off(metrics, metric=["cost", "energy"]) == ""
 
 
 def test_both_ends_are_favored_without_a_direction():

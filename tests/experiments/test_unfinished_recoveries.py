@@ -81,7 +81,7 @@ def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verd
 
     result = k8slab.sweep(measure, {"false_alarms": [0, 3]}, seeds=8, metric="recovery_mean", **QUIET)
     assert result.differences()["verdict"].tolist() == [verdict]
-    assert "The means include 24 recoveries from false alarms with false_alarms=3." in result.text
+    assert "The means include 24 recoveries from false alarms with false_alarms=3;" in result.text
 
 
 def test_result_without_elapsed_times_keeps_its_veto():

@@ -29,11 +29,13 @@ class Finding(NamedTuple):
     """One or two sentences about a metric, and the variants that they favor.
 
     is_untested : whether the seeds are too few for what they say
+    is_tie      : whether they find no difference
     """
 
     sentences: list[str]
     favored: list[int]
     is_untested: bool = False
+    is_tie: bool = False
 
 
 class _State(Enum):
@@ -156,7 +158,8 @@ class _Writer:
         """Write about the groups, of which the best comes first."""
         gaps = [gap for group in groups for gap in group]
         firmest = _leading(gaps)
-        if firmest.state in (_State.UNCLEAR, _State.EQUAL):
+        is_tie = firmest.state in (_State.UNCLEAR, _State.EQUAL)
+        if is_tie:
             compared = [group for group in groups if _leading(group).state is not _State.UNDECIDED]
             first = self._no_difference(compared)
             rest = [group for group in groups if group not in compared]
@@ -179,7 +182,7 @@ class _Writer:
         second = self._second(others, hidden)
         named = [*shown, *(others if len(others) <= _MAX_NAMED else [_leading(others)])]
         favored = [variant for gap in named for one in (gap, gap.contrary) if one for variant in self._favored(one)]
-        return Finding([first, second] if second else [first], favored, firmest.state is _State.UNTESTED)
+        return Finding([first, second] if second else [first], favored, firmest.state is _State.UNTESTED, is_tie)
 
     def _is_better(self, gap: _Gap) -> bool:
         return bool(self._record.direction) and self._contrast.better_sides(gap.variant, gap.value, gap.reference) == [

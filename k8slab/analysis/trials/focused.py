@@ -37,6 +37,7 @@ def focused_answer(
     main = contrasts[0]
     lines = []
     winners: list[Favored] = []
+    tied: list[Favored] = []
     names_baseline = is_untested = False
     for contrast in contrasts:
         significance = _further_significance(contrast)
@@ -48,14 +49,14 @@ def focused_answer(
             if len(finding.sentences) == 1 and (not contrast.has_difference or question_of(result).baseline is None):
                 finding.sentences.append(condition_sentence(contrast, _FURTHER_SIGNIFICANCE))
         lines.append(" ".join(filter(None, finding.sentences)))
-        winners += contrast.pairing.favoring(finding.favored)
+        (tied if finding.is_tie else winners).extend(contrast.pairing.favoring(finding.favored))
         is_untested |= finding.is_untested
     metrics = [contrast.metric for contrast in contrasts]
     own_notes = [text for one in contrasts for text in omission_sentences(one.trials, one.metric, one.describe)]
     own_notes += [seeds_sentence(main) if is_untested else "", impossible_text(main.trials, main.describe)]
     return answer_lines(
         opening(main.trials, main.metric, main.short_baseline if names_baseline else ""),
-        [*lines, guardrail_sentence([*winners, *favored], metrics, are_stated=True)],
+        [*lines, guardrail_sentence([*(winners or tied), *favored], metrics, are_stated=True)],
         [*own_notes, *notes],
     )
 

@@ -54,10 +54,11 @@ def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], st
         sentences.append(f"{_unfinished_text(int(omissions.left_out.sum()), where)} left out.")
     elif outages and omissions.unfinished.any():
         sentences.append(_elapsed_sentence(omissions.unfinished.sum(axis=1), outages.nouns, describe))
-    if omissions.spurious.any():
+    if outages and omissions.spurious.any():
         counts = omissions.spurious.sum(axis=1)
         subject_text = "1 recovery" if counts.sum() == 1 else f"{counts.sum():,} recoveries"
-        sentences.append(f"The means include {subject_text} from false alarms{_where(trials, counts, describe)}.")
+        where = _where(trials, counts, describe)
+        sentences.append(f"The means include {subject_text} from false alarms{where}; {outages.real} has none.")
     # The masks of `omissions` have a row per variant and a column per seed.
     lacking = (omissions.missing | omissions.infinite).sum(axis=1)
     # A variant without a mean because no recovery ended needs no second sentence.
