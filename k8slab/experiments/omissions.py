@@ -57,6 +57,26 @@ class Omissions:
         return np.asarray(np.ma.masked_invalid(self.values).mean(axis=1).filled(np.nan))
 
     @property
+    def limits(self) -> Floats:
+        """The released name of `values`."""
+        return self.values
+
+    @property
+    def mean_limits(self) -> Floats:
+        """The released name of `means`."""
+        return self.means
+
+    @property
+    def cut_off(self) -> Mask:
+        """The runs whose unfinished outages count with their elapsed time."""
+        return (self.unfinished > self.left_out) & self.used
+
+    @property
+    def bounded(self) -> Mask:
+        """bool[variants]: the means that leave out nothing, but are lower limits because of such runs."""
+        return np.asarray(self.cut_off.any(axis=1) & ~self.lost.any(axis=1))
+
+    @property
     def understated(self) -> Mask:
         """bool[variants]: the means that leave out an infinite value or an unfinished outage."""
         return np.asarray(self.infinite.any(axis=1) | self.left_out.any(axis=1))

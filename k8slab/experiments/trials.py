@@ -71,13 +71,14 @@ class Trials:
         runs: pd.DataFrame,
         key: str,
         names: Sequence[str],
-        records: Mapping[str, Metric],
+        metrics: Iterable[str],
         exact: int | Sequence[bool],
+        records: Mapping[str, Metric] | None = None,
     ) -> Trials:
         """Return the trials of variants that are named in the column `key`."""
         variants = pd.Index(list(names)).get_indexer(runs[key])
         seeds = runs["seed"].unique().tolist()
-        return cls(pd.DataFrame({key: list(names)}), seeds, list(records), runs, variants, exact, records=records)
+        return cls(pd.DataFrame({key: list(names)}), seeds, list(metrics), runs, variants, exact, records=records or {})
 
     def select(self, metrics: str | Iterable[str] | None) -> list[str]:
         """Return the named metrics, or all for None. Raises UnknownName for any other name."""
@@ -269,6 +270,10 @@ class Trials:
         self.warn(names)
         columns = {name: self.intervals(name)["mean"] for name in names}
         return self._with_keys(pd.DataFrame(columns, index=range(len(self.keys))))
+
+    def lower_limits(self, metric: str) -> pd.Series:
+        """Return the mean of each variant, which is a lower limit if it has unfinished outages."""
+        return self.intervals(metric)["mean"]
 
     def ranked_means(self, metrics: Iterable[str]) -> pd.DataFrame:
         """Return the means from which to choose a winner, by the first key. Means that cannot be ranked are NaN."""

@@ -183,7 +183,7 @@ class QueueComparison(TrialResult):
             users=users,
             units={name: metrics[name][1] for name in users for metrics in self.metrics.values() if name in metrics},
         )
-        trials = Trials.by_name(self.frame, "queue", list(self.metrics), records, exact)
+        trials = Trials.by_name(self.frame, "queue", list(self.metrics), records, exact, records=records)
         blocks = self._about.get("blocks")
         # A mean over samples of the trace is never exact.
         return replace(trials, blocks=blocks, exact=[False] * len(self.metrics)) if blocks else trials

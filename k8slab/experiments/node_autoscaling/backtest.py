@@ -364,7 +364,7 @@ class Backtest(TrialResult):
             units=self._units,
             guardrails={} if OVERLOAD in self.frame else {_RUNNING: FEWER_RUNNING},
         )
-        return Trials.by_name(self.frame, "autoscaler", self.names, records, exact=2)
+        return Trials.by_name(self.frame, "autoscaler", self.names, records, exact=2, records=records)
 
     @cached_property
     def _units(self) -> dict[str, str]:

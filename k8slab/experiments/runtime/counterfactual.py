@@ -222,7 +222,7 @@ class Counterfactual(TrialResult):
             for variant, side in zip(self.names, pair, strict=True)
         ]
         records = {name: self._records[name] for name in metrics}
-        return Trials.by_name(pd.DataFrame(runs), "variant", self.names, records, exact=2)
+        return Trials.by_name(pd.DataFrame(runs), "variant", self.names, records, exact=2, records=records)
 
     @cached_property
     def _outcome_trials(self) -> Trials:

@@ -102,7 +102,7 @@ def _gaps(comparison: Comparison, best: str, excluded: list[str]) -> pd.DataFram
     names = [policy.name for policy in comparison.policies if policy.name not in excluded]
     runs = comparison.frame[comparison.frame["policy"].isin(names)]
     exact = [name in comparison.seed_independent for name in names]
-    trials = Trials.by_name(runs, "policy", names, comparison.trials.records, exact)
+    trials = Trials.by_name(runs, "policy", names, comparison.trials.records, exact, records=comparison.trials.records)
     return trials.differences_from(best, comparison.headline).set_index("policy")
 
 

@@ -156,7 +156,9 @@ class Comparison(TrialResult):
             users=columns[columns.index("imbalance_percent") + 1 : columns.index("path")],
             guardrails={percent_column(self.dominant, "allocated"): LESS_ALLOCATED},
         )
-        return replace(Trials.by_name(self.frame, "policy", self._names, records, exact), seeds=self.seeds)
+        return replace(
+            Trials.by_name(self.frame, "policy", self._names, records, exact, records=records), seeds=self.seeds
+        )
 
     @property
     def main_metrics(self) -> list[str]:
@@ -326,7 +328,9 @@ class Comparison(TrialResult):
             # Add the current placement as one more policy, which has the same metrics for every seed.
             runs = pd.concat([self.frame, pd.DataFrame({"policy": CURRENT, "seed": self.seeds, **current})])
             exact = [*trials.seed_independent, True]
-            trials = Trials.by_name(runs, "policy", [*self._names, CURRENT], trials.records, exact)
+            trials = Trials.by_name(
+                runs, "policy", [*self._names, CURRENT], trials.records, exact, records=trials.records
+            )
         return trials
 
     @functools.cached_property

@@ -271,7 +271,9 @@ class SuiteComparison(TrialResult):
             users=[name for name in self._plan.get("custom_metrics", ()) if not is_reported(name)],
             guardrails={DOMINANT_ALLOCATION: LESS_ALLOCATED},
         )
-        trials = Trials.by_name(means, "policy", self.policies, records, self._exact.all(axis=1).tolist())
+        trials = Trials.by_name(
+            means, "policy", self.policies, records, self._exact.all(axis=1).tolist(), records=records
+        )
         return replace(trials, seeds=self.seeds, failed=self._cube("failed").any(axis=1))
 
     def differences(self, baseline: Any = None, metric: str | None = None) -> pd.DataFrame:

@@ -40,7 +40,8 @@ def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = 
         "other options": ", ".join(others) or "none",
         "network": _network_text(schedule.network),
         "disk": f"a sync takes {_range_text(disk.sync_ns)}, and a crash tears a write with probability {disk.torn:g}",
-        "clocks": f"a tick every {_ms(clocks.tick_ns)}, with a drift of up to {100 * clocks.drift:g} %",
+        "clocks": f"a tick every {_ms(clocks.tick_ns)}"
+        + (f", with a drift of up to {100 * clocks.drift:g} %" if clocks.drift else ""),
     }
     if disk.stall_ns != faults.DiskModel.stall_ns:
         settings["disk"] += f"; a sync of over {_ms(disk.stall_ns)} is an outage"

@@ -89,3 +89,9 @@ def test_p99_write_latency_shows_the_writes_that_waited_for_an_election():
     # The position of the p99 among 20 values is 0.99 * 19 = 18.81.
     assert run.metrics["write_latency_p99_ms"] == pytest.approx(second + 0.81 * (longest - second))
     assert run.metrics["write_latency_p99_ms"] > 100 > run.metrics["write_latency_median_ms"]
+
+
+@pytest.mark.long
+def test_slow_disk_that_commits_every_write_does_not_violate_liveness():
+    lab = raft.RaftLab(3, 0, election_timeout="2s", heartbeat="100ms", disk=raft.DiskModel(sync=("300ms", "400ms")))
+    assert lab.run(until="5s").violation is None
