@@ -23,7 +23,19 @@ if TYPE_CHECKING:
     from k8slab.policies import Policy
 
 # Other sentences state these settings in full.
-_STATED_ELSEWHERE: Final = ("cluster", "faults", "policy", "queue", "seed", "load_factor", "gpu_model", "actions")
+# A count of nested objects, whose own settings follow.
+_NESTED: Final = re.compile(r"; [\w ]+: [\d,]+, listed below|^[\w ]+: [\d,]+, listed below; ")
+_STATED_ELSEWHERE: Final = (
+    "start_ready",
+    "cluster",
+    "faults",
+    "policy",
+    "queue",
+    "seed",
+    "load_factor",
+    "gpu_model",
+    "actions",
+)
 # A dump has hundreds of workloads with long settings.
 _MAX_ROWS: Final = 12
 _MAX_ROW_LENGTH: Final = 600
@@ -114,7 +126,8 @@ def setting_sentences(rows: Iterable[InputRow]) -> list[str]:
     shown.sort(key=lambda row: row["setting"] == "parts")  # the many workloads of a dump must not hide the rest
     sentences = []
     for row in shown[:_MAX_ROWS]:
-        sentences.append(f"Settings of {row['kind']}: {_whole_settings(row['text'].replace(': ', ' = '))}.")
+        text = _NESTED.sub("", row["text"]).replace(": ", " = ")
+        sentences.append(f"Settings of {row['kind']}: {_whole_settings(text)}.")
     if len(shown) > _MAX_ROWS:
         sentences.append(f"The manifest has the settings of {counted(len(shown) - _MAX_ROWS, 'further input')}.")
     return sentences

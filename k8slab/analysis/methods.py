@@ -75,7 +75,7 @@ def short_source(source: str) -> str:
 
 def data_sentences(sources: Iterable[str]) -> str:
     """Name the data sets and cite them."""
-    distinct = [source for source in dict.fromkeys(sources) if source]
+    distinct = [source for source in dict.fromkeys(sources) if source not in ("", "a frame")]
     titles = list(dict.fromkeys(source.partition("\n")[0] for source in distinct))
     if len(titles) > _MAX_SOURCES:
         titles[_MAX_SOURCES - 1 :] = [f"{len(titles) - _MAX_SOURCES + 1:,} others"]
