@@ -105,6 +105,11 @@ class Timed:
         return self.by_node(self.during(faults.start_ns / 1e9, faults.end_ns / 1e9), faults.node) > 0
 
     @cached_property
+    def earlier_outages(self):
+        """The rows of `faults` that began before the run."""
+        return self.frames.faults.query("start_ns == 0 and fault in ['node', 'zone']")
+
+    @cached_property
     def leaderless(self):
         """[K]: the store has no leader."""
         if not self.simulation.store:
@@ -128,6 +133,7 @@ class Timed:
     def usable(self):
         """[N, K]: the node is ready and not cordoned."""
         health, drains = self.frames.health[self.frames.health.pod.isna()], self.actions("drain", "uncordon")
+        health = pd.concat([self.earlier_outages.assign(time_ns=0, condition="Unknown"), health])
         deleted = self.frames.faults[self.frames.faults.detail == "delete"].rename(columns={"start_ns": "time_ns"})
         is_out = self.node_flag(health, health.condition != "Ready") | self.node_flag(drains, drains.action == "drain")
         return self.present & ~is_out & ~self.node_flag(deleted, deleted.node.notna())

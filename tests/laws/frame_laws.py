@@ -42,8 +42,7 @@ def agreement(x):
         yield "blocked_drains", exceeds(x.metric["blocked_drains"], stuck.node.nunique())
     outages = frames.detections
     # An outage that began before the run needs no detection.
-    earlier = frames.faults.query("start_ns == 0 and fault in ['node', 'zone']").node
-    is_known = np.logical_and.accumulate(x.down, axis=1) & x.nodes.index.isin(earlier)[:, None]
+    is_known = np.logical_and.accumulate(x.down, axis=1) & x.nodes.index.isin(x.earlier_outages.node)[:, None]
     yield "no pod on a node that has long been down", differ((x.active & is_known[x.host]).sum(), 0)
     detectable = x.down & x.present & ~is_known
     yield "outages", differ((outages.up_s - outages.down_s).sum(), detectable.sum(axis=0) @ x.width)

@@ -19,7 +19,9 @@ from tests.laws.registry import law
 def text(x):
     faults, evicted, lost = x.frames.faults, x.actions("evict"), x.run.recoveries
     failed = faults[faults.detail.isin(["down", "partition", "not_ready", "delete"]) & (faults.fault != "spot")]
+    failed = failed[(failed.start_ns > 0) | ~failed.node.isin(x.earlier_outages.node)]
     claims = {
+        r"N nodes? \w+ down at the start": x.earlier_outages.node.nunique(),
         r"N pods? arrived": len(x.pods), r"N \w+ running on average": x.frames.utilization.pods_running.mean(),
         r"N pods? \w+ (?:never|not yet) scheduled": x.pods.bound_s.isna().sum(),
         r"N pods? [a-z, ]*evicted": (evicted.reason != "rollout").sum(),

@@ -25,9 +25,9 @@ def test_frames_and_metrics_of_a_study_agree(seed):
 
 
 # The last seeds have evictions in rare moments: just before a success, just after a binding, for memory,
-# and after the end of the run.
+# and after the end of the run. The very last starts within an outage.
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [*range(100), 7241, 7309, 7333, 7472, 31164])
+@pytest.mark.parametrize("seed", [*range(100), 7241, 7309, 7333, 7472, 31164, 41028])
 def test_study_obeys_the_laws(seed):
     if violations := report(seed):
         pytest.fail(violations, pytrace=False)
