@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from k8slab.domain.notices import Notice
     from k8slab.policies import Policy
 
-# Other sentences state these settings in full.
 # A count of nested objects, whose own settings follow.
 _NESTED: Final = re.compile(r"; [\w ]+: [\d,]+, listed below|^[\w ]+: [\d,]+, listed below; ")
+# Other sentences state these settings in full.
 _STATED_ELSEWHERE: Final = (
     "start_ready",
     "cluster",

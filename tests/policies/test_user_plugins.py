@@ -496,7 +496,8 @@ def test_dynamic_filter_rejections_are_explained():
 
     work = Workload.of([f"p{i}" for i in range(9)], [[600, 1, 1]] * 9)
     policy = k8slab.policy("first-fit").without("TaintToleration").with_filter(cautious)
-    placement = schedule(cluster_of_four(), work, policy)
+    with pytest.warns(k8slab.errors.InputWarning, match="break hard constraints"):
+        placement = schedule(cluster_of_four(), work, policy)
     assert placement.node_rows.tolist() == [1, 2, 2, 3, 3, 3, -1, -1, -1]
     assert placement.explain(8).message == "0/4 nodes are available: 4 refused by half full at most."
 

@@ -33,7 +33,7 @@ _COLORS: Final[dict[str, str]] = {
     Cause.GATE: "#80608f",
     Cause.STORE: "#0f5a5e",
     Cause.REPLACEMENT: "#7d5a5a",
-    Cause.NOT_CREATED: "#b08f8f",
+    Cause.NOT_CREATED: "#5c3d3d",
     Cause.UNKNOWN: "#4a4f57",
 }
 

@@ -179,7 +179,7 @@ def answer(result: Counterfactual, catch: str) -> str:
         verb = "had no clear effect, although it moved" if are_doubtful(effects) else "changed"
         unranked = "" if result.trials.excluded.any() else "The means are incomplete, so this may be chance."
         chance = chance_sentence(result, effects[:count]) or unranked
-        timed = [metric for metric, _ in effects[:count] if result._trials_with(metric).record(metric).outages]
+        timed = [metric for metric, _ in effects[:count] if result.trials.record(metric).outages]
         unfinished = [
             text for metric in timed[:1] for text in omission_sentences(result.trials, metric, result.names.__getitem__)
         ]

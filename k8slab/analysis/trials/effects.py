@@ -85,7 +85,7 @@ def other_outcomes_text(result: TrialResult) -> str:
 
 def subject_of(result: TrialResult, metric: str) -> str:
     """Return the heading of a metric as a singular noun phrase, such as "mean number of OOM kills"."""
-    record = result._trials_with(metric).record(metric)
+    record = result.trials.record(metric)
     if record.is_users or not (record.is_count or record.noun):
         return record.heading
     noun = record.subject.removeprefix("the ")

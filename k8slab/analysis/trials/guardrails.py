@@ -75,7 +75,7 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
     claims     : the metrics in which they are favored
     are_stated : whether the text compares these metrics in full, so that the sentence need not repeat them
     """
-    statements = {}
+    statements: dict[str, str] = {}
     has_direction = False
     for pairing, variant in favored:
         name = pairing.names[variant]

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.trials import Trials
 
 # A value that can stand without the name of its parameter.
-_NAME: Final = re.compile(r"(?!(?:on|off|yes|no|none|true|false)$)[^\W\d].+", re.IGNORECASE)
+_NAME: Final = re.compile(r"(?!(?:on|off|yes|no|none|true|false|inf|nan)$)[^\W\d].+", re.IGNORECASE)
 
 
 class Favored(NamedTuple):
@@ -62,8 +62,8 @@ class Pairing(NamedTuple):
 
     def short_names(self) -> Sequence[str]:
         """Return `names` without the name of the parameter, if its values are names themselves, such as of policies."""
-        values = self.trials.keys[self.compared[0]].tolist() if len(self.compared) == 1 else [None]
-        return values if all(isinstance(value, str) and _NAME.fullmatch(value) for value in values) else self.names
+        values = list(map(str, self.trials.keys[self.compared[0]])) if len(self.compared) == 1 else [""]
+        return values if all(map(_NAME.fullmatch, values)) else self.names
 
     def scale(self, parameter: str) -> Floats | None:
         """Return each variant's value of a parameter, or None unless all are numbers, or durations such as "30s".
@@ -76,7 +76,7 @@ class Pairing(NamedTuple):
         if not all(isinstance(value, str) and value[-1:].isalpha() for value in values):
             return None
         try:
-            return np.array(list(map(duration_ns, values))) / SECOND_NS
+            return np.array([duration_ns(value) / SECOND_NS for value in values])
         except QuantityError:
             return None
 

@@ -57,7 +57,7 @@ def suite_from_loads(
     Examples
     --------
     >>> import pandas as pd
-    >>> cores = pd.Series(range(1, 73), index=pd.date_range("2026-01-05", periods=72, freq="1h"))
+    >>> cores = pd.Series([2, 9, 5] * 24, index=pd.date_range("2026-01-05", periods=72, freq="1h"))
     >>> days = {str(date): day for date, day in cores.groupby(cores.index.date)}
     >>> list(suite_from_loads(days, startup="30s", tune=["2026-01-05"]).inputs)
     ['2026-01-06', '2026-01-07']

@@ -17,7 +17,7 @@ from k8slab.state import ClusterState
 
 HOUR = 3600 * SECOND_NS
 LOADS = [Load("3", swing=0.5, peak="8h"), Load("250m", swing=1), Load(0), Load("7", period="1h")]
-LOADS += [RecordedLoad(pd.Series(np.arange(count) + 0.5, index=np.arange(count) * 3600.0)) for count in (1, 37)]
+LOADS += [RecordedLoad(pd.Series(np.arange(count, 0, -1) - 0.5, index=np.arange(count) * 3600.0)) for count in (1, 37)]
 TIMES = st.integers(0, 48 * HOUR) | st.integers(0, 48).map(lambda hours: hours * HOUR)
 CHANGES = st.sampled_from([0, 5 * HOUR, NEVER])
 PODS = st.lists(st.tuples(st.integers(0, 5), CHANGES, CHANGES), max_size=12)
