@@ -196,22 +196,22 @@ def outage(cpu, seed):
 
 
 @pytest.mark.long
-def test_sweep_marks_the_recoveries_that_its_means_leave_out():
+def test_sweep_counts_unfinished_recoveries_with_their_elapsed_time():
     result = k8slab.sweep(outage, {"cpu": [1, 4]}, seeds=2, workers=1, progress=False)
-    assert result.answer("recovery_mean").endswith("end of their runs, and count with their elapsed time.")
+    assert result.answer("recovery_mean").endswith("unfinished at the end, and count with their elapsed time.")
     assert result.leading_metrics[0] == "recoveries_unfinished"
-    assert result.answer("pending_p95").endswith("In 2 of 4 runs, a workload was still recovering at the end.")
-    assert result.table("recovery_mean").iloc[1, 1] == "n/a; 2 still recovering"
+    assert "In 2 of 4 runs, a workload was still recovering at the end." in result.answer("pending_p95")
+    assert result.table("recovery_mean").iloc[1, 1] == "800"
     for plot in (result.plot.line, result.plot.means):
         ax = plot("recovery_mean", ax=Figure().subplots())
-        assert "2 unfinished recoveries are left out." in " ".join(ax.texts[-1].get_text().split())
+        assert "left out" not in " ".join(ax.texts[-1].get_text().split())
 
 
 @pytest.mark.long
-def test_counterfactual_marks_the_side_that_was_still_recovering():
+def test_counterfactual_gives_the_elapsed_time_of_the_side_that_was_still_recovering():
     repaired = sim.ListedFailures(events=[{**DOWN, "duration": 10}])
     result = incident([DOWN], web(cpu=4)).counterfactual(faults=[repaired], progress=False)
-    assert result.table("recovery_mean").iloc[0, 1:3].tolist() == ["- (1 still recovering)", "30s"]
+    assert result.table("recovery_mean").iloc[0, 1:3].tolist() == ["13m 20s", "30s"]
 
 
 def shortfalls(run, workload, desired):
