@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Cordon, DrainProgress, Evictor
-from k8slab.application.pod_autoscaling.given_rules import plain_copy
 from k8slab.application.runtime.controller_rows import ControllerRows
-from k8slab.application.storage.values import AdmittedEvictions, Drain, OrderedRule, TableRow, Termination
+from k8slab.application.storage.values import AdmittedEvictions, Drain, TableRow, Termination
 from k8slab.domain.models import AutoScalingConfig, SelfHealingEvent
 from k8slab.domain.ports import StateReadPort
 from k8slab.domain.run_tables import TABLES
@@ -121,21 +120,26 @@ def threshold_autoscalers(autoscaler: AutoScaler) -> Part:
 
 
 def ordered_threshold_autoscalers(autoscaler: AutoScaler) -> Part:
-    """Return `threshold_autoscalers` for a database, which must store which rule of a Deployment is the newest."""
+    """Return `threshold_autoscalers` for a database, in which an update keeps the place of a row.
 
-    def export() -> dict[str, OrderedRule]:
+    The name of a row says which rule of a Deployment is the newest. That of the oldest is its ID, and the others begin
+    with the number of older rules and a tab. Every release reads a rule's ID from its body.
+    """
+
+    def export() -> dict[str, AutoScalingConfig]:
         older = Counter[tuple[str, str]]()
         rules = {}
         for config in autoscaler.configs:
             target = config.namespace, config.deployment_name
-            rules[config.config_id] = OrderedRule(**vars(config), position=older[target])
+            rules[f"{older[target]}\t{config.config_id}" if older[target] else config.config_id] = replace(config)
             older[target] += 1
         return rules
 
-    def restore(values: Mapping[str, OrderedRule]) -> None:
-        autoscaler.restore(plain_copy(rule) for rule in sorted(values.values(), key=lambda rule: rule.position))
+    def restore(values: Mapping[str, AutoScalingConfig]) -> None:
+        positions = {name: 0 if name == rule.config_id else int(name.split("\t")[0]) for name, rule in values.items()}
+        autoscaler.restore(values[name] for name in sorted(values, key=positions.__getitem__))
 
-    return Part("AutoScalingConfig", OrderedRule, export, restore)
+    return Part("AutoScalingConfig", AutoScalingConfig, export, restore)
 
 
 def budgets(state: StateReadPort, owner: DisruptionBudgets) -> list[Part]:

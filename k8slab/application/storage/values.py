@@ -12,7 +12,6 @@ from typing import Any
 from k8slab.application.workloads.spec import Strategy
 from k8slab.domain.columns import Tolerations
 from k8slab.domain.health.probe_times import Probes
-from k8slab.domain.models import AutoScalingConfig
 from k8slab.domain.pod_spec import PodSpec
 
 
@@ -70,16 +69,6 @@ class Deployment(Template):
     strategy: Strategy = field(default_factory=Strategy)
     rollout: RolloutProgress | None = None
     deleted: bool = False
-
-
-@dataclass
-class OrderedRule(AutoScalingConfig):
-    """A threshold rule in a database, where an update keeps the place of a row.
-
-    position : the number of older rules for the same name and namespace. 0 up to release 0.8.0
-    """
-
-    position: int = 0
 
 
 @dataclass(frozen=True)

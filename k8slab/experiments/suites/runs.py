@@ -16,7 +16,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab import limits
-from k8slab.analysis.frames.added_metrics import with_added_last
+from k8slab.analysis.frames.added_metrics import with_added_last, with_last_metrics
 from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.jobs.shown_waits import OMITTED_WAIT
 from k8slab.analysis.methods import short_source
@@ -267,6 +267,8 @@ def _result(
     sentences = _merged_by_log(suite, by_input)
     waits_s = [wait_s for runs in kept.values() for wait_s in runs.longest_waits_s]
     frame = with_added_last(pd.DataFrame(rows), plan["custom_metrics"])
+    if suite.command == "replay":
+        frame = with_last_metrics(frame, plan["custom_metrics"])
     result = result_type(frame, plan, heading, list(sources), list(notices.values()), sentences, waits_s, busy_percent)
     if curves := [curve for runs in kept.values() for curve in runs.curves]:
         result._curves = pd.concat(curves, ignore_index=True)
