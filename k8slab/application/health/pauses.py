@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import logging
+from typing import Final
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import TimePort
+
+# A busy machine delays a thread by less. With a short period, such delays would restart the timeouts forever.
+_LEAST_PAUSE_S: Final = 1.0
 
 
 class PauseDetector:
@@ -28,7 +32,7 @@ class PauseDetector:
         """Record a check, and return whether a whole one was missed before it."""
         before_ns, self._last_ns = self._last_ns, self._clock.now()
         elapsed_s = (self._last_ns - before_ns) / SECOND_NS
-        is_overdue = self.expects_checks and elapsed_s > 2 * self._period_s
+        is_overdue = self.expects_checks and elapsed_s > max(2 * self._period_s, _LEAST_PAUSE_S)
         if is_overdue:
             logging.getLogger("k8slab").warning("no node was checked for %.0f s; each gets a full timeout", elapsed_s)
         return is_overdue
