@@ -14,5 +14,5 @@ def test_pause_needs_a_missed_check_and_more_than_a_second(period_s, elapsed_ms,
     clock = VirtualClock()
     pauses = PauseDetector(clock, period_s)
     pauses.restart(expects_checks=True)
-    clock.advance(elapsed_ms * 10**6)
+    clock.advance(elapsed_ms / 1000)
     assert pauses.record_check() == is_pause
