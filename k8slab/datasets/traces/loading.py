@@ -175,8 +175,10 @@ def warn_without_run_times(trace: Trace) -> None:
         skipped = [heading for heading in headings if not TIMED_PODS.knows(heading)]
         ending = ". Map 'end' for end times. To keep the pods' names and gangs, add the format 'workload'"
     else:
-        headings = tuple(trace.jobs.columns)
+        headings = tuple(trace.jobs.columns.drop(["imputed", "line", "depends_on"], errors="ignore"))
         skipped = [heading for heading in headings if heading not in STANDARD_COLUMNS]
+        if not skipped and not trace.jobs["duration_s"].any():  # The table states that its jobs take no time.
+            return
         ending = ""
     candidates = f" It may be in a skipped column: {', '.join(skipped[:20])}." if skipped else ""
     advice = TableAdvice(headings, flag="--column").for_missing(["duration"])
