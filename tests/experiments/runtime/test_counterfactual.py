@@ -70,7 +70,7 @@ def test_differences_are_paired_by_seed(run, found):
     check_frame("counterfactual", found.frame)
     rows = found.frame.set_index("metric")
     # With one seed, there is no time to recover.
-    times = ["recovery_mean", "recovery_max", "recovery_mean_low", "recovery_max_low"]
+    times = ["recovery_mean", "recovery_max", "recovery_mean_low", "recovery_max_low", "recovery_mean_of_failures"]
     assert rows.loc[rows["pairs"] != 3, "pairs"].to_dict() == dict.fromkeys([*times, "detection_delay_mean"], 2)
     metric = "cpu_requested_mean"
     alone = [
