@@ -46,14 +46,17 @@ def finish(child, reports):
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), values
 
 
-def _call_until_killed(report, url, lab, script, statement, after):
-    """Make calls, and die before or after the given number of SQL statements, which include BEGIN and COMMIT."""
+def _call_until_killed(report, url, lab, script, statement, after, word=""):
+    """Make calls, and die before or after the given number of SQL statements, which include BEGIN and COMMIT.
+
+    Only statements with this word count.
+    """
     orchestrator = lab.open(SqlStorage(url))
     remaining = iter(range(statement, -1, -1))
 
     @sa.event.listens_for(sa.Engine, "after_cursor_execute" if after else "before_cursor_execute")
-    def count(*arguments):
-        if next(remaining) == 0:
+    def count(connection, cursor, text, *arguments):
+        if word in text and next(remaining) == 0:
             os.kill(os.getpid(), signal.SIGKILL)
 
     for call in script:
@@ -78,8 +81,9 @@ def kill_at_seeded_points(url):
         done += 1
 
     storage = SqlStorage(url)
-    for _ in range(KILLS):
-        point = rng.randrange(16), rng.random() < 0.6
+    for kill in range(KILLS):
+        # Few random points lie between a commit and its acknowledgment, so every fifth kill aims there.
+        point = (rng.randrange(16), rng.random() < 0.6) if kill % 5 else (rng.randrange(3), True, "COMMIT")
         status, reports = finish(*fork(_call_until_killed, url, lab, script[done:], *point))
         assert status == -signal.SIGKILL, status
         for _ in reports:
