@@ -209,6 +209,12 @@ def test_invalid_healing_requests_are_rejected_in_a_cluster():
 # -- leader failure at any point of a scenario ------------------------------------------------------
 
 
+def drain_once(leader):
+    """Drain node-1, unless a call that lost its leader has committed the drain already."""
+    if not any(row["action"] == "drain" for row in leader.controller_rows("healing")):
+        leader.drain("node-1")
+
+
 def run_scenario(trio):
     """Run two bare pods and a budgeted workload through a drain, a crash, a failing probe and a node failure."""
     trio.ask(deploy_once("web", 4))
@@ -218,7 +224,7 @@ def run_scenario(trio):
         placed = pod(f"p-{number}")
         assert trio.ask(lambda leader, placed=placed: leader.schedule_pod(placed))
     trio.run(15)
-    trio.ask(lambda leader: leader.drain("node-1"))
+    trio.ask(drain_once)
     trio.run(4)
     trio.health.report_failure("p-0")
     trio.ask(lambda leader: leader.report_ill("web-1") if leader.get_pod_status("web-1") else None)
