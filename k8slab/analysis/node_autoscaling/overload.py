@@ -131,12 +131,14 @@ def unserved_load_percent(run: RunRecord, failures: Sequence[FailedLoad] = ()) -
     Pods that request no CPU serve all that reaches them. `failures` describe the same load by another model, so the
     larger of the two losses counts in each of their bins.
     """
+    if not run.until_ns:
+        return 0.0
     world = run.world
     best_effort = _best_effort(world)
     requests = _serving_requests(world, run._serving_intervals)
     ready, serving = run.replica_counts
     total = unserved = 0.0
-    for owner, load in world.usage.loads_by_owner.items() if run.until_ns else ():
+    for owner, load in world.usage.loads_by_owner.items():
         own = requests[owner]
         failed = [failure for failure in failures if failure.owner == owner]
         changes_ns = [load_steps_ns(load, run.until_ns), ready[owner].at_ns, own.start_ns, own.end_ns]

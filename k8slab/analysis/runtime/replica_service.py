@@ -72,9 +72,11 @@ def _downtime_percent(run: RunRecord, desired: dict[int, CountSeries]) -> float:
 
     A workload is needed while it desires a replica or has a load, so scaling it to zero does not hide its downtime.
     """
+    if not run.until_ns:
+        return 0.0
     _, serving = run.replica_counts
     shares = []
-    for owner, steps in desired.items() if run.until_ns else ():
+    for owner, steps in desired.items():
         load = None if steps.value.all() else run.world.usage.loads_by_owner.get(owner)
         changes_ns = [steps.at_ns, serving[owner].at_ns, *([] if load is None else [load_steps_ns(load, run.until_ns)])]
         at_ns = np.union1d([0], np.concatenate(changes_ns).clip(0, run.until_ns))
@@ -149,7 +151,8 @@ def _starts(run: RunRecord, rows: Ints) -> PodIntervals:
     nodes = state.pod_last_node[rows].astype(np.int64)
     arrived_ns = history.arrived_ns[rows]
     launched_ns = np.full(state.node_count, NEVER)
-    for lease in world.parts.cloud.leases if world.parts.cloud is not None else ():
+    leases = () if world.parts.cloud is None else world.parts.cloud.leases
+    for lease in leases:
         if lease.node_row >= 0:
             launched_ns[lease.node_row] = lease.launched_ns
     joined_ns, _ = history.node_lifetimes()
