@@ -199,6 +199,7 @@ def by_every_path(policy, count: int = 15) -> list[int]:
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:Under .*-TaintToleration.*, pods break hard constraints")
 def test_static_and_dynamic_plugins_give_same_placement():
     base = k8slab.policy("worst-fit").without("TaintToleration")
     fast = by_every_path(base.with_score(likes_static))
@@ -228,6 +229,7 @@ def test_scores_inexact_in_float64_run_stepwise():
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:Under .*-TaintToleration.*, pods break hard constraints")
 def test_static_filter_runs_on_every_path():
     @k8slab.filter_plugin(rack=k8slab.label("rack"))
     def racked(rack, feasible):
