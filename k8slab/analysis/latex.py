@@ -16,6 +16,9 @@ from k8slab._html import without_math
 from k8slab._typography import typeset_flowing
 from k8slab.files.output import write_text
 
+# By the name of a column, the cells of its one or two parts.
+_Columns = dict[str, list[tuple[str, ...]]]
+
 _COMMANDS: Final = {
     **{character: f"\\{character}" for character in "&%$#_{}"},
     "\\": r"\textbackslash{}", "~": r"\textasciitilde{}", "^": r"\textasciicircum{}",
@@ -29,6 +32,8 @@ _COMMANDS: Final = {
 PAGE_POINTS: Final = 505
 _COLUMN_POINTS: Final = 240
 _CELL_PADDING: Final = 3
+# The further space before each group.
+_GROUP_GAP: Final = 5
 # The widths of characters in Computer Modern at 8 points. A digit and an average letter take `_CHARACTER_POINTS`.
 _CHARACTER_POINTS: Final = 4.3
 _WIDTHS: Final = {
@@ -36,6 +41,7 @@ _WIDTHS: Final = {
     **dict.fromkeys("()tfr", 3.3),
     **dict.fromkeys("+-=%mwABCDEFGHKLMNOPQRSTUVWXYZ", 6.7),
 }
+_WHOLE_PART: Final = re.compile(r"([-+\d,]*)(.*)", re.DOTALL)
 _GREEK: Final = re.compile(r"GREEK SMALL LETTER (?!OMICRON)([A-Z]+)")
 # A caption is LaTeX. Outside commands, formulas and arguments, four characters can only be meant literally.
 _CAPTION_PART: Final = re.compile(r"(\\.|\$[^$]*\$|(?<=\w)\{[^}%]*\})|([%&#_])")
@@ -98,52 +104,74 @@ def grouped_latex(
 
 
 def _grouped_lines(table: pd.DataFrame) -> list[str]:
+    alignment = ""
     headings = []
     rules = []
-    start = 1
-    for heading, widths in _groups(table):
-        stacked = r" \\ ".join(map(escape, _wrapped_heading(heading, sum(widths))))
-        headings.append(rf"\multicolumn{{{len(widths)}}}{{c}}{{\shortstack{{{stacked}\strut}}}}")
-        rules += [rf"\cmidrule(lr){{{start}-{start + len(widths) - 1}}}"] if heading else []
-        start += len(widths)
-    alignment = "".join("r" if group else "l" for group, _ in table.columns)
-    lines = [
-        rf"\begin{{tabular}}{{@{{}}{alignment}@{{}}}}",
-        r"\toprule",
-        " & ".join(headings) + r" \\",
-        " ".join(rules),
-    ]
-    lines += [" & ".join(escape(name) for _, name in table.columns) + r" \\", r"\midrule"]
-    # The other cells of a column with stars leave room for one, so that the numbers stay aligned.
-    has_stars = table.map(lambda cell: cell.endswith("*")).any()
-    for number, row in enumerate(table.to_numpy(object)):
+    names = []
+    cells: list[list[str]] = []
+    for heading, columns in _groups(table):
+        # An empty column sets a group apart. It takes the place of the padding on one side.
+        if heading:
+            alignment += rf"@{{}}p{{{_GROUP_GAP + _CELL_PADDING}pt}}@{{\hspace{{{_CELL_PADDING}pt}}}}"
+            headings.append("")
+            names.append("")
+            cells.append([""] * len(table))
+        start = len(cells)
+        for name, parts in columns.items():
+            alignment += "r@{}l" if len(parts) > 1 else "r" if heading else "l"
+            names.append(rf"\multicolumn{{2}}{{@{{}}c}}{{{escape(name)}}}" if len(parts) > 1 else escape(name))
+            cells += map(_latex_cells, parts)
+        stacked = r" \\ ".join(map(escape, _wrapped_heading(heading, _group_points(columns))))
+        headings.append(rf"\multicolumn{{{len(cells) - start}}}{{@{{}}c}}{{\shortstack{{{stacked}\strut}}}}")
+        rules += [rf"\cmidrule(r{{{_CELL_PADDING}pt}}){{{start + 1}-{len(cells)}}}"] if heading else []
+    lines = [rf"\begin{{tabular}}{{@{{}}{alignment}}}", r"\toprule", " & ".join(headings) + r" \\", " ".join(rules)]
+    lines += [" & ".join(names) + r" \\", r"\midrule"]
+    for number, row in enumerate(zip(*cells, strict=True)):
         if number and table.index[number] != table.index[number - 1]:
             lines.append(r"\addlinespace")
-        pads = (
-            r"\phantom{*}" * (starred and cell[-1:] not in "*") for cell, starred in zip(row, has_stars, strict=True)
-        )
-        lines.append(" & ".join(map(str.__add__, map(escape, row), pads)) + r" \\")
+        lines.append(" & ".join(row) + r" \\")
     return [*lines, r"\bottomrule", r"\end{tabular} \\"]
+
+
+def _latex_cells(cells: Sequence[str]) -> list[str]:
+    """Return a column as LaTeX. If it has stars, its other cells leave room for one, so the numbers align."""
+    has_stars = any(cell.endswith("*") for cell in cells)
+    escaped = (re.sub(r"^ ", "~", escape(cell)) for cell in cells)  # LaTeX drops a space that begins a cell
+    return [cell + (r"\phantom{*}" if has_stars and cell and not cell.endswith("{*}") else "") for cell in escaped]
 
 
 def grouped_points(table: pd.DataFrame) -> float:
     """Estimate the width of a block of `grouped_latex`, in TeX points."""
-    total = -2.0 * _CELL_PADDING  # The table has no outer padding.
-    for heading, widths in _groups(table):
-        total += max(sum(widths), *map(_points, ["", *_wrapped_heading(heading, sum(widths))]))
+    total = -float(_CELL_PADDING)  # The table has no padding on its left.
+    for heading, columns in _groups(table):
+        points = _group_points(columns)
+        lines = _wrapped_heading(heading, points)
+        total += max(points, *(_points(line) + 2 * _CELL_PADDING for line in ["", *lines])) + _GROUP_GAP * bool(heading)
     return total
 
 
-def _groups(table: pd.DataFrame) -> list[tuple[str, list[float]]]:
-    """Return the heading of each group, with the widths of its columns."""
-    widths = [(group, max(map(_points, [name, *table[group, name]]))) for group, name in list(table.columns)]
-    return [(group, [width for _, width in columns]) for group, columns in groupby(widths, key=lambda pair: pair[0])]
+def _groups(table: pd.DataFrame) -> list[tuple[str, _Columns]]:
+    """Return the heading and the columns of each group. A column with intervals is split at the decimal point."""
+    groups: list[tuple[str, _Columns]] = []
+    for heading, keys in groupby(table.columns, key=lambda key: key[0]):
+        columns: _Columns = {name: [tuple(table[heading, name])] for _, name in keys}
+        for name, (cells,) in columns.items():
+            if heading and any(" (" in cell for cell in cells):
+                columns[name] = list(zip(*(_WHOLE_PART.findall(cell)[0] for cell in cells), strict=True))
+        groups.append((heading, columns))
+    return groups
+
+
+def _group_points(columns: _Columns) -> float:
+    """Estimate the width of some columns with their padding."""
+    widths = (max(_points(name), sum(max(map(_points, part)) for part in parts)) for name, parts in columns.items())
+    return sum(width + 2 * _CELL_PADDING for width in widths)
 
 
 def _points(text: str) -> float:
-    """Estimate the width of a cell with its padding. A hyphen is narrower than a minus sign."""
+    """Estimate the width of a text. A hyphen is narrower than a minus sign."""
     characters = re.sub(r"-(?!\d)", ".", text)
-    return 2 * _CELL_PADDING + sum(_WIDTHS.get(character, _CHARACTER_POINTS) for character in characters)
+    return sum(_WIDTHS.get(character, _CHARACTER_POINTS) for character in characters)
 
 
 def _wrapped_heading(heading: str, points: float) -> list[str]:

@@ -159,8 +159,20 @@ def test_table_groups_its_headings_and_marks_significant_changes():
     ]
     assert table["", "load"].tolist() == ["1", "1", "2", "2", "5", "5"]
     assert table["bill"].iloc[1].tolist()[1:] == ["-2", "-1.9 %*"]
-    assert r"\multicolumn{3}{c}{\shortstack{bill\strut}}" in result.to_latex()
+    latex = result.to_latex()
+    # The means are split at their decimal points, so their column counts twice.
+    assert r"\multicolumn{4}{@{}c}{\shortstack{bill\strut}}" in latex
     assert list(result.table().columns[:4]) == ["policy", "load", "bill", "bill: difference"]
+
+
+def test_page_table_has_the_guardrail_that_the_text_uses_with_equal_decimals():
+    def measure(replicas, seed):
+        undone = {1: 21.07, 2: 0.44}[replicas]
+        return {"bill": replicas, "overload_percent": undone, "unserved_load_percent": undone}
+
+    result = k8slab.sweep(measure, {"replicas": [1, 2]}, seeds=2, metric="bill", workers=1, progress=False)
+    (table,) = result.__k8slab_page_tables__()
+    assert table.iloc[:, 4:].to_dict("list") == {(result.heading("unserved_load_percent"), "mean"): ["21.1", "0.4"]}
 
 
 def test_share_changes_in_percentage_points_and_two_seeds_give_no_star():

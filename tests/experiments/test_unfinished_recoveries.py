@@ -81,7 +81,22 @@ def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verd
 
     result = k8slab.sweep(measure, {"false_alarms": [0, 3]}, seeds=8, metric="recovery_mean", **QUIET)
     assert result.differences()["verdict"].tolist() == [verdict]
-    assert "The means include 24 recoveries from false alarms with false_alarms=3;" in result.text
+    # The seeds 0 to 7 add 3.5 s on average.
+    assert f"24 recoveries from false alarms; without them, false_alarms=3 gives {real_s + 3.5:.3g} " in result.text
+
+
+def test_curve_quotes_a_condition_without_false_alarms():
+    def measure(grace, alarms, seed):
+        count = alarms * (grace == 10)
+        return {
+            "recovery_mean": (grace + seed) * (0.9 if count else 1),
+            "recoveries_of_false_alarms": count,
+            "recovery_mean_of_failures": grace + seed,
+        }
+
+    grid = {"grace": [10, 20, 40], "alarms": [1, 0]}
+    result = k8slab.sweep(measure, grid, seeds=8, metric="recovery_mean", baseline={"grace": 40}, **QUIET)
+    assert "rises in every condition, from 13.5 to 43.5 (+222 %) at alarms=0." in result.text
 
 
 def test_result_without_elapsed_times_keeps_its_veto():

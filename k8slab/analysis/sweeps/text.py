@@ -42,7 +42,7 @@ _PHRASES: Final = {
 def answer(sweep: Sweep, metric: str | None) -> str:
     """Give the effects of a full grid, or else the lowest and the highest mean, for a metric or the leading metrics."""
     effects = () if metric else sweep._effects
-    violations = _violations(sweep) if len(sweep._violating_runs) else ""
+    violations = violation_sentences(sweep)
     cautions = [sweep.failure_summary(), _unfinished(sweep), *sweep.answer_cautions[:_MAX_CAUTIONS]]
     if question_of(sweep):
         return focused_answer(sweep.focus(metric), notes=[violations, *cautions])
@@ -106,9 +106,11 @@ def _verdicts(contrast: Contrast) -> str:
     return f"Against {contrast.baseline} in {contrast.heading}, {'; '.join(clauses)}."
 
 
-def _violations(sweep: Sweep) -> str:
-    """Name the violated rules, what their runs have in common, and a run that shows a violation."""
+def violation_sentences(sweep: Sweep) -> str:
+    """Name the violated rules, what their runs have in common, and a run that shows a violation; empty without any."""
     runs = sweep.frame.iloc[sweep._violating_runs]
+    if runs.empty:
+        return ""
     first = {name: runs[name].iloc[0] for name, labels in sweep.grid.items() if len(labels) > 1}
     shared = {name: label for name, label in first.items() if (runs[name] == label).all()}
     peers = int((sweep.frame[list(shared)] == list(shared.values())).all(axis="columns").sum())
@@ -188,12 +190,13 @@ def methods(sweep: Sweep) -> str:
     """Describe the design of a sweep and its analysis."""
     combinations = math.prod(map(len, sweep.grid.values()))
     parameters = [f"{name} ({values_text(labels)})" for name, labels in sweep.grid.items()]
-    design = f"each of {counted(combinations, 'combination')} of {joined(parameters)}" if parameters else "one setting"
+    count = counted(combinations, "combination" if len(parameters) > 1 else "value")
+    design = f"{count} of {joined(parameters)}" if parameters else "one setting"
     is_grid = len(sweep._grid_effects.grid) > 1
     has_curve = any(has_scale(sweep._pairing("", None), name) for name in sweep.grid)
     failed = f"The statistics omit {counted(len(sweep.failures), 'failed run')}." if len(sweep.failures) else ""
     return paragraph(
-        f"We ran {sweep.name} with {software(sweep.versions)} for {design}, with {seeds_text(sweep.seeds)}.",
+        f"We used {software(sweep.versions)} to run {design}, with {seeds_text(sweep.seeds)} each.",
         _unfinished(sweep),
         failed,
         *sweep.input_sentences,

@@ -51,7 +51,7 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
     if not _agree(shapes) and not contrast.has_difference:
         # A claim about only some conditions has had one chance in each.
         shapes = [_shape(contrast, curve, significance / len(curves)) for curve in curves]
-    found = sorted(filter(None, shapes), key=lambda shape: -np.ptp(contrast.means[list(shape.points)]))
+    found = sorted(filter(None, shapes), key=lambda shape: _rank(contrast, shape))
     if not found:
         is_untested = contrast.lacks_seeds and _least_p_value(contrast) > significance
         return _untested_finding(contrast, curves) if is_untested and contrast.is_complete.all() else None
@@ -73,6 +73,12 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
         mean = level(contrast.record, contrast.means[baseline])
         sentences.append(f"The baseline, {_value(contrast, baseline)}, gives {mean}.")
     return Finding(sentences, [variant for shape in (lead, other) if shape for variant in _best(contrast, shape)])
+
+
+def _rank(contrast: Contrast, shape: _Shape) -> tuple[bool, float]:
+    """Sort the largest change first. Recoveries from false alarms distort a curve, so one with any comes last."""
+    points = list(shape.points)
+    return bool(contrast.trials.omissions(contrast.metric).spurious[points].any()), -np.ptp(contrast.means[points])
 
 
 def _untested_finding(contrast: Contrast, curves: Ints) -> Finding:

@@ -246,8 +246,12 @@ class _Writer:
             claim = f"{self._subject} is the same with {joined(names) if len(names) <= _MAX_NAMED else counted}"
             if not gap.where:
                 return sentence(f"{claim}: {level(self._record, gap.value)}")
-            is_complete = all(one.state is _State.EQUAL for group in groups for one in group)
-            return sentence(f"{claim} in every condition{'' if is_complete else ' that can be ranked'}")
+            if any(one.state is not _State.EQUAL for group in groups for one in group):
+                return sentence(f"{claim} in every condition that can be ranked")
+            values = [one.value for group in groups for one in group]
+            ends = " to ".join(dict.fromkeys([number(min(values)), number(max(values))]))
+            levels = f"{ends} {self._record.symbol}".rstrip()
+            return sentence(f"{claim} in every condition: {levels}", f"{claim} in every condition")
         claim = f"{self._subject} does not differ clearly with"
         possible = f"a change of {self._possible(gap)} remains possible"
         if len(names) == 1:

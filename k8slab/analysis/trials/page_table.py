@@ -17,6 +17,7 @@ from k8slab.analysis.trials.text import key_cells, omission_marks
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
+    from k8slab.experiments.trials import Trials
 
 # The cells of each variant, by the heading of the group and of the column.
 Columns = dict[tuple[str, str], list[str]]
@@ -31,7 +32,8 @@ def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int
     """
     asked = asked_contrasts(result)
     first = asked[0]
-    others = [contrast_of(result, name) for name in metrics if name not in [contrast.metric for contrast in asked]]
+    shown = dict.fromkeys(_preferred(first.trials, name) for name in metrics)
+    others = [contrast_of(result, name) for name in shown if name not in [contrast.metric for contrast in asked]]
     keys = _key_columns(first)
     conditions = {condition: number for number, condition in enumerate(dict.fromkeys(first.conditions))}
     rows = sorted(order, key=lambda variant: conditions[first.conditions[variant]])
@@ -53,6 +55,15 @@ def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int
             else:
                 blocks.append(group)
     return list(map(table, blocks))
+
+
+def _preferred(trials: Trials, metric: str) -> str:
+    """Return the guardrail that a text uses in place of a metric, or else the metric."""
+    guardrail = trials.guardrails.get(metric)
+    if guardrail is None:
+        return metric
+    same_work = (column for column, other in trials.guardrails.items() if other.work == guardrail.work)
+    return next((column for column in same_work if trials.record(column).name in guardrail.unless), metric)
 
 
 def page_note(result: TrialResult) -> str:
@@ -84,14 +95,23 @@ def _key_columns(contrast: Contrast) -> Columns:
 
 
 def _mean_column(contrast: Contrast) -> Columns:
-    cells = [cell + _star(contrast, variant) for variant, cell in enumerate(_means(contrast, has_intervals=False))]
-    return {(contrast.heading, "mean"): cells}
+    """Return the means without intervals. They have the decimals that the largest needs, or up to three more."""
+    sizes = np.abs(contrast.means[np.isfinite(contrast.means) & (contrast.means != 0)])
+    decimals = 0
+    if len(sizes):
+        of_largest = level_digits(contrast) - 1 - math.floor(math.log10(sizes.max()))
+        decimals = max(0, of_largest, min(-math.floor(math.log10(sizes.min())), of_largest + _MAX_DIGITS // 2))
+    while decimals and (sizes.round(decimals) == sizes.round(decimals - 1)).all():
+        decimals -= 1
+    cells = [f"{mean:z,.{decimals}f}" if math.isfinite(mean) else "n/a" for mean in contrast.means]
+    marked = _with_marks(contrast, cells)
+    return {(contrast.heading, "mean"): [cell + _star(contrast, variant) for variant, cell in enumerate(marked)]}
 
 
 def _compared_columns(contrast: Contrast) -> Columns:
     """Return the means, the differences and the changes. A difference in a share is its change."""
     heading = contrast.heading
-    columns = {(heading, "mean"): _means(contrast, has_intervals=True)}
+    columns = {(heading, "mean"): _means(contrast)}
     if not contrast.others:
         return columns
     differences, changes, stars = ([""] * len(contrast.names) for _ in range(3))
@@ -123,14 +143,15 @@ def level_digits(contrast: Contrast) -> int:
     return max([3, *(_digits_to_show(step, np.abs(means).min()) for step in steps)])
 
 
-def _means(contrast: Contrast, *, has_intervals: bool) -> list[str]:
+def _means(contrast: Contrast) -> list[str]:
     digits = level_digits(contrast)
-    cells = []
+    rows = contrast.intervals[["mean", "low", "high"]].to_numpy()
+    return _with_marks(contrast, [_cell(mean, low, high, digits) for mean, low, high in rows])
+
+
+def _with_marks(contrast: Contrast, cells: Sequence[str]) -> list[str]:
     marks = omission_marks(contrast.trials, contrast.metric)
-    for (mean, low, high), mark in zip(contrast.intervals[["mean", "low", "high"]].to_numpy(), marks, strict=True):
-        cell = _cell(mean, low, high, digits)
-        cells.append((cell if has_intervals else cell.partition(" (")[0]) + (f"; {mark}" if mark else ""))
-    return cells
+    return [f"{cell}; {mark}" if mark else cell for cell, mark in zip(cells, marks, strict=True)]
 
 
 def _digits_to_show(step: float, value: float) -> int:

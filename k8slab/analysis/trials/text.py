@@ -10,6 +10,7 @@ import numpy as np
 
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.sweeps.labels import describe_combination, label_text
+from k8slab.analysis.trials.amounts import level
 from k8slab.domain.arrays import Ints
 from k8slab.units import counted, joined
 
@@ -55,10 +56,7 @@ def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], st
     elif outages and omissions.unfinished.any():
         sentences.append(_elapsed_sentence(omissions.unfinished.sum(axis=1), outages.nouns, describe))
     if outages and omissions.spurious.any():
-        counts = omissions.spurious.sum(axis=1)
-        subject_text = "1 recovery" if counts.sum() == 1 else f"{counts.sum():,} recoveries"
-        where = _where(trials, counts, describe)
-        sentences.append(f"The means include {subject_text} from false alarms{where}; {outages.real} has none.")
+        sentences.append(_false_alarm_sentence(trials, metric, describe))
     # The masks of `omissions` have a row per variant and a column per seed.
     lacking = (omissions.missing | omissions.infinite).sum(axis=1)
     # A variant without a mean because no recovery ended needs no second sentence.
@@ -77,6 +75,20 @@ def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], st
     if outages and without_failure.any():
         sentences.append(f"The means also omit {counted(int(without_failure.sum()), 'run')} without a lost replica.")
     return sentences
+
+
+def _false_alarm_sentence(trials: Trials, metric: str, describe: Callable[[int], str]) -> str:
+    """Count the recoveries from false alarms, and correct the mean that they change most."""
+    omissions = trials.omissions(metric)
+    total = int(omissions.spurious.sum())
+    sentence = f"The means include {'1 recovery' if total == 1 else f'{total:,} recoveries'} from false alarms"
+    real = np.ma.masked_invalid(omissions.real).mean(axis=1).filled(np.nan)
+    shifts = np.nan_to_num(np.abs(real - omissions.means))
+    variant = int(shifts.argmax())
+    if not shifts[variant]:
+        return f"{sentence}{_where(trials, omissions.spurious.sum(axis=1), describe)}."
+    corrected, shown = (level(trials.record(metric), means[variant]) for means in (real, omissions.means))
+    return f"{sentence}; without them, {describe(variant) or 'the study'} gives {corrected} instead of {shown}."
 
 
 def _elapsed_sentence(counts: Ints, nouns: tuple[str, str], describe: Callable[[int], str]) -> str:

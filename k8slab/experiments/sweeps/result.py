@@ -458,7 +458,10 @@ class Sweep(TrialResult):
         )
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
-        return [self.failure_summary(), omitted_wait_sentence(metrics, self.frame), *self.cautions]
+        from k8slab.analysis.sweeps.text import violation_sentences
+
+        waits = omitted_wait_sentence(metrics, self.frame)
+        return [violation_sentences(self), self.failure_summary(), waits, *self.cautions]
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""
