@@ -3,43 +3,31 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_sentence, queue_sentence
+from k8slab.analysis.setting_sentences import fault_sentence, setting_sentences
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
+from k8slab.datasets._parts import shape_text
 from k8slab.datasets.traces.card import changes_in
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.health.detection import all_detectors
-from k8slab.simulation.runtime.setting_text import complete_text
-from k8slab.units import counted, format_amount, format_duration, joined
+from k8slab.simulation.health.specs import Health
+from k8slab.simulation.runtime.setting_text import object_rows
+from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
-    from k8slab.analysis.runtime.input_summary import InputRow
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.datasets import Cluster
+    from k8slab.domain.arrays import Ints
     from k8slab.domain.notices import Notice
+    from k8slab.domain.resources import ResourceSchema
     from k8slab.policies import Policy
 
-# A count of nested objects, whose own settings follow.
-_NESTED: Final = re.compile(r"; [\w ]+: [\d,]+, listed below|^[\w ]+: [\d,]+, listed below; ")
-# Other sentences state these settings in full.
-_STATED_ELSEWHERE: Final = (
-    "start_ready",
-    "cluster",
-    "faults",
-    "policy",
-    "queue",
-    "seed",
-    "load_factor",
-    "gpu_model",
-    "actions",
-)
-# A dump has hundreds of workloads with long settings.
-_MAX_ROWS: Final = 12
-_MAX_ROW_LENGTH: Final = 600
-_SETTING_NAME: Final = re.compile(r"[,;] [\w ]+ = ")
+# With more sizes of nodes, a sentence gives the totals.
+_MAX_SIZES: Final = 3
 _MAX_NAMED: Final = 6
 # The entries of a manifest that do not determine the result, or that a paragraph states exactly.
 _NOT_SETTINGS: Final = ("versions", "notices", "result", "cautions")
@@ -56,14 +44,26 @@ def earlier_sentences(manifest: Mapping[str, Any], notices: Iterable[Notice]) ->
     return list(filter(None, sentences))
 
 
-def size_sentence(cluster: Cluster, workload: Workload) -> str:
-    """State the size of a placement."""
-    return f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')}."
+def size_sentences(cluster: Cluster, workload: Workload) -> list[str]:
+    """State the numbers and the sizes of the nodes and the pods of a placement."""
+    return [
+        f"The cluster had {counted(len(cluster), 'node')}{_sizes_text(cluster.schema, cluster.allocatable)}.",
+        f"We placed {counted(len(workload), 'pod')}{_sizes_text(workload.schema, workload.requests.T)}.",
+    ]
+
+
+def length_text(span_ns: int) -> str:
+    """Return a duration with SI symbols, because "30m" is Kubernetes' notation.
+
+    >>> length_text(5400 * 10**9)
+    '1 h 30 min'
+    """
+    return re.sub(r"(?<=\d)(?=[a-z])", " ", re.sub(r"m\b", "min", format_duration(span_ns)))
 
 
 def length_sentence(until_ns: int | None) -> str:
     """State the length of a run. None stands for a run to completion."""
-    return f"We simulated {'until the jobs completed' if until_ns is None else format_duration(until_ns)}."
+    return f"We simulated {'until the jobs completed' if until_ns is None else length_text(until_ns)}."
 
 
 def placement_sentences(cluster: Cluster, workload: Workload, policies: Iterable[Policy]) -> list[str]:
@@ -91,19 +91,29 @@ def run_sentences(run: RunRecord) -> list[str]:
         if simulation.kueue is None or simulation.kueue.name != queue.name:
             sentences.append(queue_sentence(queue))
         sentences += estimate_sentences(queue, jobs)
-    for fault in simulation.faults:
-        sentences.append(f"Settings of {type(fault).__name__}: {complete_text(fault).replace(': ', ' = ')}.")
-    return list(filter(None, [*sentences, _history_sentence(run), *setting_sentences(run.input_summary.rows)]))
+    rows = run.input_summary.rows
+    if simulation.health is None and run.world.parts.lives is not None:
+        rows = [*({**row._asdict(), "setting": "health"} for row in object_rows([Health()])), *rows]
+    sentences += [*map(fault_sentence, simulation.faults), *setting_sentences(rows), _history_sentence(run)]
+    return list(filter(None, sentences))
 
 
 def _cluster_sentence(cluster: Cluster) -> str:
-    """State the number of nodes at the start, and their total CPU and memory."""
+    """State the number of nodes at the start, and their sizes."""
     if not len(cluster):
         return "The cluster began without nodes."
-    cpu, memory = (
-        format_amount(name, sum(cluster.allocatable[cluster.schema.index(name)].tolist())) for name in (CPU, MEMORY)
-    )
-    return f"The cluster began with {counted(len(cluster), 'node')}, with {cpu} and {memory} of memory in total."
+    return f"The cluster began with {counted(len(cluster), 'node')}{_sizes_text(cluster.schema, cluster.allocatable)}."
+
+
+def _sizes_text(schema: ResourceSchema, amounts: Ints) -> str:
+    """Return the words after a count of nodes or pods: their resources, by size or in total. `amounts` is [R, N]."""
+    rows = amounts.tolist()
+    sizes = Counter(zip(*rows, strict=True))
+    if len(sizes) > _MAX_SIZES or not sizes:
+        return f" ({shape_text(schema, map(sum, rows))} in total)"
+    if len(sizes) == 1:
+        return f" ({shape_text(schema, amounts[:, 0])}{' each' if amounts.shape[1] > 1 else ''})"
+    return f" ({'; '.join(f'{count:,} with {shape_text(schema, size)}' for size, count in sorted(sizes.items()))})"
 
 
 def _history_sentence(run: RunRecord) -> str:
@@ -114,38 +124,6 @@ def _history_sentence(run: RunRecord) -> str:
     if timelines.heartbeats.has_history:
         return "Each failure detector began with its memory full of perfect heartbeats from before the run."
     return "Each failure detector began without a history, from a node's last heartbeat before the run."
-
-
-def setting_sentences(rows: Iterable[InputRow]) -> list[str]:
-    """Give the values of the rows of a table of inputs, apart from the defaults."""
-    shown = [
-        row
-        for row in rows
-        if row["setting"] not in _STATED_ELSEWHERE and row["kind"] != "Workload" and row["text"] != "default settings"
-    ]
-    shown.sort(key=lambda row: row["setting"] == "parts")  # the many workloads of a dump must not hide the rest
-    sentences = []
-    for row in shown[:_MAX_ROWS]:
-        text = _NESTED.sub("", row["text"]).replace(": ", " = ")
-        sentences.append(f"Settings of {row['kind']}: {_whole_settings(text)}.")
-    if len(shown) > _MAX_ROWS:
-        sentences.append(f"The manifest has the settings of {counted(len(shown) - _MAX_ROWS, 'further input')}.")
-    return sentences
-
-
-def _whole_settings(text: str) -> str:
-    """Shorten a list of settings by leaving out whole settings at the end, so that no value is cut off."""
-    if len(text) <= _MAX_ROW_LENGTH:
-        return text.rstrip(".") or "see the manifest"
-    last_name = None
-    for name in _SETTING_NAME.finditer(text, 0, _MAX_ROW_LENGTH):
-        before = text[: name.start()]
-        # A name inside brackets is part of a value.
-        if sum(map(before.count, "([{")) == sum(map(before.count, ")]}")):
-            last_name = name
-    if last_name is None:
-        return "see the manifest"
-    return f"{text[: last_name.start()]}, and more in the manifest"
 
 
 def merged_sentences(by_variant: Mapping[str, Sequence[str]], preposition: str) -> list[str]:

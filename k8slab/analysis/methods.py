@@ -10,6 +10,7 @@ from k8slab.analysis.input_sentences import (
     checksum_sentence,
     earlier_sentences,
     length_sentence,
+    length_text,
     merged_sentences,
     placement_sentences,
 )
@@ -192,7 +193,7 @@ def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
         settings.append("the manual actions listed in the manifest")
     sides = {"the original runs": run} | ({} if against is None else {"the repeated runs": against.other})
     return paragraph(
-        f"We simulated {format_duration(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
+        f"We simulated {length_text(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
         f"simulator of {software(manifest['versions'])}, using {', '.join(settings)} and {seeds_text(seeds)}.",
         paper_sentences(manifest["queue"], manifest["versions"]["k8slab"]) if "queue" in manifest else "",
         _model_sentence([manifest]),
@@ -213,7 +214,8 @@ def setup_sentences(run: RunRecord) -> list[str]:
     manifest = run.manifest()
     sentences = [length_sentence(None if run.to_completion else run.until_ns)]
     sentences += [f"We used {phrase}." for phrase in _phrases([manifest], _MAIN_SETTINGS)]
-    return list(filter(None, [*sentences, _model_sentence([manifest])]))
+    # The input sentences name all other settings.
+    return [*sentences, *(f"The runs had {phrase}." for phrase in _phrases([manifest], ("gpu_model", "start_ready")))]
 
 
 def changes_text(changes: Mapping[str, tuple[str, str]]) -> str:
@@ -227,7 +229,7 @@ def backtest_methods(backtest: Backtest) -> str:
     names = backtest.names
     settings = _phrases([manifest], _MAIN_SETTINGS)
     return paragraph(
-        f"We simulated {format_duration(backtest.until_ns)} with the discrete-event simulator of "
+        f"We simulated {length_text(backtest.until_ns)} with the discrete-event simulator of "
         f"{software(manifest['versions'])}, under {joined(names)} with {seeds_text(manifest['seeds'])}.",
         f"All runs used {joined(settings)}." if settings else "",
         _model_sentence([manifest]),
@@ -317,7 +319,7 @@ def _model_sentence(manifests: Sequence[Mapping[str, Any]]) -> str:
     """Name the settings in use, except the main settings and the inputs. Each variant has one manifest."""
     others = [setting.name for setting in SETTINGS if setting.name not in (*_MAIN_SETTINGS, *_INPUTS)]
     phrases = _phrases(manifests, others)
-    return f"The simulation included {joined(phrases)}, with the settings in the manifest." if phrases else ""
+    return f"The simulation included {joined(phrases)}." if phrases else ""
 
 
 def _phrases(manifests: Sequence[Mapping[str, Any]], names: Sequence[str]) -> list[str]:

@@ -1,53 +1,79 @@
 """The sentences of a methods paragraph for runs that differ in some settings.
 
 Sentences that differ only in numbers or in the parameters' values become one sentence. It lists the values, followed by
-the parameters that change them, as in "startup = 10s or 1m (for boot_s = 10 or 60)".
+the parameters that change them, as in "startup = 10s or 1m (set by boot_s)".
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
+from k8slab.analysis.setting_sentences import KEPT, setting_name, setting_sentence, split_sentence
 from k8slab.units import counted
 
 # The value of each parameter, as text.
 Variant = tuple[str, ...]
 
-# A word with a digit, or several of them, as in "1,700", "1m 30s" and "200 to 400".
-_WORD_WITH_DIGIT: Final = r"-?\w*\d(?:[.,]?\w)*"
+# A word with a digit, or several of them, as in "1,700", "1m 30s", "2 min" and "200 to 400".
+_WORD_WITH_DIGIT: Final = r"-?\w*\d(?:[.,]?\w)*(?: (?:ms|s|min|h|d|cores?|[KMGT]iB)\b)?"
 _AMOUNT: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
-_SETTINGS: Final = re.compile(r"(Settings of [^:]+: )?(.*?)\.?", re.DOTALL)
+_CLAUSE_END: Final = re.compile(r"[,;)]| and |$")
+_POLICY_NAME: Final = r"(?<=policy )[^\s,;]+"
+_NUMBER: Final = r"-?\d[\w.,]*"
 _PLURAL: Final = re.compile(r"^( \w+)s\b")
 _MAX_VALUES: Final = 12
 # The most sentences, or settings of one sentence, that only some variants have.
 _MAX_PARTIAL: Final = 12
 
 
-def varied_sentences(parameters: Sequence[str], by_variant: Mapping[Variant, Sequence[str]]) -> list[str]:
+def varied_sentences(
+    parameters: Sequence[str], by_variant: Mapping[Variant, Sequence[str]], seeded: Collection[str] = ()
+) -> list[str]:
     """State each setting of some variants once.
 
+    by_variant : the sentences of each variant, which can include its `default_sentences`
+    seeded     : the settings that other seeds did not have
+
     >>> varied_sentences(["n", "x"], {(n, x): [f"We ran {n}0 s."] for n in "12" for x in "ab"})
-    ['We ran 10 or 20 s (for n = 1 or 2).']
+    ['We ran 10 s or 20 s (set by n).']
     """
-    return _Merger(parameters, list(by_variant)).sentences(by_variant)
+    return _Merger(parameters, list(by_variant), seeded).sentences(_with_changed_defaults(by_variant))
+
+
+def _with_changed_defaults(by_variant: Mapping[Variant, Sequence[str]]) -> dict[Variant, list[str]]:
+    """Replace the lists of defaults by those values in them that another variant changes."""
+    parts = {text: split_sentence(text) for texts in by_variant.values() for text in texts}
+    listed = {text for text, (_, verb, settings) in parts.items() if verb == KEPT and settings}
+    changed = {(parts[text][0], setting_name(one)) for text in parts.keys() - listed for one in parts[text][2]}
+    completed: dict[Variant, list[str]] = {}
+    for variant, texts in by_variant.items():
+        defaults = {parts[text][0]: parts[text][2] for text in texts if text in listed}
+        completed[variant] = []
+        for text in (text for text in texts if text not in listed):
+            subject, _, settings = parts[text]
+            unset = [one for one in defaults.get(subject, ()) if setting_name(one) not in map(setting_name, settings)]
+            added = [one for one in unset if (subject, setting_name(one)) in changed]
+            completed[variant].append(setting_sentence(subject, [*settings, *added]) if added else text)
+    return completed
 
 
 class _Merger:
     """Merges the texts of the variants of one study."""
 
-    def __init__(self, parameters: Sequence[str], variants: Sequence[Variant]) -> None:
+    def __init__(self, parameters: Sequence[str], variants: Sequence[Variant], seeded: Collection[str]) -> None:
+        self._seeded = seeded
         self._parameters = parameters
         self._variants = variants
         names = {label for variant in variants for label in variant if label and not re.fullmatch(_AMOUNT, label)}
-        patterns = [*map(re.escape, sorted(names, key=len, reverse=True)), _AMOUNT]
+        patterns = [_POLICY_NAME, *map(re.escape, sorted(names, key=len, reverse=True)), _AMOUNT]
         # Splitting by this pattern gives the fixed words at the even positions, and the values at the odd ones.
         self._value = re.compile(rf"(?<![\w-])({'|'.join(patterns)})(?![\w-])")
 
     def sentences(self, by_variant: Mapping[Variant, Sequence[str]]) -> list[str]:
-        groups, omitted = _aligned(by_variant, lambda text: _subject_and_settings(text)[0] or self._wording(text))
+        groups, omitted = _aligned(by_variant, lambda text: split_sentence(text)[0] or self._wording(text))
         sentences = [self._sentence(group) for group in groups]
         if omitted:
             sentences.append(f"We omit {counted(omitted, 'further setting')} that only some runs had.")
@@ -58,11 +84,17 @@ class _Merger:
         return tuple(_PLURAL.sub(r"\1", words) for words in self._value.split(text)[::2])
 
     def _sentence(self, by_variant: Mapping[Variant, str]) -> str:
-        subject, _ = _subject_and_settings(next(iter(by_variant.values())))
-        settings = {variant: _subject_and_settings(text)[1] for variant, text in by_variant.items()}
+        subject = split_sentence(next(iter(by_variant.values())))[0]
+        settings = {variant: split_sentence(text)[2] for variant, text in by_variant.items()}
         groups, omitted = _aligned(settings, self._wording)
-        texts = [self._setting(group) for group in groups]
-        return subject + "; ".join([*texts, f"and {omitted:,} more"] if omitted else texts) + "."
+        if not groups:
+            return self._setting({variant: text.removesuffix(".") for variant, text in by_variant.items()}) + "."
+        texts = [self._setting(group) + self._seed_words(group.values()) for group in groups]
+        texts += [f"and {omitted:,} more"] if omitted else []
+        return setting_sentence(subject, texts) if subject else f"{'; '.join(texts)}."
+
+    def _seed_words(self, settings: Iterable[str]) -> str:
+        return " with the first seed" if any(text in self._seeded for text in settings) else ""
 
     def _setting(self, by_variant: Mapping[Variant, str]) -> str:
         """Merge texts that have the same wording."""
@@ -80,8 +112,13 @@ class _Merger:
                 words.append(alternatives)
         if len(set(conditions.values())) > 1:
             return "".join(word + conditions.get(position, "") for position, word in enumerate(words))
-        _, presence = self._alternatives(dict.fromkeys(by_variant, ""))
-        return "".join(words) + next(iter(conditions.values()), presence)
+        if not conditions:
+            return "".join(words) + self._alternatives(dict.fromkeys(by_variant, ""))[1]
+        # One condition serves all alternatives, at the end of the clause that has the last of them.
+        last = max(conditions)
+        return "".join(words[: last + 1]) + _CLAUSE_END.sub(
+            lambda end: conditions[last] + end[0], "".join(words[last + 1 :]), count=1
+        )
 
     def _alternatives(self, values: Mapping[Variant, str]) -> tuple[str, str]:
         """List the values, and the values of the parameters that determine them."""
@@ -93,16 +130,11 @@ class _Merger:
                 kept = others
         by_labels = {_labels(variant, kept): value for variant, value in values.items()}
         names = _labels(self._parameters, kept)
-        if list(by_labels) == list(by_labels.values()) and len(values) == len(self._variants):
-            return _either(by_labels), f" (set by {names})"
+        # The paragraph has already listed the numbers of a parameter, in this order.
+        is_obvious = all(label == value or re.fullmatch(_NUMBER, label) for label, value in by_labels.items())
+        if is_obvious and len(values) == len(self._variants):
+            return _either(by_labels.values()), f" (set by {names})"
         return _either(by_labels.values()), f" (for {names} = {_either(by_labels)})"
-
-
-def _subject_and_settings(sentence: str) -> tuple[str, list[str]]:
-    """Split a list of settings. Another sentence has no subject, and is one setting."""
-    match = _SETTINGS.fullmatch(sentence)
-    assert match is not None
-    return (match[1], match[2].split("; ")) if match[1] else ("", [match[2]])
 
 
 def _aligned(

@@ -29,7 +29,7 @@ def backtest():
 def test_backtest_and_sweep_state_the_cluster(backtest):
     sweep = k8slab.sweep(lambda until, seed: SERVICE.run(until), {"until": ["1m"]}, **QUIET)
     for result in (backtest, sweep):
-        assert "began with 3 nodes, with 24 cores and 96 GiB of memory" in result.methods()
+        assert "began with 3 nodes (8 cores, 32 GiB each)" in result.methods()
 
 
 def test_methods_state_each_of_many_faults_and_events():
@@ -47,7 +47,7 @@ def test_sweep_of_labs_states_its_crash_after_many_requests():
     actions = [*writes, raft.Crash("1s", raft.LEADER)]
     result = k8slab.sweep(lambda n, seed: raft.RaftLab(n, seed).run(*actions, until="2s"), {"n": [3]}, **QUIET)
     assert "We injected a crash of the leader at 1,000 ms. Clients sent 6 requests." in result.methods()
-    assert "network: a delay of 1 ms to 5 ms, with no loss." in result.methods()
+    assert "network had a delay of 1 to 5 ms, with no loss." in result.methods()
     assert "_ns" not in result.methods()
 
 

@@ -40,7 +40,7 @@ def test_methods_name_the_faults_and_checkpoints():
     faults = [sim.NodeFailures(mtbf="100d"), sim.PodCrashes(mtbf="1d", enabled=False)]
     result = k8slab.replay(JOBS, nodes(4), "fcfs", faults=faults, checkpoints=k8slab.Checkpoints("1m"))
     for text in (result.methods(), result.runs["fcfs"].methods()):
-        assert "The simulation included faults (NodeFailures) and checkpoints," in text
+        assert "The simulation included faults (NodeFailures) and checkpoints." in text
     assert "included" not in k8slab.replay(JOBS, nodes(4), "fcfs").methods()
 
 

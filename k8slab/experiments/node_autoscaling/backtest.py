@@ -27,6 +27,7 @@ from k8slab.analysis.node_autoscaling.backtest_timeline import run_timeline
 from k8slab.analysis.outcomes import candidate_outcomes
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.input_summary import summarize_inputs
+from k8slab.analysis.setting_sentences import default_sentences
 from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.guardrails import with_guardrails
@@ -654,7 +655,8 @@ def _outcome(variant: str, run: Run, slo_ns: int, *, is_fixed: bool) -> _Outcome
             name = built_in_name(metric.name, units) if metric.name in LAST_METRICS else metric.name
             row.setdefault(name, float(built_in[metric.name][0]))  # a reporter's metric keeps its name
     cautions = cautions_in(run.notices)
-    return _Outcome(row, notices, units, run.assumptions, run.input_sentences, cautions, decision_cautions(run.notices))
+    sentences = (*run.input_sentences, *default_sentences(run.input_summary.rows))
+    return _Outcome(row, notices, units, run.assumptions, sentences, cautions, decision_cautions(run.notices))
 
 
 def _run_metrics(run: Run, slo_ns: int, *, is_fixed: bool) -> dict[str, float]:

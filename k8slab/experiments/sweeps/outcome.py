@@ -19,10 +19,11 @@ from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.added_metrics import LAST_METRICS, last_metrics
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
-from k8slab.analysis.input_sentences import placement_sentences, size_sentence
+from k8slab.analysis.input_sentences import placement_sentences, size_sentences
 from k8slab.analysis.methods import setup_sentences, short_source
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.result_names import DISPLACED
+from k8slab.analysis.setting_sentences import default_sentences
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.impossible import impossible_text
 from k8slab.domain.metric import unit_symbol
@@ -146,7 +147,7 @@ def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
             sources=[short_source(source) for source in result.input_summary.sources],
             assumptions=list(result.assumptions),
             setup_sentences=setup_sentences(result),
-            input_sentences=list(result.input_sentences),
+            input_sentences=[*result.input_sentences, *default_sentences(result.input_summary.rows)],
             cautions=cautions_in(result.notices),
             answer_cautions=decision_cautions(result.notices),
             last_metrics=last_metrics(metrics, result.custom_metrics),
@@ -242,7 +243,7 @@ def _measure_placement(placement: Placement) -> Outcome:
         featured=[allocated, *FEATURED_OF_PLACEMENTS],
         sources=[short_source(placement.cluster.source), short_source(placement.workload.source)],
         setup_sentences=[
-            size_sentence(cluster, workload),
+            *size_sentences(cluster, workload),
             f"We used the scheduling policy {placement.policy.name}.",
         ],
         input_sentences=placement_sentences(cluster, workload, [placement.policy]),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from k8slab.analysis.setting_sentences import split_sentence
 from k8slab.analysis.sweeps.labels import Label, label_text
 from k8slab.analysis.varied_settings import varied_sentences
 from k8slab.experiments.execution.job import Product
@@ -23,8 +24,9 @@ class SweepRecord:
         # By combination: its first successful run, and that run's sentences.
         self._first_run: dict[int, int] = {}
         self._sentences: dict[int, list[str]] = {}
-        # Whether two runs of one combination have had different sentences.
-        self._varies_by_seed = False
+        # By combination: the settings of all its runs, and how many settings each had.
+        self._shared: dict[int, set[str]] = {}
+        self._lengths: dict[int, set[int]] = {}
         # The first run that has each warning.
         self._cautions: dict[str, int] = {}
 
@@ -35,8 +37,9 @@ class SweepRecord:
         sentences = [*outcome.setup_sentences, *outcome.input_sentences]
         combination = run // self._seeds
         is_new = combination not in self._first_run
-        if not is_new and self._sentences[combination] != sentences:
-            self._varies_by_seed = True
+        settings = _settings(sentences)
+        self._shared[combination] = self._shared.get(combination, settings) & settings
+        self._lengths.setdefault(combination, set()).add(len(settings))
         if is_new or run <= self._first_run[combination]:
             self._first_run[combination] = run
             self._sentences[combination] = sentences
@@ -49,11 +52,16 @@ class SweepRecord:
             return []
         labels = Product(*self._grid.values())
         by_labels = {tuple(map(label_text, labels[number])): texts for number, texts in sorted(self._sentences.items())}
-        sentences = varied_sentences(list(self._grid), by_labels)
-        if self._varies_by_seed:
-            sentences.append("These details are those of the first seed, and differed for others.")
+        seeded = {one for number, texts in self._sentences.items() for one in _settings(texts) - self._shared[number]}
+        sentences = varied_sentences(list(self._grid), by_labels, seeded)
+        if any(len(lengths) > 1 for lengths in self._lengths.values()):
+            sentences.append("Some seeds had other settings than the first.")
         return sentences
 
     def cautions(self) -> list[str]:
         """Return the distinct warnings, in the order of the runs."""
         return sorted(self._cautions, key=lambda text: (self._cautions[text], text))[:_MAX_CAUTIONS]
+
+
+def _settings(sentences: Sequence[str]) -> set[str]:
+    return {setting for sentence in sentences for setting in split_sentence(sentence)[2]}

@@ -57,9 +57,18 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
     settings = describe_lab(schedule, config, protocol)
     count = len(schedule.members)
     are_numbered = list(schedule.members) == [f"n{number}" for number in range(1, count + 1)]
-    settings["members"] = f"{count}" if are_numbered else f"{count} ({settings['members']})"
-    sentences = [f"We simulated {_ms(schedule.faults_until_ns)}, and then repaired all faults."]
-    sentences += [f"The lab's {name}: {text}." for name, text in settings.items() if name != "seed"]
+    members = counted(count, "member") + ("" if are_numbered else f" ({settings['members']})")
+    options = "" if settings["other options"] == "none" else f", with {settings['other options']}"
+    sentences = [
+        f"We simulated {_ms(schedule.faults_until_ns)}, and then repaired all faults.",
+        f"The Raft group had {members}, which ran {settings.get('protocol', 'standard Raft')}.",
+        f"The election timeout was {settings['election timeout']}.",
+        f"The heartbeat interval was {settings['heartbeat']}.",
+        f"PreVote was {settings['PreVote']} and CheckQuorum was {settings['CheckQuorum']}{options}.",
+        f"The network had {settings['network']}.",
+        f"On the simulated disks, {settings['disk']}.",
+        f"The clocks had {settings['clocks']}.",
+    ]
     requests = 0
     times: defaultdict[str, list[str]] = defaultdict(list)
     for action in sorted(schedule.actions, key=lambda action: action.at_ns):
@@ -110,7 +119,8 @@ def _member(name: str) -> str:
 
 
 def _range_text(range_ns: tuple[int, int]) -> str:
-    return " to ".join(map(_ms, dict.fromkeys(range_ns)))
+    low, high = map(_ms, range_ns)
+    return high if low == high else f"{low.removesuffix(' ms')} to {high}"
 
 
 def _ms(time_ns: int) -> str:

@@ -24,8 +24,10 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.units import amount, counted, format_amount, format_bytes, format_cpu, format_duration
 
+# The text of a row in which no value was chosen.
+ALL_DEFAULTS: Final = "default settings"
 # The most items of one list or type that are shown. The manifest has all of them.
-_MAX_ITEMS: Final = 6
+MAX_ITEMS: Final = 6
 # The same for `complete_text`. A log of failures can have thousands of events.
 _MAX_COMPLETE_ITEMS: Final = 50
 # The most entries of one mapping that are shown.
@@ -63,7 +65,7 @@ def object_rows(items: Sequence[object]) -> list[Row]:
     rows = []
     for kind in dict.fromkeys(type(item).__name__ for item in items):
         same_type = [item for item in items if type(item).__name__ == kind]
-        listed = same_type if len(same_type) <= _MAX_ITEMS else same_type[: _MAX_ITEMS - 1]
+        listed = same_type if len(same_type) <= MAX_ITEMS else same_type[: MAX_ITEMS - 1]
         for item in listed:
             rows += _rows(item)
         if len(same_type) > len(listed):
@@ -88,7 +90,7 @@ def _rows(item: object) -> list[Row]:
             nested += object_rows(value)
         else:
             chosen.append(entry_text(field.name, value, str(field.type)))
-    return [Row(kind, "; ".join(chosen) or "default settings", "; ".join(defaults)), *nested]
+    return [Row(kind, "; ".join(chosen) or ALL_DEFAULTS, "; ".join(defaults)), *nested]
 
 
 def complete_text(item: object) -> str:
@@ -98,7 +100,7 @@ def complete_text(item: object) -> str:
     entries = []
     for field in _shown_fields(item):
         value = getattr(item, field.name)
-        if isinstance(value, list | tuple) and len(value) > _MAX_ITEMS:
+        if isinstance(value, list | tuple) and len(value) > MAX_ITEMS:
             texts = [value_text(part, field.name, str(field.type)) for part in value[:_MAX_COMPLETE_ITEMS]]
             entries.append(f"{_label(field.name)}: {_listing(texts, len(value))}")
         else:
@@ -220,7 +222,7 @@ def _collection_text(values: Any, name: str, annotation: str, depth: int) -> str
         entries = list(values.items())[:_MAX_ENTRIES]
         texts = [f"{key}: {_mapping_value_text(key, item, name, annotation, depth)}" for key, item in entries]
         return f"({_listing(texts, len(values))})"
-    texts = [value_text(item, name, annotation, depth + 1) for item in values[:_MAX_ITEMS]]
+    texts = [value_text(item, name, annotation, depth + 1) for item in values[:MAX_ITEMS]]
     if "Range" in annotation and len(values) == 2:
         return " to ".join(texts)
     return _listing(texts, len(values))

@@ -22,11 +22,13 @@ def merged(sentences, **grid):
 @pytest.mark.parametrize(
     ("sentence", "expected"),
     [
-        (lambda a, b: f"Settings of X: p = 1; q = {a}0s.", "Settings of X: p = 1; q = 10s or 20s (for a = 1 or 2)."),
+        (lambda a, b: f"For X, we set p = 1; q = {a}0s.", "For X, we set p = 1; q = 10s or 20s (set by a)."),
+        (lambda a, b: f"It took {a} s, and had 3 disks.", "It took 1 s or 2 s (set by a), and had 3 disks."),
+        (lambda a, b: f"We used the policy x+{b}ly.", "We used the policy x+only or x+offly (for b = on or off)."),
         (lambda a, b: f"We used {b}.", "We used on or off (set by b)."),
         (lambda a, b: f"It had {a} node{'s' * (a != '1')}.", "It had 1 or 2 nodes (set by a)."),
         (lambda a, b: f"X ({a}, {b}).", "X (1 or 2 (set by a), on or off (set by b))."),
-        (lambda a, b: f"Settings of X: p = 1{'; q' * (b == 'on')}.", "Settings of X: p = 1; q (for b = on)."),
+        (lambda a, b: f"For X, we set p = 1{'; q' * (b == 'on')}.", "For X, we set p = 1; q (for b = on)."),
         (
             lambda a, b: f"It is {int(a) * len(b)}.",
             "It is 2, 3, 4 or 6 (for (a, b) = (1, on), (1, off), (2, on) or (2, off)).",
@@ -35,6 +37,37 @@ def merged(sentences, **grid):
 )
 def test_setting_is_stated_once_with_the_parameters_that_change_it(sentence, expected):
     assert merged(lambda a, b: [sentence(a, b)], a="12", b=["on", "off"]) == [expected]
+
+
+def test_default_is_stated_if_another_variant_changes_it():
+    by_variant = {
+        ("1",): ["For X, we set p = 1s.", "For X, we kept the defaults q = 7.", "For Y, we kept the defaults."],
+        ("5",): [
+            "For X, we kept the defaults.",
+            "For X, we kept the defaults p = 5s; q = 7.",
+            "For Y, we kept the defaults.",
+        ],
+    }
+    assert varied_sentences(["a"], by_variant) == [
+        "For X, we set p = 1s or 5s (set by a).",
+        "For Y, we kept the defaults.",
+    ]
+
+
+@pytest.mark.long
+def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depends_on_the_seed():
+    nodes = k8slab.Cluster.from_frame({"node": ["a", "b", "c"], "cpu": [8, 8, 4], "memory": "32Gi"})
+
+    def trial(grace, seed):
+        health = sim.Health(detector=sim.LeaseMonitor(grace=grace)) if grace < 50 else None
+        web = sim.Deployment("web", {"cpu": 1}, replicas=2 + seed)
+        faults = [sim.ListedFailures(events=[{"at": "1m", "node": "a"}])]
+        return k8slab.Simulation(nodes, web, faults=faults, health=health, seed=seed).run("10m")
+
+    methods = k8slab.sweep(trial, {"grace": [20, 50]}, seeds=2, **QUIET).methods()
+    assert "The cluster began with 3 nodes (1 with 4 cores, 32 GiB; 2 with 8 cores, 32 GiB)." in methods
+    assert "detector = LeaseMonitor (grace = 20s or 50s (set by grace), period = 5s)" in methods
+    assert "For the Deployment web, we set requests = (cpu = 1 core); replicas = 2 with the first seed." in methods
 
 
 def test_many_values_and_many_wordings_are_shortened():
@@ -50,8 +83,8 @@ def test_methods_of_a_raft_grid_give_the_length_and_list_no_combination():
         return raft.RaftLab(members, seed, network=raft.NetworkModel(delay=f"{delay_ms}ms")).run(until="1700ms")
 
     methods = k8slab.sweep(trial, {"members": [3, 5], "delay_ms": [1, 5]}, seeds=1, **QUIET).methods()
-    assert "We simulated 1,700 ms, and then repaired all faults. The lab's members: 3 or 5 (set by members)." in methods
-    assert "a delay of 1 or 5 ms, with no loss (set by delay_ms)." in methods
+    assert "We simulated 1,700 ms, and then repaired all faults. The Raft group had 3 or 5 members (set by" in methods
+    assert "a delay of 1 ms or 5 ms (set by delay_ms), with no loss." in methods
 
 
 @pytest.mark.long
@@ -61,8 +94,8 @@ def test_methods_of_a_grid_of_simulations_give_a_varying_length_and_each_workloa
         return k8slab.Simulation(k8slab.Cluster.synthetic(2), web, seed=seed).run(60 * minutes)
 
     methods = k8slab.sweep(trial, {"startup": ["10s", "30s"], "minutes": [1, 2]}, seeds=1, **QUIET).methods()
-    assert "We simulated 1m or 2m (for minutes = 1 or 2)." in methods
-    assert methods.count("Settings of Deployment") == 1
+    assert "We simulated 1 min or 2 min (set by minutes)." in methods
+    assert methods.count("the Deployment web") == 1
     assert "; startup = 10s or 30s (set by startup); replicas = 2." in methods
 
 
@@ -79,7 +112,8 @@ def test_methods_of_grids_of_replays_and_placements_give_their_size():
     placements = k8slab.sweep(
         lambda nodes, seed: k8slab.schedule(k8slab.Cluster.synthetic(nodes), jobs), {"nodes": [1, 2]}, seeds=1, **QUIET
     )
-    assert "We placed 2 pods on 1 or 2 nodes (set by nodes)." in placements.methods()
+    assert "We placed 2 pods (1 core, 1 GiB each)." in placements.methods()
+    assert "The cluster had 2 nodes (" in placements.methods()
 
 
 @pytest.mark.long
@@ -92,7 +126,10 @@ def test_backtest_gives_a_warning_of_its_runs_and_each_setting_once():
         result = k8slab.backtest(simulation, scalers, until="5m", seeds=3, **QUIET)
     messages = [str(warning.message) for warning in caught]
     assert len(messages) == len(set(messages))
-    assert "Settings of Metric: utilization = 50 or 70 (for autoscaler = t50 or t70)." in result.methods()
+    assert (
+        "Metric of the HorizontalAutoscaler web, we set utilization = 50 or 70 (for autoscaler = t50"
+        in result.methods()
+    )
 
 
 class OldModel(UserWarning):
