@@ -32,7 +32,7 @@ _COMMANDS: Final = {
 PAGE_POINTS: Final = 505
 _COLUMN_POINTS: Final = 240
 _CELL_PADDING: Final = 3
-# The further space before each group.
+# The further space between two groups.
 _GROUP_GAP: Final = 5
 # The widths of characters in Computer Modern at 8 points. A digit and an average letter take `_CHARACTER_POINTS`.
 _CHARACTER_POINTS: Final = 4.3
@@ -112,7 +112,8 @@ def _grouped_lines(table: pd.DataFrame) -> list[str]:
     for heading, columns in _groups(table):
         # An empty column sets a group apart. It takes the place of the padding on one side.
         if heading:
-            alignment += rf"@{{}}p{{{_GROUP_GAP + _CELL_PADDING}pt}}@{{\hspace{{{_CELL_PADDING}pt}}}}"
+            gap = _GROUP_GAP if rules else 0
+            alignment += rf"@{{}}p{{{gap + _CELL_PADDING}pt}}@{{\hspace{{{_CELL_PADDING}pt}}}}"
             headings.append("")
             names.append("")
             cells.append([""] * len(table))
@@ -142,7 +143,7 @@ def _latex_cells(cells: Sequence[str]) -> list[str]:
 
 def grouped_points(table: pd.DataFrame) -> float:
     """Estimate the width of a block of `grouped_latex`, in TeX points."""
-    total = -float(_CELL_PADDING)  # The table has no padding on its left.
+    total = -float(_CELL_PADDING + _GROUP_GAP)  # The table has no padding on its left, and its first group no gap.
     for heading, columns in _groups(table):
         points = _group_points(columns)
         lines = _wrapped_heading(heading, points)

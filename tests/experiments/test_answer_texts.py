@@ -186,3 +186,4 @@ def test_answers_of_the_saved_studies_are_short():
     words = [len(k8slab.load(folder).text.split()) for folder in (SHARED / "data" / "studies").iterdir()]
     assert np.median(words) <= 45
     assert max(words) <= 80
+    assert k8slab.load(SHARED / "data" / "studies" / "A4").to_latex().count(r"\toprule") == 1
