@@ -66,10 +66,10 @@ def length_sentence(until_ns: int | None) -> str:
     return f"We simulated {'until the jobs completed' if until_ns is None else length_text(until_ns)}."
 
 
-def placement_sentences(cluster: Cluster, workload: Workload, policies: Iterable[Policy]) -> list[str]:
+def placement_sentences(cluster: Cluster, workload: Workload, policies: Sequence[Policy]) -> list[str]:
     """Describe the changes to the inputs of a placement, and its policies."""
     sentences = [change_sentence("the cluster", cluster.changes), change_sentence("the workload", workload.changes)]
-    sentences += [policy_sentence(policy.arguments()) for policy in policies]
+    sentences += [policy_sentence(policy.arguments(), is_only=len(policies) == 1) for policy in policies]
     return list(filter(None, sentences))
 
 
@@ -82,7 +82,7 @@ def run_sentences(run: RunRecord) -> list[str]:
         if isinstance(pods, Workload):
             subject = "the workload" if len(simulation.parts) == 1 else f"workload {number}"
             sentences.append(change_sentence(subject, pods.changes))
-    sentences.append(policy_sentence(simulation.policy.arguments()))
+    sentences.append(policy_sentence(simulation.policy.arguments(), is_only=True))
     if isinstance(scheduler := run.world.scheduler, JobScheduler):
         table = scheduler.parts.table
         queue = simulation.queue

@@ -97,9 +97,9 @@ def grouped_latex(
     width = min(max(map(grouped_points, blocks)), PAGE_POINTS)
     lines = [rf"{{\footnotesize\setlength{{\tabcolsep}}{{{_CELL_PADDING}pt}}%", r"\begin{tabular}{@{}l@{}}"]
     for block in blocks:
-        lines += [*_grouped_lines(block), r"\addlinespace"]
+        lines += [r"\addlinespace", *_grouped_lines(block)]
     note_width = max(width, _COLUMN_POINTS)
-    lines += [rf"\parbox{{{note_width:.0f}pt}}{{{escape(note)}}}", r"\end{tabular}}"]
+    lines += [r"\addlinespace", rf"\parbox{{{note_width:.0f}pt}}{{{escape(note)}}}", r"\end{tabular}}"]
     return _written(lines, "table*" if width > _COLUMN_POINTS else "table", path, caption, label)
 
 

@@ -14,7 +14,7 @@ from k8slab.analysis.input_sentences import (
     merged_sentences,
     placement_sentences,
 )
-from k8slab.analysis.policy_text import estimate_sentences
+from k8slab.analysis.policy_text import estimate_sentences, is_built_in, name_sentences
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE
@@ -169,19 +169,26 @@ def placement_methods(placement: Placement) -> str:
     """Describe a placement."""
     cluster, workload = placement.cluster, placement.workload
     manifest = placement.manifest()
-    ties = "at random" if placement.ties == "random" else "in favor of the first node"
     return paragraph(
         f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')} with "
         f"{software(manifest['versions'])}, using {placement.policy.name} with seed {placement.seed}.",
         *placement_sentences(cluster, workload, [placement.policy]),
         earlier_score_sentence([placement.policy]),
-        f"Pods arrived in {'the order of the input' if placement.order is None else 'an order that we set'}, and ties "
-        f"were broken {ties}.",
-        _lifecycle(placement.departures),
-        _GPU_MODELS[placement.gpu_model] if _has_gpus(cluster.schema.names) else "",
+        *procedure_sentences(placement),
         checksum_sentence(manifest),
         data_sentences([cluster.source, workload.source]),
     )
+
+
+def procedure_sentences(placement: Placement) -> list[str]:
+    """Say how the pods of a placement arrived and left, and what decided besides the policy."""
+    order = "the order of the input" if placement.order is None else "an order that we set"
+    ties = "at random" if placement.ties == "random" else "in favor of the first node"
+    gpus = [_GPU_MODELS[placement.gpu_model]] if _has_gpus(placement.cluster.schema.names) else []
+    policy = placement.policy.arguments()
+    is_described = not is_built_in(policy) and policy.get("ties") == placement.ties
+    tie_sentences = [] if is_described else [f"Ties were broken {ties}."]
+    return [f"Pods arrived in {order}.", *tie_sentences, _lifecycle(placement.departures), *gpus]
 
 
 def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
@@ -213,7 +220,8 @@ def setup_sentences(run: RunRecord) -> list[str]:
     """State the duration and each main setting of a run in its own sentence, for a sweep."""
     manifest = run.manifest()
     sentences = [length_sentence(None if run.to_completion else run.until_ns)]
-    sentences += [f"We used {phrase}." for phrase in _phrases([manifest], _MAIN_SETTINGS)]
+    sentences += name_sentences(manifest["policy"])
+    sentences += [f"We used {phrase}." for phrase in _phrases([manifest], ("queue", "load_factor"))]
     # The input sentences name all other settings.
     return [*sentences, *(f"The runs had {phrase}." for phrase in _phrases([manifest], ("gpu_model", "start_ready")))]
 
@@ -313,6 +321,16 @@ def analysis_sentences(trials: Trials, compared: str) -> str:
         )
     seeds = int(trials.finished.all(axis=0).sum())
     return statistics_sentences(seeds, compared=compared if len(trials.keys) > 1 else "")
+
+
+def outage_sentence(trials: Trials, metrics: Iterable[str]) -> str:
+    """Say which outages the first of these metrics that measures outages counts; empty if there is none."""
+    for record in map(trials.record, metrics):
+        if record.outages and trials.column(record.outages.elapsed):
+            alarms = ", and those that follow false alarms" if record.outages.spurious else ""
+            noun = record.outages.nouns[1]
+            return f"We include {noun} that the end of a run cut short, with their elapsed time{alarms}."
+    return ""
 
 
 def _model_sentence(manifests: Sequence[Mapping[str, Any]]) -> str:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.analysis.setting_sentences import USED, setting_sentence
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QUEUES, QueuePolicy
 from k8slab.errors import InputError
 from k8slab.policies import FILTERS, policy
@@ -47,8 +48,11 @@ def checksum(value: object) -> str:
     return hashlib.sha256(json.dumps(plain, sort_keys=True).encode()).hexdigest()[:_HASH_DIGITS]
 
 
-def policy_sentence(entry: Mapping[str, Any]) -> str:
-    """Describe a policy from its `arguments`. Empty if it is the built-in policy of its name."""
+def policy_sentence(entry: Mapping[str, Any], *, is_only: bool = False) -> str:
+    """Describe a policy from its `arguments`. Empty if it is the built-in policy of its name.
+
+    is_only : whether the runs have no other policy, so that the sentence needs no name
+    """
     name = entry["name"]
     version = entry.get("kubernetes_version")
     if is_built_in(entry):
@@ -59,7 +63,14 @@ def policy_sentence(entry: Mapping[str, Any]) -> str:
             f"Its profile {profile['scheduler_name']} has {_profile_text(profile)}." for profile in entry["profiles"]
         ]
         return " ".join([f"The policy {name} chooses a profile by each pod's scheduler name.", *profiles])
+    if is_only:
+        return setting_sentence("the scheduling policy", [_profile_text(entry)], USED)
     return f"The policy {name} has {_profile_text(entry)}."
+
+
+def name_sentences(entry: Mapping[str, Any]) -> list[str]:
+    """Name the only policy of a run, unless `policy_sentence` describes it. A derived name repeats the settings."""
+    return [f"We used the scheduling policy {entry['name']}."] if is_built_in(entry) else []
 
 
 def is_built_in(entry: Mapping[str, Any]) -> bool:

@@ -13,8 +13,9 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.input_summary import InputRow
 
 SET: Final = "we set"
+USED: Final = "we used"
 KEPT: Final = "we kept the defaults"
-_SENTENCE: Final = re.compile(rf"For (.+?), ({SET}|{KEPT}) ?(.*)\.", re.DOTALL)
+_SENTENCE: Final = re.compile(rf"For (.+?), ({SET}|{USED}|{KEPT}) ?(.*)\.", re.DOTALL)
 _ENTRY: Final = re.compile(r"[\w ./-]+ = ")
 # A count of nested objects, whose own rows follow.
 _NESTED: Final = re.compile(r"[\w ]+ = ([\d,]+), listed below")
@@ -70,10 +71,8 @@ def setting_sentences(rows: Iterable[InputRow]) -> list[str]:
     sentences = []
     for subject, chosen, _ in described[:_MAX_ROWS]:
         text = _whole_settings("; ".join(chosen))
-        if text and not _ENTRY.match(text):  # a user's object, or a description of data
-            sentences.append(f"For {subject}, we used {text}.")
-        else:
-            sentences.append(setting_sentence(subject, [text] if text else []))
+        # The text of a user's object or of data is not a list of settings.
+        sentences.append(setting_sentence(subject, [text] if text else [], SET if _ENTRY.match(text) else USED))
     if len(described) > _MAX_ROWS:
         sentences.append(f"The manifest has the settings of {counted(len(described) - _MAX_ROWS, 'further input')}.")
     return sentences

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
-from k8slab.analysis.setting_sentences import KEPT, setting_name, setting_sentence, split_sentence
+from k8slab.analysis.setting_sentences import KEPT, SET, USED, setting_name, setting_sentence, split_sentence
 from k8slab.units import counted
 
 # The value of each parameter, as text.
@@ -21,7 +21,6 @@ Variant = tuple[str, ...]
 _WORD_WITH_DIGIT: Final = r"-?\w*\d(?:[.,]?\w)*(?: (?:ms|s|min|h|d|cores?|[KMGT]iB)\b)?"
 _AMOUNT: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
 _CLAUSE_END: Final = re.compile(r"[,;)]| and |$")
-_POLICY_NAME: Final = r"(?<=policy )[^\s,;]+"
 _NUMBER: Final = r"-?\d[\w.,]*"
 _PLURAL: Final = re.compile(r"^( \w+)s\b")
 _MAX_VALUES: Final = 12
@@ -68,7 +67,7 @@ class _Merger:
         self._parameters = parameters
         self._variants = variants
         names = {label for variant in variants for label in variant if label and not re.fullmatch(_AMOUNT, label)}
-        patterns = [_POLICY_NAME, *map(re.escape, sorted(names, key=len, reverse=True)), _AMOUNT]
+        patterns = [*map(re.escape, sorted(names, key=len, reverse=True)), _AMOUNT]
         # Splitting by this pattern gives the fixed words at the even positions, and the values at the odd ones.
         self._value = re.compile(rf"(?<![\w-])({'|'.join(patterns)})(?![\w-])")
 
@@ -84,17 +83,25 @@ class _Merger:
         return tuple(_PLURAL.sub(r"\1", words) for words in self._value.split(text)[::2])
 
     def _sentence(self, by_variant: Mapping[Variant, str]) -> str:
-        subject = split_sentence(next(iter(by_variant.values())))[0]
+        subject, verb, _ = split_sentence(next(iter(by_variant.values())))
+        if not subject:
+            return "; ".join(self.settings(by_variant)) + "."
+        # If only some variants have the input, its subject says so once for all its settings.
+        settings = _Merger(self._parameters, list(by_variant), self._seeded).settings(by_variant)
+        return setting_sentence(subject + self._presence(by_variant), settings, USED if verb == USED else SET)
+
+    def settings(self, by_variant: Mapping[Variant, str]) -> list[str]:
         settings = {variant: split_sentence(text)[2] for variant, text in by_variant.items()}
         groups, omitted = _aligned(settings, self._wording)
-        if not groups:
-            return self._setting({variant: text.removesuffix(".") for variant, text in by_variant.items()}) + "."
-        texts = [self._setting(group) + self._seed_words(group.values()) for group in groups]
-        texts += [f"and {omitted:,} more"] if omitted else []
-        return setting_sentence(subject, texts) if subject else f"{'; '.join(texts)}."
+        texts = []
+        for group in groups:
+            is_seeded = any(text in self._seeded for text in group.values())
+            texts.append(self._setting(group) + (" with the first seed" if is_seeded else ""))
+        return [*texts, f"and {omitted:,} more"] if omitted else texts
 
-    def _seed_words(self, settings: Iterable[str]) -> str:
-        return " with the first seed" if any(text in self._seeded for text in settings) else ""
+    def _presence(self, variants: Collection[Variant]) -> str:
+        """Return the parameter values of some variants, in parentheses; empty for all variants."""
+        return "" if len(variants) == len(self._variants) else self._alternatives(dict.fromkeys(variants, ""))[1]
 
     def _setting(self, by_variant: Mapping[Variant, str]) -> str:
         """Merge texts that have the same wording."""
@@ -113,7 +120,7 @@ class _Merger:
         if len(set(conditions.values())) > 1:
             return "".join(word + conditions.get(position, "") for position, word in enumerate(words))
         if not conditions:
-            return "".join(words) + self._alternatives(dict.fromkeys(by_variant, ""))[1]
+            return "".join(words) + self._presence(by_variant)
         # One condition serves all alternatives, at the end of the clause that has the last of them.
         last = max(conditions)
         return "".join(words[: last + 1]) + _CLAUSE_END.sub(
@@ -146,16 +153,18 @@ def _aligned(
     """
     shared = set.intersection(*map(set, by_variant.values()))
     groups: dict[Hashable, dict[Variant, str]] = {}
+    positions: dict[Hashable, int] = {}
     for variant, texts in by_variant.items():
         seen: Counter[Hashable] = Counter()
-        for text in dict.fromkeys(texts):
+        for position, text in enumerate(dict.fromkeys(texts)):
             kind = text if text in shared else key(text)
             groups.setdefault((kind, seen[kind]), {})[variant] = text
+            positions.setdefault((kind, seen[kind]), position)
             seen[kind] += 1
     omitted = [name for name, group in groups.items() if len(group) < len(by_variant)][_MAX_PARTIAL:]
     for name in omitted:
         del groups[name]
-    return list(groups.values()), len(omitted)
+    return [groups[name] for name in sorted(groups, key=positions.__getitem__)], len(omitted)
 
 
 def _labels(labels: Sequence[str], positions: Sequence[int]) -> str:

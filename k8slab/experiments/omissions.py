@@ -56,6 +56,12 @@ class Omissions:
         """float64[variants]: the mean of `values`, or NaN."""
         return np.asarray(np.ma.masked_invalid(self.values).mean(axis=1).filled(np.nan))
 
+    @cached_property
+    def real_means(self) -> Floats:
+        """float64[variants]: the mean of `real` if false alarms change it, and otherwise NaN."""
+        means = np.ma.masked_invalid(self.real).mean(axis=1).filled(np.nan)
+        return np.where(self.spurious.any(axis=1) & ~np.isclose(means, self.means), means, np.nan)
+
     @property
     def limits(self) -> Floats:
         """The released name of `values`."""

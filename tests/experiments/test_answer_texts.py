@@ -96,6 +96,16 @@ def test_average_over_conditions_is_tested_if_the_seeds_are_too_few_for_each():
     assert text == "Averaged over load, wait is 10 % lower with mine: 13.5 against 15."
 
 
+def test_interval_without_zero_that_the_test_rejects_gives_only_its_far_end():
+    def measure(policy, seed):
+        return {"bill": 10 + {"old": 0, "new": 5, "rare": 4 * (seed < 3)}[policy]}
+
+    grid = {"policy": ["old", "new", "rare"]}
+    result = k8slab.sweep(measure, grid, seeds=10, metric="bill", workers=1, progress=False)
+    high = result.differences().set_index("policy").loc["rare", "high"]
+    assert f"It is not clearly different with rare (up to +{10 * high:.0f} %)." in result.text
+
+
 def test_negative_bound_keeps_its_sign():
     gaps = np.array([-20.0, -9, -3, 4, 11, 18, 25, 33, 44, 57])
     gaps -= 0.2 + paired_differences(gaps[np.newaxis], np.zeros(10))[0].interval.low

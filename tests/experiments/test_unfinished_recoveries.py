@@ -82,7 +82,7 @@ def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verd
     result = k8slab.sweep(measure, {"false_alarms": [0, 3]}, seeds=8, metric="recovery_mean", **QUIET)
     assert result.differences()["verdict"].tolist() == [verdict]
     # The seeds 0 to 7 add 3.5 s on average.
-    assert f"24 recoveries from false alarms; without them, false_alarms=3 gives {real_s + 3.5:.3g} " in result.text
+    assert f"24 recoveries from false alarms. Without them, the mean is {real_s + 3.5:.3g} with " in result.text
 
 
 def test_curve_quotes_a_condition_without_false_alarms():
@@ -97,6 +97,31 @@ def test_curve_quotes_a_condition_without_false_alarms():
     grid = {"grace": [10, 20, 40], "alarms": [1, 0]}
     result = k8slab.sweep(measure, grid, seeds=8, metric="recovery_mean", baseline={"grace": 40}, **QUIET)
     assert "rises in every condition, from 13.5 to 43.5 (+222 %) at alarms=0." in result.text
+
+
+def test_mean_of_mostly_unfinished_recoveries_is_a_lower_limit():
+    def measure(grace, seed):
+        is_cut = grace == 40
+        return {
+            "recovery_mean": math.nan if is_cut else grace + seed,
+            "recoveries_unfinished": int(is_cut),
+            "recovery_mean_low": grace + seed,
+        }
+
+    result = k8slab.sweep(measure, {"grace": [10, 20, 40]}, seeds=8, metric="recovery_mean", **QUIET)
+    assert "rises from 13.5 to at least 43.5 " in result.text
+    assert "We include recoveries that the end of a run cut short" in result.methods()
+
+
+@pytest.mark.long
+def test_figure_marks_the_means_without_false_alarms():
+    def measure(alarms, seed):
+        return {"recovery_mean": 50 - alarms, "recoveries_of_false_alarms": alarms, "recovery_mean_of_failures": 50}
+
+    ax = k8slab.sweep(measure, {"alarms": [0, 5, 9]}, seeds=2, metric="recovery_mean", **QUIET).plot()
+    (marks,) = (line for line in ax.lines if line.get_marker() == "+")
+    assert marks.get_xydata()[1:].tolist() == [[5, 50], [9, 50]]
+    assert "+: without false alarms" in ax.figure.get_supxlabel().replace("\n", " ")
 
 
 def test_result_without_elapsed_times_keeps_its_veto():

@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING, Final
 
 from k8slab.analysis.frames.run_metrics import outcome_of
 from k8slab.analysis.input_sentences import checksum_sentence
-from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software, statistics_sentences
+from k8slab.analysis.methods import (
+    data_sentences,
+    outage_sentence,
+    paragraph,
+    seeds_text,
+    software,
+    statistics_sentences,
+)
 from k8slab.analysis.outcomes import NO_EFFECT, leads_with_tradeoff, shortened
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, grid_answer
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
@@ -201,6 +208,7 @@ def methods(sweep: Sweep) -> str:
         failed,
         *sweep.input_sentences,
         *sweep.assumptions,
+        outage_sentence(sweep.trials, question_of(sweep).metrics),
         statistics_sentences(len(sweep.seeds), compared="combinations" if combinations > 1 else ""),
         EFFECTS_METHOD if is_grid and not question_of(sweep) else "",
         TREND_METHOD if has_curve and (is_grid or question_of(sweep)) else "",

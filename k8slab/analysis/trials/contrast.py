@@ -72,6 +72,11 @@ class Contrast:
         """Return the name of a variant, with its condition."""
         return self.short_names[variant] + (f" at {self.conditions[variant]}" if self.conditions[variant] else "")
 
+    def at_least(self, variant: int) -> str:
+        """Return the words before a mean that is only a lower limit, because most of its runs ended in an outage."""
+        omissions = self.trials.omissions(self.metric)
+        return "at least " if 2 * omissions.cut_off[variant].sum() > omissions.used[variant].sum() else ""
+
     def groups(self) -> list[list[int]]:
         """Return the other variants, grouped by name. The best mean over the conditions comes first.
 

@@ -167,13 +167,16 @@ def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:
     """Return the words after the subject, with and without the change in percent."""
     record = contrast.record
     start, end, *after = contrast.means[list(shape.points)]
-    course = f"{shape.verbs[0]} from {number(start)} to {level(record, end)}"
+    limits = [contrast.at_least(point) for point in shape.points]
+    course = f"{shape.verbs[0]} from {limits[0]}{number(start)} to {limits[1]}{level(record, end)}"
     signed = f" ({change(record, end - start, start, signed=True)})" if start else ""
     if 0 < _MAX_FACTOR * start <= end and not record.is_share:
         signed = f" ({gap_number(end / start)}-fold)"
     turn = ""
     if after:
-        turn = f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {level(record, after[0])}"
+        turn = (
+            f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {limits[2]}{level(record, after[0])}"
+        )
     return course + signed + turn, course + turn
 
 

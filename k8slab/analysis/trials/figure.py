@@ -159,6 +159,10 @@ class _Cell:
             ax.update_datalim(np.column_stack([np.tile(positions, 3), np.concatenate([mean, low, high])])[:, order])
             if not is_difference:
                 ax.plot(*(positions, mean)[order], **look)[0].set_marker("")
+                real = contrast.trials.omissions(contrast.metric).real_means[own]
+                if np.isfinite(real).any():
+                    ax.update_datalim(np.column_stack([positions, real])[:, order])
+                    ax.plot(*(positions, real)[order], **look | {"linestyle": "", "marker": "+", "markersize": 7})
             marks = [self._mark(variant, is_difference) for variant in own]
             for mark in dict.fromkeys(marks):
                 chosen = np.equal(marks, mark)
@@ -269,6 +273,11 @@ def _add_note(figure: Figure, contrasts: Sequence[Contrast], layout: Layout, wid
         parts.append("hollow: not significant")
     if not all(contrast.is_complete.all() for contrast in contrasts):
         parts.append("cross: " + ("impossible or incomplete" if trials.impossible.any() else "incomplete"))
+    omissions = [contrast.trials.omissions(contrast.metric) for contrast in contrasts]
+    if any(np.isfinite(one.real_means).any() for one in omissions):
+        parts.append("+: without false alarms")
+    if any(contrast.at_least(variant) for contrast in contrasts for variant in layout.shown):
+        parts.append("unfinished outages count until the run's end")
     if any(contrast.pairing.unreliable for contrast in contrasts):
         parts.append("some intervals are unreliable")
     if len(layout.shown) < len(trials.keys):

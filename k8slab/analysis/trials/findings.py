@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 MAX_SENTENCE_WORDS: Final = 30
 # With more variants, a sentence counts them.
 _MAX_NAMED: Final = 3
+_UNCLEAR: Final = "not clearly different"
 
 
 class Finding(NamedTuple):
@@ -269,7 +270,11 @@ class _Writer:
         if not others:
             return sentence(possible.replace("with", "With", 1)) if hidden else ""
         ending = f"; {possible}" if hidden else ""
-        listed = f"It is {joined(map(self._relation, others))}{'' if hidden in others else ending}"
+        relations = list(map(self._relation, others))
+        for position in range(len(others) - 1, 0, -1):
+            if others[position - 1].state is _State.UNCLEAR:
+                relations[position] = relations[position].removeprefix(f"{_UNCLEAR} ")
+        listed = f"It is {joined(relations)}{'' if hidden in others else ending}"
         largest = _leading(others)
         counts = []
         for side in LOWER, HIGHER:
@@ -294,7 +299,7 @@ class _Writer:
             case _State.EQUAL:
                 return f"the same with {gap.name}"
             case _State.UNCLEAR:
-                return f"not clearly different with {gap.name} ({self._possible(gap)}{gap.where})"
+                return f"{_UNCLEAR} with {gap.name} ({self._possible(gap, in_percent=True)}{gap.where})"
         parts = []
         for one, name in (gap, f" with {gap.name}"), (gap.contrary, ""):
             if one is not None:
@@ -317,7 +322,8 @@ class _Writer:
     def _levels(self, gap: _Gap) -> str:
         if number(gap.value) == number(gap.reference):
             return f"both about {level(self._record, gap.value)}"
-        return f"{number(gap.value)} against {level(self._record, gap.reference)}"
+        own, other = map(self._contrast.at_least, [gap.variant, self._contrast.baselines[gap.variant]])
+        return f"{own}{number(gap.value)} against {other}{level(self._record, gap.reference)}"
 
     def _interval(self, gap: _Gap) -> str:
         low, high = map(gap_number, sorted([abs(gap.low), abs(gap.high)]))
@@ -327,7 +333,11 @@ class _Writer:
         amount = f"{text} points" if self._record.is_share else with_gap_unit(self._record, text)
         return f" (95 % CI {amount} {gap.side})"
 
-    def _possible(self, gap: _Gap) -> str:
-        """Return the interval of a gap. It includes 0, which the test has not ruled out."""
-        ends = (gap_number(end, signed=True) for end in (min(gap.low, 0), max(gap.high, 0)))
-        return with_gap_unit(self._record, " to ".join(ends))
+    def _possible(self, gap: _Gap, *, in_percent: bool = False) -> str:
+        """Return the interval of a gap, or only its far end if it lacks 0, which the test has not ruled out."""
+        ends = [gap.low, gap.high] if gap.low < 0 < gap.high else [max(gap.low, gap.high, key=abs)]
+        percents = [percent_change(self._record, end, gap.reference) for end in ends]
+        in_percent = in_percent and not np.isnan(percents).any()
+        text = " to ".join(gap_number(end, signed=True) for end in (percents if in_percent else ends))
+        text = text if len(ends) > 1 else f"up to {text}"
+        return f"{text} %" if in_percent else with_gap_unit(self._record, text)

@@ -7,7 +7,7 @@ unserved. The records of the metrics say which are guardrails. The writer of a t
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
@@ -75,7 +75,7 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
     claims     : the metrics in which they are favored
     are_stated : whether the text compares these metrics in full, so that the sentence need not repeat them
     """
-    statements: dict[str, str] = {}
+    statements: dict[str, list[tuple[str, str]]] = {}
     has_direction = False
     for pairing, variant in favored:
         name = pairing.names[variant]
@@ -84,7 +84,10 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
             statements |= {name: _statement(pairing, losses)} if losses else {}
             has_direction |= any(pairing.trials.record(claim).direction for claim in claims)
     label = "Trade-off" if has_direction else "Side effect"
-    return f"{label}: {'; '.join(statements.values())}." if statements else ""
+    parts = []
+    for reference, group in groupby(chain.from_iterable(statements.values()), key=lambda part: part[0]):
+        parts.append(f"against {reference}, {'; '.join(text for _, text in group)}")
+    return f"{label}: {'; '.join(parts)}." if parts else ""
 
 
 def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence[str]) -> list[_Loss]:
@@ -157,8 +160,8 @@ def _exceeds_noise(gaps: Floats) -> Mask:
     return np.asarray(((gained <= _MAX_GAINED * lost) | (known.mean(axis=1) > 2 * standard_error)).filled(False))
 
 
-def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> str:
-    """Say what one variant gave up, against each reference and in each condition in which it gave up most."""
+def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> list[tuple[str, str]]:
+    """Return each reference of one variant, with what the variant gave up in the condition in which it gave up most."""
     names = pairing.short_names()
     parts = []
     ordered = sorted(losses, key=lambda loss: [names[one.reference] for one in losses].index(names[loss.reference]))
@@ -167,10 +170,8 @@ def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> str:
         conditions = {pairing.conditions[loss.variant] for loss in found if loss.varies}
         clauses = [_clause(pairing.trials, loss) for loss in found]
         where = f" (at {conditions.pop()})" if len(conditions) == 1 else ""
-        parts.append(
-            f"against {reference}, {names[found[0].variant]} {joined(_without_repeated_verbs(clauses))}{where}"
-        )
-    return "; ".join(parts)
+        parts.append((reference, f"{names[found[0].variant]} {joined(_without_repeated_verbs(clauses))}{where}"))
+    return parts
 
 
 def _without_repeated_verbs(clauses: Sequence[str]) -> list[str]:

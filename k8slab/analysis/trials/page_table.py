@@ -32,8 +32,9 @@ def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int
     """
     asked = asked_contrasts(result)
     first = asked[0]
-    shown = dict.fromkeys(_preferred(first.trials, name) for name in metrics)
-    others = [contrast_of(result, name) for name in shown if name not in [contrast.metric for contrast in asked]]
+    stated = [contrast.metric for contrast in asked]
+    shown = dict.fromkeys(_preferred(first.trials, name) for name in metrics if name not in stated)
+    others = [contrast_of(result, name) for name in shown if name not in stated]
     keys = _key_columns(first)
     conditions = {condition: number for number, condition in enumerate(dict.fromkeys(first.conditions))}
     rows = sorted(order, key=lambda variant: conditions[first.conditions[variant]])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     from k8slab.experiments.result import TrialResult
     from k8slab.experiments.trials import Trials
+
+_MAX_CORRECTED: Final = 4
 
 
 def seeds_note(seeds: Ints, noun: str = "seed") -> str:
@@ -78,17 +80,19 @@ def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], st
 
 
 def _false_alarm_sentence(trials: Trials, metric: str, describe: Callable[[int], str]) -> str:
-    """Count the recoveries from false alarms, and correct the mean that they change most."""
+    """Count the recoveries from false alarms, and give the means that they change most without them."""
     omissions = trials.omissions(metric)
     total = int(omissions.spurious.sum())
     sentence = f"The means include {'1 recovery' if total == 1 else f'{total:,} recoveries'} from false alarms"
-    real = np.ma.masked_invalid(omissions.real).mean(axis=1).filled(np.nan)
-    shifts = np.nan_to_num(np.abs(real - omissions.means))
-    variant = int(shifts.argmax())
-    if not shifts[variant]:
+    shifts = np.nan_to_num(np.abs(omissions.real_means - omissions.means))
+    changed = [variant for variant in np.argsort(-shifts, kind="stable")[:_MAX_CORRECTED].tolist() if shifts[variant]]
+    if not changed:
         return f"{sentence}{_where(trials, omissions.spurious.sum(axis=1), describe)}."
-    corrected, shown = (level(trials.record(metric), means[variant]) for means in (real, omissions.means))
-    return f"{sentence}; without them, {describe(variant) or 'the study'} gives {corrected} instead of {shown}."
+    means = [
+        level(trials.record(metric), omissions.real_means[variant]) + (f" with {name}" if name else "")
+        for variant, name in zip(changed, map(describe, changed), strict=True)
+    ]
+    return f"{sentence}. Without them, the mean is {joined(means)}."
 
 
 def _elapsed_sentence(counts: Ints, nouns: tuple[str, str], describe: Callable[[int], str]) -> str:

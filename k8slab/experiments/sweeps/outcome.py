@@ -20,8 +20,9 @@ from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.added_metrics import LAST_METRICS, last_metrics
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
 from k8slab.analysis.input_sentences import placement_sentences, size_sentences
-from k8slab.analysis.methods import setup_sentences, short_source
+from k8slab.analysis.methods import procedure_sentences, setup_sentences, short_source
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
+from k8slab.analysis.policy_text import name_sentences
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.setting_sentences import default_sentences
 from k8slab.analysis.trials.guardrails import with_guardrails
@@ -44,7 +45,7 @@ from k8slab.experiments.scheduling.placement_metrics import (
 from k8slab.experiments.sweeps.fingerprint import file_digest
 from k8slab.files.inputs import observed_inputs
 from k8slab.simulation.raft.run import LabRun
-from k8slab.simulation.raft.setting_text import lab_sentences
+from k8slab.simulation.raft.setting_text import lab_sentences, stall_sentence
 
 CustomMetrics = Mapping[str, Callable[[Any], float]]
 # These follow the custom metrics and the allocation of the scarcest resource.
@@ -155,13 +156,15 @@ def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
     if isinstance(result, LabRun):
         # Released sweeps have `ended_ns` as their first metric.
         measured = {"ended_ns": result.ended_ns, **result.metrics}
+        stalls = [stall_sentence(result.schedule)] if result.record.disks else []
         return Outcome(
             {name: _number(name, value) for name, value in measured.items()},
             featured=[name for name in result.metrics if name not in (*AFTER_START.values(), *LAST_METRICS)],
             last_metrics=last_metrics(measured),
             input_sentences=lab_sentences(result.schedule, result.config, result.protocol),
             violated_rules=[result.violation.rule] if result.violation else [],
-            cautions=["A fault hit no member."] if result.missed_actions else [],
+            cautions=[*stalls, *(["A fault hit no member."] if result.missed_actions else [])],
+            answer_cautions=stalls,
         )
     values = _named_values(result)
     if isinstance(result, Soak):
@@ -242,11 +245,8 @@ def _measure_placement(placement: Placement) -> Outcome:
         "placement",
         featured=[allocated, *FEATURED_OF_PLACEMENTS],
         sources=[short_source(placement.cluster.source), short_source(placement.workload.source)],
-        setup_sentences=[
-            *size_sentences(cluster, workload),
-            f"We used the scheduling policy {placement.policy.name}.",
-        ],
-        input_sentences=placement_sentences(cluster, workload, [placement.policy]),
+        setup_sentences=[*size_sentences(cluster, workload), *name_sentences(placement.policy.arguments())],
+        input_sentences=[*placement_sentences(cluster, workload, [placement.policy]), *procedure_sentences(placement)],
         cautions=cautions_in([*filter_notices(placement), *input_notices([placement.policy], cluster, workload)]),
     )
 

@@ -66,8 +66,10 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
         f"The heartbeat interval was {settings['heartbeat']}.",
         f"PreVote was {settings['PreVote']} and CheckQuorum was {settings['CheckQuorum']}{options}.",
         f"The network had {settings['network']}.",
-        f"On the simulated disks, {settings['disk']}.",
+        f"On the simulated disks, {settings['disk'].partition(';')[0]}.",
         f"The clocks had {settings['clocks']}.",
+        "A leader counted only while it was in contact with a majority of the members.",
+        stall_sentence(schedule),
     ]
     requests = 0
     times: defaultdict[str, list[str]] = defaultdict(list)
@@ -78,6 +80,13 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
             times[_action_text(action)].append(_ms(action.at_ns))
     events = "; ".join(f"{text} at {joined(at)}" for text, at in times.items())
     return [*sentences, f"We injected {events or 'no fault'}.", f"Clients sent {counted(requests, 'request')}."]
+
+
+def stall_sentence(schedule: Schedule) -> str:
+    """Say when a slow disk is an outage."""
+    return (
+        f"A member counts as down, even if it is the leader, during a disk sync of over {_ms(schedule.disk.stall_ns)}."
+    )
 
 
 def _action_text(action: faults.Action) -> str:

@@ -24,7 +24,6 @@ def merged(sentences, **grid):
     [
         (lambda a, b: f"For X, we set p = 1; q = {a}0s.", "For X, we set p = 1; q = 10s or 20s (set by a)."),
         (lambda a, b: f"It took {a} s, and had 3 disks.", "It took 1 s or 2 s (set by a), and had 3 disks."),
-        (lambda a, b: f"We used the policy x+{b}ly.", "We used the policy x+only or x+offly (for b = on or off)."),
         (lambda a, b: f"We used {b}.", "We used on or off (set by b)."),
         (lambda a, b: f"It had {a} node{'s' * (a != '1')}.", "It had 1 or 2 nodes (set by a)."),
         (lambda a, b: f"X ({a}, {b}).", "X (1 or 2 (set by a), on or off (set by b))."),
@@ -37,6 +36,40 @@ def merged(sentences, **grid):
 )
 def test_setting_is_stated_once_with_the_parameters_that_change_it(sentence, expected):
     assert merged(lambda a, b: [sentence(a, b)], a="12", b=["on", "off"]) == [expected]
+
+
+def test_input_of_some_variants_names_them_once():
+    sentences = merged(lambda a, b: [f"For X, we set p = {a}0; q = 3."] * (b == "on"), a="12", b=["on", "off"])
+    assert sentences == ["For X (for b = on), we set p = 10 or 20 (set by a); q = 3."]
+
+
+@pytest.mark.long
+def test_methods_of_derived_policies_list_no_combination():
+    cluster, pods = k8slab.Cluster.synthetic(2), k8slab.Workload.synthetic(2)
+
+    def place(name, percent, seed):
+        return k8slab.schedule(cluster, pods, k8slab.policy(name).sampled(percent), order=[1, 0])
+
+    grid = {"name": ["best-fit", "most-allocated"], "percent": [20, 50]}
+    methods = k8slab.sweep(place, grid, seeds=1, **QUIET).methods()
+    assert "node sampling (percentage = 20 or 50 (set by percent), " in methods
+    assert "Pods arrived in an order that we set." in methods
+    assert "(name, percent)" not in methods
+
+
+@pytest.mark.long
+def test_answer_and_table_say_that_a_slow_disk_counts_as_an_outage():
+    def trial(factor, seed):
+        lab = raft.RaftLab(3, seed, disk=raft.DiskModel(sync="2ms", stall="50ms"))
+        write = raft.Request("900ms", client=1, kind="put", key="k", value=1)
+        return lab.run(raft.SlowDisk("800ms", raft.LEADER, factor), write, until="1500ms")
+
+    slow, fast = (
+        k8slab.sweep(trial, {"factor": [1, factor]}, seeds=1, metric="without_leader_max_ms", **QUIET)
+        for factor in (50, 2)
+    )
+    assert all("during a disk sync of over 50 ms." in text for text in (slow.text, slow.to_latex(), fast.methods()))
+    assert "disk sync" not in fast.text
 
 
 def test_default_is_stated_if_another_variant_changes_it():
