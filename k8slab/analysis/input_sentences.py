@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_sentence, queue_sentence
-from k8slab.analysis.setting_sentences import fault_sentence, setting_sentences
+from k8slab.analysis.setting_sentences import fault_sentence, setting_sentences, without_hashes
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
 from k8slab.datasets._parts import shape_text
@@ -130,7 +130,7 @@ def merged_sentences(by_variant: Mapping[str, Sequence[str]], preposition: str) 
     """List each sentence once. A sentence that only some variants have names them, as in "Under a and b, ..."."""
     variants_of: dict[str, list[str]] = {}
     for variant, sentences in by_variant.items():
-        for sentence in dict.fromkeys(sentences):
+        for sentence in dict.fromkeys(map(without_hashes, sentences)):
             variants_of.setdefault(sentence, []).append(variant)
     merged = []
     for sentence, variants in variants_of.items():

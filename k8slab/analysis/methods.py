@@ -14,7 +14,7 @@ from k8slab.analysis.input_sentences import (
     merged_sentences,
     placement_sentences,
 )
-from k8slab.analysis.policy_text import estimate_sentences, is_built_in, name_sentences
+from k8slab.analysis.policy_text import estimate_sentences, name_sentences
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE
@@ -185,10 +185,7 @@ def procedure_sentences(placement: Placement) -> list[str]:
     order = "the order of the input" if placement.order is None else "an order that we set"
     ties = "at random" if placement.ties == "random" else "in favor of the first node"
     gpus = [_GPU_MODELS[placement.gpu_model]] if _has_gpus(placement.cluster.schema.names) else []
-    policy = placement.policy.arguments()
-    is_described = not is_built_in(policy) and policy.get("ties") == placement.ties
-    tie_sentences = [] if is_described else [f"Ties were broken {ties}."]
-    return [f"Pods arrived in {order}.", *tie_sentences, _lifecycle(placement.departures), *gpus]
+    return [f"Pods arrived in {order}.", f"Ties were broken {ties}.", _lifecycle(placement.departures), *gpus]
 
 
 def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import inspect
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import is_dataclass
 from functools import partial
 from types import FunctionType
@@ -84,9 +84,7 @@ def is_built_in(entry: Mapping[str, Any]) -> bool:
 
 
 def _profile_text(entry: Mapping[str, Any]) -> str:
-    scores = [_plugin_text(score) for score in entry["scores"]]
-    parts = [f"the {'scores' if len(scores) > 1 else 'score'} {joined(scores)}" if scores else "no score"]
-    parts.append(_filters_text(entry["filters"]))
+    parts = [_scores_text(entry["scores"]), _filters_text(entry["filters"])]
     parts.append("random ties" if entry["ties"] == "random" else "ties to the first node")
     if entry["post_filter"]:
         parts.append(f"preemption by {_plugin_text(entry['post_filter'])}")
@@ -95,6 +93,18 @@ def _profile_text(entry: Mapping[str, Any]) -> str:
     if "kubernetes_version" in entry:
         parts.append(f"the rules of Kubernetes {entry['kubernetes_version']}")
     return "; ".join(parts)
+
+
+def _scores_text(scores: Sequence[Mapping[str, Any]]) -> str:
+    """Name the scores, or their difference from those of kube-default if that is shorter."""
+    texts = list(map(_plugin_text, scores))
+    defaults = {score["name"]: _plugin_text(score) for score in policy("kube-default").arguments()["scores"]}
+    added = [text for text in texts if text not in defaults.values()]
+    missing = [name for name in defaults if all(score["name"] != name for score in scores)]
+    if len(added) + len(missing) >= len(texts):
+        return f"the {'scores' if len(texts) > 1 else 'score'} {joined(texts)}" if texts else "no score"
+    changes = (f" {word} {joined(names)}" for word, names in (("without", missing), ("with", added)) if names)
+    return "the scores of kube-default" + ",".join(changes)
 
 
 def _filters_text(filters: Iterable[Mapping[str, Any]]) -> str:

@@ -19,7 +19,6 @@ _SENTENCE: Final = re.compile(rf"For (.+?), ({SET}|{USED}|{KEPT}) ?(.*)\.", re.D
 _ENTRY: Final = re.compile(r"[\w ./-]+ = ")
 # A count of nested objects, whose own rows follow.
 _NESTED: Final = re.compile(r"[\w ]+ = ([\d,]+), listed below")
-# The checksum of the paragraph covers the content of the data.
 _DATA_HASH: Final = re.compile(r", sha256 \w+")
 # Other sentences state these settings in full.
 _STATED_ELSEWHERE: Final = (
@@ -57,6 +56,11 @@ def split_sentence(sentence: str) -> tuple[str, str, list[str]]:
 def setting_name(setting: str) -> str:
     """Return the words before the value of a setting."""
     return setting.partition(" = ")[0]
+
+
+def without_hashes(text: str) -> str:
+    """Remove the hashes of data, which only serve to tell runs apart. The checksum of the paragraph covers them."""
+    return _DATA_HASH.sub("", text)
 
 
 def fault_sentence(fault: object) -> str:
@@ -109,7 +113,7 @@ def _described(rows: Iterable[InputRow]) -> list[tuple[str, list[str], list[str]
 
 
 def _entries(text: str) -> list[str]:
-    return _DATA_HASH.sub("", text).replace(": ", " = ").split("; ") if text else []
+    return text.replace(": ", " = ").split("; ") if text else []
 
 
 def _whole_settings(text: str) -> str:

@@ -11,7 +11,15 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
-from k8slab.analysis.setting_sentences import KEPT, SET, USED, setting_name, setting_sentence, split_sentence
+from k8slab.analysis.setting_sentences import (
+    KEPT,
+    SET,
+    USED,
+    setting_name,
+    setting_sentence,
+    split_sentence,
+    without_hashes,
+)
 from k8slab.units import counted
 
 # The value of each parameter, as text.
@@ -21,7 +29,6 @@ Variant = tuple[str, ...]
 _WORD_WITH_DIGIT: Final = r"-?\w*\d(?:[.,]?\w)*(?: (?:ms|s|min|h|d|cores?|[KMGT]iB)\b)?"
 _AMOUNT: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
 _CLAUSE_END: Final = re.compile(r"[,;)]| and |$")
-_NUMBER: Final = r"-?\d[\w.,]*"
 _PLURAL: Final = re.compile(r"^( \w+)s\b")
 _MAX_VALUES: Final = 12
 # The most sentences, or settings of one sentence, that only some variants have.
@@ -39,7 +46,8 @@ def varied_sentences(
     >>> varied_sentences(["n", "x"], {(n, x): [f"We ran {n}0 s."] for n in "12" for x in "ab"})
     ['We ran 10 s or 20 s (set by n).']
     """
-    return _Merger(parameters, list(by_variant), seeded).sentences(_with_changed_defaults(by_variant))
+    plain = {variant: list(map(without_hashes, texts)) for variant, texts in by_variant.items()}
+    return _Merger(parameters, list(plain), set(map(without_hashes, seeded))).sentences(_with_changed_defaults(plain))
 
 
 def _with_changed_defaults(by_variant: Mapping[Variant, Sequence[str]]) -> dict[Variant, list[str]]:
@@ -96,7 +104,7 @@ class _Merger:
         texts = []
         for group in groups:
             is_seeded = any(text in self._seeded for text in group.values())
-            texts.append(self._setting(group) + (" with the first seed" if is_seeded else ""))
+            texts.append(self._setting(group) + (" (varied by seed, with the first shown)" if is_seeded else ""))
         return [*texts, f"and {omitted:,} more"] if omitted else texts
 
     def _presence(self, variants: Collection[Variant]) -> str:
@@ -137,9 +145,8 @@ class _Merger:
                 kept = others
         by_labels = {_labels(variant, kept): value for variant, value in values.items()}
         names = _labels(self._parameters, kept)
-        # The paragraph has already listed the numbers of a parameter, in this order.
-        is_obvious = all(label == value or re.fullmatch(_NUMBER, label) for label, value in by_labels.items())
-        if is_obvious and len(values) == len(self._variants):
+        if len(kept) == 1 and len(values) == len(self._variants):
+            # The paragraph has already listed the values of the parameter, in this order.
             return _either(by_labels.values()), f" (set by {names})"
         return _either(by_labels.values()), f" (for {names} = {_either(by_labels)})"
 

@@ -106,6 +106,27 @@ def test_interval_without_zero_that_the_test_rejects_gives_only_its_far_end():
     assert f"It is not clearly different with rare (up to +{10 * high:.0f} %)." in result.text
 
 
+def test_second_variant_has_its_range_and_the_exception_is_named():
+    def measure(policy, load, seed):
+        extra = {"old": 0, "slow": 4, "slower": 8}[policy]
+        return {"bill": 10 * load + (extra if load < 4 else extra * (-1) ** seed / 4) + seed % 2 / 1000}
+
+    grid = {"policy": ["old", "slow", "slower"], "load": [1, 2, 4]}
+    question = {"metric": "bill", "baseline": {"policy": "old"}}
+    text = k8slab.sweep(measure, grid, seeds=10, workers=1, progress=False, **question).text
+    assert "with slower except at load=4, most at " in text
+    assert "It is 20 to 40 % higher with slow except at load=4." in text
+
+
+def test_curve_that_ends_at_the_baseline_gives_the_change_of_the_table():
+    def measure(window, seed):
+        return {"bill": window}
+
+    grid = {"window": [10, 20, 40]}
+    result = k8slab.sweep(measure, grid, seeds=8, metric="bill", baseline={"window": 40}, workers=1, progress=False)
+    assert "bill rises from 10 (-75 %) to 40 for the baseline." in result.text
+
+
 def test_negative_bound_keeps_its_sign():
     gaps = np.array([-20.0, -9, -3, 4, 11, 18, 25, 33, 44, 57])
     gaps -= 0.2 + paired_differences(gaps[np.newaxis], np.zeros(10))[0].interval.low

@@ -63,6 +63,8 @@ class _Gap(NamedTuple):
     state: _State
     # The largest significant gap of the same name that has the other sign.
     contrary: _Gap | None = None
+    # The gaps of the same name in all conditions, if this one stands for them.
+    group: Sequence[_Gap] = ()
 
     @property
     def side(self) -> str:
@@ -143,7 +145,17 @@ def _summary(group: Sequence[_Gap]) -> _Gap:
     """Return the leading gap of one name, with its `contrary`."""
     gap = _leading(group)
     opposite = [one for one in group if one.state is _State.SIGNIFICANT and one.side != gap.side]
-    return gap._replace(contrary=_leading(opposite)) if opposite else gap
+    return gap._replace(contrary=_leading(opposite) if opposite else None, group=group)
+
+
+def _scope(group: Sequence[_Gap]) -> str:
+    """Say in which conditions the gaps of one name are significant."""
+    others = [gap for gap in group if gap.state is not _State.SIGNIFICANT]
+    if not others:
+        return "in every condition"
+    if len(others) == 1 and len(group) > 2:
+        return f"except{others[0].where}"
+    return f"in {len(group) - len(others):,} of {len(group):,} conditions"
 
 
 class _Writer:
@@ -230,7 +242,7 @@ class _Writer:
             claim = self._in_every_condition(group, gap)
             return sentence(f"{claim} ({levels}{gap.where})", claim)
         verdict = gap.side if math.isnan(gap.low) else f"significantly {gap.side}"
-        claim = f"{subject} is {verdict} with {gap.name} in {len(firm):,} of {len(group):,} conditions"
+        claim = f"{subject} is {verdict} with {gap.name} {_scope(group)}"
         where = f"{claim},{' most' if len(firm) > 1 else ''}{gap.where}"
         signed = self._change(gap, signed=True)
         return sentence(f"{where}: {levels} ({signed})", f"{where} ({signed})", f"{claim} ({signed})")
@@ -300,6 +312,9 @@ class _Writer:
                 return f"the same with {gap.name}"
             case _State.UNCLEAR:
                 return f"{_UNCLEAR} with {gap.name} ({self._possible(gap, in_percent=True)}{gap.where})"
+        firm = [one for one in gap.group if one.state is _State.SIGNIFICANT]
+        if len(firm) > 1 and not gap.contrary:
+            return f"{self._range(firm)} {gap.side} with {gap.name} {_scope(gap.group)}"
         parts = []
         for one, name in (gap, f" with {gap.name}"), (gap.contrary, ""):
             if one is not None:

@@ -76,18 +76,28 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
     are_stated : whether the text compares these metrics in full, so that the sentence need not repeat them
     """
     statements: dict[str, list[tuple[str, str]]] = {}
-    has_direction = False
+    all_gain = True
     for pairing, variant in favored:
         name = pairing.names[variant]
         if len(statements) < _MAX_NAMED and name not in statements:
             losses = _losses(pairing, name, claims, claims if are_stated else ())
             statements |= {name: _statement(pairing, losses)} if losses else {}
-            has_direction |= any(pairing.trials.record(claim).direction for claim in claims)
-    label = "Trade-off" if has_direction else "Side effect"
+            all_gain &= not losses or any(_gains(pairing, name, claim) for claim in claims)
+    label = "Trade-off" if all_gain else "Side effect"
     parts = []
     for reference, group in groupby(chain.from_iterable(statements.values()), key=lambda part: part[0]):
         parts.append(f"against {reference}, {'; '.join(text for _, text in group)}")
     return f"{label}: {'; '.join(parts)}." if parts else ""
+
+
+def _gains(pairing: Pairing, name: str, claim: str) -> bool:
+    """Return whether the variants of one name can have gained in a metric that has a direction."""
+    trials = pairing.trials
+    if not trials.record(claim).direction or claim not in trials.metrics:
+        return bool(trials.record(claim).direction)
+    variants, references = _pairs(pairing, name)
+    costs = as_cost(_means(trials.used_values(claim)), trials.record(claim).direction)
+    return not (costs[variants] >= costs[references]).all()
 
 
 def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence[str]) -> list[_Loss]:

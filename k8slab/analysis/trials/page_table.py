@@ -115,7 +115,7 @@ def _compared_columns(contrast: Contrast) -> Columns:
     columns = {(heading, "mean"): _means(contrast)}
     if not contrast.others:
         return columns
-    differences, changes, stars = ([""] * len(contrast.names) for _ in range(3))
+    differences, changes = ([""] * len(contrast.names) for _ in range(2))
     for variant in contrast.others:
         if contrast.verdict(variant) == NOT_RANKED:
             differences[variant] = NOT_RANKED
@@ -126,10 +126,10 @@ def _compared_columns(contrast: Contrast) -> Columns:
             differences[variant] += "; unreliable"
         percent = amounts.percent_change(contrast.record, gap, contrast.means[contrast.baselines[variant]])
         changes[variant] = "n/a" if math.isnan(percent) else f"{amounts.gap_number(percent, signed=True)} %"
-        stars[variant] = _star(contrast, variant)
+        (differences if math.isnan(percent) else changes)[variant] += _star(contrast, variant)
     if contrast.record.is_share:
-        return columns | {(heading, "difference (pp)"): list(map(str.__add__, differences, stars))}
-    return columns | {(heading, "difference"): differences, (heading, "change"): list(map(str.__add__, changes, stars))}
+        return columns | {(heading, "difference (pp)"): differences}
+    return columns | {(heading, "difference"): differences, (heading, "change"): changes}
 
 
 def _star(contrast: Contrast, variant: int) -> str:

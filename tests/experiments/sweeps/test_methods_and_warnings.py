@@ -9,6 +9,7 @@ import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.analysis import ResponseTime
+from k8slab.analysis.policy_text import policy_sentence
 from k8slab.analysis.varied_settings import varied_sentences
 
 QUIET = {"workers": 1, "progress": False}
@@ -36,6 +37,18 @@ def merged(sentences, **grid):
 )
 def test_setting_is_stated_once_with_the_parameters_that_change_it(sentence, expected):
     assert merged(lambda a, b: [sentence(a, b)], a="12", b=["on", "off"]) == [expected]
+
+
+def test_data_that_differs_only_in_its_hash_varies_by_seed():
+    load = "load = 4 samples, sha256 0a1b"
+    assert varied_sentences(["a"], {("1",): [f"For X, we set {load}."]}, [load]) == [
+        "For X, we set load = 4 samples (varied by seed, with the first shown)."
+    ]
+
+
+def test_scores_are_named_by_their_difference_from_kube_default():
+    sentence = policy_sentence(k8slab.policy("kube-default").with_weight("ImageLocality", 4).arguments())
+    assert "has the scores of kube-default with ImageLocality (weight = 4); the default filters" in sentence
 
 
 def test_input_of_some_variants_names_them_once():
@@ -100,7 +113,7 @@ def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depen
     methods = k8slab.sweep(trial, {"grace": [20, 50]}, seeds=2, **QUIET).methods()
     assert "The cluster began with 3 nodes (1 with 4 cores, 32 GiB; 2 with 8 cores, 32 GiB)." in methods
     assert "detector = LeaseMonitor (grace = 20s or 50s (set by grace), period = 5s)" in methods
-    assert "For the Deployment web, we set requests = (cpu = 1 core); replicas = 2 with the first seed." in methods
+    assert "For the Deployment web, we set requests = (cpu = 1 core); replicas = 2 (varied by seed, with" in methods
 
 
 def test_many_values_and_many_wordings_are_shortened():
@@ -160,8 +173,7 @@ def test_backtest_gives_a_warning_of_its_runs_and_each_setting_once():
     messages = [str(warning.message) for warning in caught]
     assert len(messages) == len(set(messages))
     assert (
-        "Metric of the HorizontalAutoscaler web, we set utilization = 50 or 70 (for autoscaler = t50"
-        in result.methods()
+        "Metric of the HorizontalAutoscaler web, we set utilization = 50 or 70 (set by autoscaler)." in result.methods()
     )
 
 
