@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
+from k8slab.simulation.health.faults import DEFAULT_EFFECT, ListedFailures
 from k8slab.simulation.runtime.setting_text import ALL_DEFAULTS, MAX_ITEMS, complete_text
 from k8slab.units import counted
 
@@ -66,6 +67,8 @@ def without_hashes(text: str) -> str:
 def fault_sentence(fault: object) -> str:
     """List all settings of a fault, with those left at their defaults."""
     settings = [text for text in _entries(complete_text(fault)) if setting_name(text) != "name"]
+    if isinstance(fault, ListedFailures) and not all("effect" in event for event in fault.events):
+        settings.append(f"default effect = node {DEFAULT_EFFECT}")
     return setting_sentence(type(fault).__name__, [text for text in settings if text != "enabled = yes"])
 
 

@@ -53,6 +53,8 @@ if TYPE_CHECKING:
 
 _DATE: Final = re.compile(r"\d+[-/.]\d+[-/.]\d")
 Range: TypeAlias = Duration | Sequence[Duration]
+# The effect of a listed failure that names none.
+DEFAULT_EFFECT: Final = "down"
 
 
 class _Outages(Fault):
@@ -421,7 +423,7 @@ class ListedFailures(Fault):
         target_keys = {key for key in ("node", "label", "value") if key in event}
         if target_keys not in ({"node"}, {"label", "value"}):
             raise InputError(f"{where}: {dict(event)}; expected either a node, or a label and its value")
-        effect = event.get("effect", "down")
+        effect = event.get("effect", DEFAULT_EFFECT)
         if effect not in EFFECTS:
             raise UnknownName("effect", effect, EFFECTS, f"in {where}.")
         code = EFFECTS.index(effect)

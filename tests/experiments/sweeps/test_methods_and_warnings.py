@@ -112,6 +112,7 @@ def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depen
 
     methods = k8slab.sweep(trial, {"grace": [20, 50]}, seeds=2, **QUIET).methods()
     assert "The cluster began with 3 nodes (1 with 4 cores, 32 GiB; 2 with 8 cores, 32 GiB)." in methods
+    assert "For ListedFailures, we set events = (at = 1m, node = a); default effect = node down." in methods
     assert "detector = LeaseMonitor (grace = 20s or 50s (set by grace), period = 5s)" in methods
     assert "For the Deployment web, we set requests = (cpu = 1 core); replicas = 2 (varied by seed, with" in methods
 
