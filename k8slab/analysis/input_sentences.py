@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 # With more sizes of nodes, a sentence gives the totals.
 _MAX_SIZES: Final = 3
 _MAX_NAMED: Final = 6
+_WEIBULL: Final = (
+    "A time with a shape is the mean of a Weibull distribution, which is exponential at shape 1 and constant at 0."
+)
 # The entries of a manifest that do not determine the result, or that a paragraph states exactly.
 _NOT_SETTINGS: Final = ("versions", "notices", "result", "cautions")
 
@@ -48,7 +51,7 @@ def size_sentences(cluster: Cluster, workload: Workload) -> list[str]:
     """State the numbers and the sizes of the nodes and the pods of a placement."""
     return [
         f"The cluster had {counted(len(cluster), 'node')}{_sizes_text(cluster.schema, cluster.allocatable)}.",
-        f"We placed {counted(len(workload), 'pod')}{_sizes_text(workload.schema, workload.requests.T)}.",
+        f"We submitted {counted(len(workload), 'pod')}{_sizes_text(workload.schema, workload.requests.T)}.",
     ]
 
 
@@ -94,7 +97,10 @@ def run_sentences(run: RunRecord) -> list[str]:
     rows = run.input_summary.rows
     if simulation.health is None and run.world.parts.lives is not None:
         rows = [*({**row._asdict(), "setting": "health"} for row in object_rows([Health()])), *rows]
-    sentences += [*map(fault_sentence, simulation.faults), *setting_sentences(rows), _history_sentence(run)]
+    sentences += map(fault_sentence, simulation.faults)
+    if any(hasattr(fault, "shape") or hasattr(fault, "repair_shape") for fault in simulation.faults):
+        sentences.append(_WEIBULL)
+    sentences += [*setting_sentences(rows), _history_sentence(run)]
     return list(filter(None, sentences))
 
 
@@ -110,7 +116,7 @@ def _sizes_text(schema: ResourceSchema, amounts: Ints) -> str:
     rows = amounts.tolist()
     sizes = Counter(zip(*rows, strict=True))
     if len(sizes) > _MAX_SIZES or not sizes:
-        return f" ({shape_text(schema, map(sum, rows))} in total)"
+        return f" ({shape_text(schema, map(sum, rows)).replace(', ', ' and ')} in total)"
     if len(sizes) == 1:
         return f" ({shape_text(schema, amounts[:, 0])}{' each' if amounts.shape[1] > 1 else ''})"
     return f" ({'; '.join(f'{count:,} with {shape_text(schema, size)}' for size, count in sorted(sizes.items()))})"

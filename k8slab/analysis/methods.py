@@ -113,7 +113,7 @@ def statistics_sentences(seeds: int, *, compared: str = "") -> str:
     intervals = f"We report means over the seeds with 95 % confidence intervals ({method})."
     test = (
         f"Differences between {compared} are paired by seed, and count as significant if their interval excludes zero "
-        "and a two-sided sign-flip test gives p <= 0.05 after Holm's correction within each metric."
+        "and a two-sided sign-flip test gives a p-value of at most 0.05 after Holm's correction within each metric."
     )
     return paragraph(intervals, test if compared else "")
 
@@ -311,7 +311,7 @@ def analysis_sentences(trials: Trials, compared: str) -> str:
             "standard error. To allow for skew, the half-width h on the side away from zero is multiplied by "
             "1 + min(h / |mean|, 1). "
             f"Differences between {compared} are paired by sample, and count as significant if the "
-            "corresponding two-sided test gives p <= 0.05 after Holm's correction within each metric. "
+            "corresponding two-sided test gives a p-value of at most 0.05 after Holm's correction within each metric. "
             "The ranking counts the samples in which each one beat the baseline. An order stands if the trace itself "
             "has it too, and if the relative differences pass a stricter test, or if at least 20 samples are "
             "unanimous and the means differ by a factor of 2 or more."

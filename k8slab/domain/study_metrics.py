@@ -90,7 +90,7 @@ _LABS: Final = (
         "time with a leader",
         "percent",
         direction=HIGHER,
-        guardrail=_LEADERLESS._replace(least_share=0.2),
+        guardrail=_LEADERLESS._replace(least_share=0.2, loss=f"{_LEADERLESS.loss} (with the first election)"),
     ),
     Metric(
         "without_leader_max_ms",

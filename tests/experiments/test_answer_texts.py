@@ -35,7 +35,7 @@ def test_curve_has_both_ends_and_the_baseline():
 
 
 def test_curve_names_its_turning_point_in_the_order_of_the_values():
-    assert answer({"2m": 9, "10s": 8, "30s": 2, "1m": 4})[1] == (
+    assert answer({"10s": 8, "2m": 9, "30s": 2, "1m": 4})[1] == (
         "As x goes from 10s to 2m, wait falls from 8 to 2 (-75 %) at x=30s, and then rises to 9."
     )
 
@@ -124,7 +124,16 @@ def test_curve_that_ends_at_the_baseline_gives_the_change_of_the_table():
 
     grid = {"window": [10, 20, 40]}
     result = k8slab.sweep(measure, grid, seeds=8, metric="bill", baseline={"window": 40}, workers=1, progress=False)
-    assert "bill rises from 10 (-75 %) to 40 for the baseline." in result.text
+    assert "As window goes from 40 to 10, bill falls from 40 to 10 (-75 %)." in result.text
+
+
+def test_significant_result_comes_before_an_unclear_one():
+    def measure(policy, seed):
+        return {"cost": 10 + {"old": 0, "noisy": (-1) ** seed, "bad": 2, "worse": 4}[policy]}
+
+    grid = {"policy": ["old", "noisy", "bad", "worse"]}
+    result = k8slab.sweep(measure, grid, seeds=10, metric="cost", better="lower", workers=1, progress=False)
+    assert "It is 20 % higher with bad and not clearly different with noisy" in result.text
 
 
 def test_negative_bound_keeps_its_sign():
@@ -171,7 +180,7 @@ def test_faster_eviction_has_no_remark_about_the_pods_of_a_dead_node():
 
     grid = {"timeout_s": [30, 60, 300], "startup_s": [10, 30]}
     _, finding = k8slab.sweep(trial, grid, 8, metric="recovery_mean", baseline=300, **QUIET).text.splitlines()
-    assert finding.startswith("As timeout_s goes from 30 to 300, the mean time to recover rises in every condition")
+    assert finding.startswith("As timeout_s goes from 300 to 30, the mean time to recover falls in every condition")
 
 
 GRIDS = {

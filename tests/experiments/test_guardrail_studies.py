@@ -147,7 +147,7 @@ def test_policies_that_refuse_pods_do_not_hide_a_win_between_the_others():
 @pytest.mark.long
 def test_raft_outage_that_the_end_cuts_short_is_noted():
     text = study(election_timeout, [150, 1400], "without_leader_max_ms", seeds=6).text
-    assert "higher with x=1400: 1,000 against" in text
+    assert "higher with x=1400: at least 1,000 against" in text
     assert text.endswith("6 outages with x=1400 were unfinished at the end, and count with their elapsed time.")
 
 

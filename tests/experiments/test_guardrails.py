@@ -48,7 +48,7 @@ def trade_off(metrics, grid=None, metric="cost", **question):
         ({"cost": [2, 1], "replica_hours": [8, 1], "unserved_load_percent": [0, 0]}, ""),
         (
             {"cost": [2, 1], "availability_percent": [88, 27], "availability_after_start_percent": [95, 100]},
-            "against old, new spends 61 percentage points more of the time without a leader",
+            "against old, new spends 61 percentage points more of the time without a leader (with the first election)",
         ),
         ({"cost": [2, 1], "availability_percent": [88, 86], "availability_after_start_percent": [95, 95]}, ""),
         ({"cost": [2, 1], "placed": [8, 9]}, ""),

@@ -47,6 +47,8 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
     curves = _ordered(contrast, pairing.compared, pairing.by_condition().T)
     if curves is None:
         return None
+    if curves[0, -1] == contrast.baselines[curves[0, -1]]:
+        curves = curves[:, ::-1]  # The change is then that from the baseline, as in the table.
     shapes = [_shape(contrast, curve, significance) for curve in curves]
     if not _agree(shapes) and not contrast.has_difference:
         # A claim about only some conditions has had one chance in each.
@@ -172,11 +174,6 @@ def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:
     signed = f" ({change(record, end - start, start, signed=True)})" if start else ""
     if 0 < _MAX_FACTOR * start <= end and not record.is_share:
         signed = f" ({gap_number(end / start)}-fold)"
-    if not after and contrast.baselines[shape.points[1]] == shape.points[1] and end:
-        # As in the table, the change is that from the baseline.
-        opening = f"{shape.verbs[0]} from {limits[0]}{level(record, start)}"
-        closing = f"to {limits[1]}{level(record, end)}"
-        return f"{opening} ({change(record, start - end, end, signed=True)}) {closing} for the baseline", course
     turn = ""
     if after:
         turn = (

@@ -185,7 +185,7 @@ class _Cell:
         values.set_major_locator(MaxNLocator(4, steps=[1, 2, 2.5, 5, 10]))
         style.thousands(values)
         ax.margins(0.08)
-        label = parameter + ("" if ax.get_xscale() == "linear" else " (log scale)")
+        label = parameter + {"log": " (log scale)", "symlog": " (log scale, apart from 0)"}.get(ax.get_xscale(), "")
         ax.autoscale_view()
         style.finish(ax, "", "", "", grid="y" if parameter else "x")
         ax.tick_params(labelsize=style.PANEL_FONT, labelbottom=is_difference or not parameter)
@@ -271,6 +271,9 @@ def _add_note(figure: Figure, contrasts: Sequence[Contrast], layout: Layout, wid
         parts[0] += ", 95 % CI"
     if not all(contrast.is_distinguishable(variant) for contrast in contrasts for variant in contrast.others):
         parts.append("hollow: not significant")
+    has_labels = not layout.parameter and len(layout.distinct(layout.series)) == 1
+    if has_labels and not all(contrast.record.is_share for contrast in contrasts):
+        parts.append("labels in %: relative change")
     if not all(contrast.is_complete.all() for contrast in contrasts):
         parts.append("cross: " + ("impossible or incomplete" if trials.impossible.any() else "incomplete"))
     omissions = [contrast.trials.omissions(contrast.metric) for contrast in contrasts]

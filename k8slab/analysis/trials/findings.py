@@ -188,13 +188,15 @@ class _Writer:
             first = self._lead(lead, is_alone=len(groups) == 1)
             rest = [group for group in groups if group is not lead]
             shown = sorted((gap for gap in lead if gap.state is firmest.state), key=lambda gap: gap.rank)
-        others = list(map(_summary, rest))
+        # The firmest come first, so that the words for an unclear gap cannot seem to cover them.
+        others = sorted(map(_summary, rest), key=lambda gap: gap.state.value)
         # A small significant difference must not hide a larger, uncertain one.
         larger = [gap for gap in gaps if gap.state is _State.UNCLEAR and abs(gap.mean) > abs(firmest.mean)]
         hidden = _leading(larger) if larger and firmest.state is _State.SIGNIFICANT else None
         second = self._second(others, hidden)
         named = [*shown, *(others if len(others) <= _MAX_NAMED else [_leading(others)])]
-        favored = [variant for gap in named for one in (gap, gap.contrary) if one for variant in self._favored(one)]
+        named += [gap.contrary for gap in named if gap.contrary]
+        favored = [variant for gap in named for variant in self._favored(gap, is_tie=is_tie)]
         return Finding([first, second] if second else [first], favored, firmest.state is _State.UNTESTED, is_tie)
 
     def _is_better(self, gap: _Gap) -> bool:
@@ -207,9 +209,9 @@ class _Writer:
         are_firm = all(gap.state is _State.SIGNIFICANT and not gap.where for gap in gaps)
         return are_firm and self._record.direction in (HIGHER, LOWER) and not any(map(self._is_better, gaps))
 
-    def _favored(self, gap: _Gap) -> list[int]:
+    def _favored(self, gap: _Gap, *, is_tie: bool) -> list[int]:
         """Return the better side. A variant that does not differ clearly appears as good as its baseline."""
-        if gap.state is _State.UNCLEAR:
+        if gap.state is _State.UNCLEAR or (gap.state is _State.EQUAL and not is_tie):
             return [gap.variant]
         return self._contrast.better_sides(gap.variant, gap.value, gap.reference)
 

@@ -159,7 +159,7 @@ def test_methods_of_grids_of_replays_and_placements_give_their_size():
     placements = k8slab.sweep(
         lambda nodes, seed: k8slab.schedule(k8slab.Cluster.synthetic(nodes), jobs), {"nodes": [1, 2]}, seeds=1, **QUIET
     )
-    assert "We placed 2 pods (1 core, 1 GiB each)." in placements.methods()
+    assert "We submitted 2 pods (1 core, 1 GiB each)." in placements.methods()
     assert "The cluster had 2 nodes (" in placements.methods()
 
 
