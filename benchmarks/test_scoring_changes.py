@@ -161,7 +161,7 @@ CHANGES = {
         "Simulate 7,200 pods of openb: `least-stranded`, not `best-fit`",
         sharing_gpus,
         {"policy": "least-stranded"},
-        16,
+        11,
         "b6f841660aab",
     ),
     "deployment": Change(
