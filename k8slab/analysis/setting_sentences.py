@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.simulation.health.faults import DEFAULT_EFFECT, ListedFailures
 from k8slab.simulation.runtime.setting_text import ALL_DEFAULTS, MAX_ITEMS, complete_text
@@ -66,10 +66,24 @@ def without_hashes(text: str) -> str:
 
 def fault_sentence(fault: object) -> str:
     """List all settings of a fault, with those left at their defaults."""
-    settings = [text for text in _entries(complete_text(fault)) if setting_name(text) != "name"]
-    if isinstance(fault, ListedFailures) and not all("effect" in event for event in fault.events):
-        settings.append(f"default effect = node {DEFAULT_EFFECT}")
+    shown = {"events": _grouped_events(fault.events)} if isinstance(fault, ListedFailures) else {}
+    settings = [text for text in _entries(complete_text(fault, **shown)) if setting_name(text) != "name"]
     return setting_sentence(type(fault).__name__, [text for text in settings if text != "enabled = yes"])
+
+
+def _grouped_events(events: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Give each listed failure its effect. Those that differ only in their node become one, which counts the nodes."""
+    groups: dict[str, list[dict[str, Any]]] = {}
+    for event in events:
+        complete = {**event, "effect": event.get("effect", DEFAULT_EFFECT)}
+        groups.setdefault(repr(complete | {"node": None} if "node" in event else complete), []).append(complete)
+    grouped = []
+    for first, *others in groups.values():
+        if others and "node" in first:
+            del first["node"]
+            first["nodes"] = len(others) + 1
+        grouped.append(first)
+    return grouped
 
 
 def setting_sentences(rows: Iterable[InputRow]) -> list[str]:

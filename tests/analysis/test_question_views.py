@@ -175,6 +175,17 @@ def test_page_table_has_the_guardrail_that_the_text_uses_with_equal_decimals():
     assert table.iloc[:, 4:].to_dict("list") == {(result.heading("unserved_load_percent"), "mean"): ["21.1", "0.4"]}
 
 
+def test_page_table_omits_a_guardrail_that_only_the_condition_changes_and_rounds_a_negligible_gap():
+    def measure(policy, load, seed):
+        return {"bill": 10 + policy * ((-1) ** seed + 1e-4), "false_alarms": load}
+
+    question = {"metric": "bill", "baseline": {"policy": 0}}
+    result = k8slab.sweep(measure, {"policy": [0, 1], "load": [1, 2]}, seeds=6, workers=1, progress=False, **question)
+    (table,) = result.__k8slab_page_tables__()
+    assert table.columns[-1] == ("bill", "change")
+    assert table["bill", "difference"].iloc[1].startswith("0 (-")
+
+
 def test_share_changes_in_percentage_points_and_two_seeds_give_no_star():
     (table,) = swept(2, ("hit_percent", "wait"), **PAIR).__k8slab_page_tables__()
     assert table["hit (%)"].to_dict("list") == {"mean": ["90", "91"], "difference (pp)": ["", "+1"]}

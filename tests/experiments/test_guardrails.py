@@ -39,7 +39,10 @@ def trade_off(metrics, grid=None, metric="cost", **question):
     [
         ({"cost": [2, 1], "placed": [9, 8]}, "against old, new leaves 1 more pod unplaced"),
         ({"cost": [1, 2], "evictions": [5, 2]}, "against new, old evicts 3 more running pods"),
-        ({"cost": [2, 1], "jobs_unfinished": [0, [1] + [0] * 7]}, "against old, new leaves 0.12 more jobs unfinished"),
+        (
+            {"cost": [2, 1], "jobs_unfinished": [0, [1] + [0] * 7]},
+            "against old, new leaves 0.12 more jobs unfinished (a loss in only 1 of 8 seeds)",
+        ),
         (
             {"cost": [2, 1], "overload_percent": [1, 91], "recoveries_unfinished": [0, 1]},
             "against old, new leaves 90 percentage points more of the load unserved and 1 more recovery unfinished",

@@ -72,6 +72,11 @@ class Contrast:
         """Return the name of a variant, with its condition."""
         return self.short_names[variant] + (f" at {self.conditions[variant]}" if self.conditions[variant] else "")
 
+    def rounded_gap(self, variant: int) -> float:
+        """Return a variant's difference, or 0 if it is too small to show beside its interval."""
+        mean, low, high = self.gaps.loc[variant]
+        return 0.0 if abs(mean) < (high - low) / 100 else float(mean)
+
     def at_least(self, variant: int) -> str:
         """Return the words before a mean that is only a lower limit, because most of its runs ended in an outage."""
         omissions = self.trials.omissions(self.metric)

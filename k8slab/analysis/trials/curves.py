@@ -13,7 +13,7 @@ import numpy as np
 from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.amounts import change, gap_number, level, number
 from k8slab.analysis.trials.contrast import Contrast
-from k8slab.analysis.trials.findings import Finding, sentence
+from k8slab.analysis.trials.findings import Finding, scope_text, sentence
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.domain.arrays import Ints
 from k8slab.domain.directions import as_cost
@@ -63,8 +63,11 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
     course, short_course = _courses(contrast, lead)
     alike = sum(shape.verbs == lead.verbs for shape in found)
     if where and len(lead.verbs) == 1:
-        scope = "every condition" if alike == len(curves) else f"{alike:,} of {len(curves):,} conditions"
-        course, short_course = (text.replace(" from ", f" in {scope}, from ", 1) for text in (course, short_course))
+        unlike = [
+            curve[0] for curve, shape in zip(curves, shapes, strict=True) if not shape or shape.verbs != lead.verbs
+        ]
+        scope = scope_text(len(curves), [f" at {contrast.conditions[variant]}" for variant in unlike])
+        course, short_course = (text.replace(" from ", f" {scope}, from ", 1) for text in (course, short_course))
     sentences = [sentence(f"{claim} {course}{where}", f"{claim} {short_course}{where}", f"{claim} {short_course}")]
     if other := next((shape for shape in found if shape.verbs != lead.verbs), None):
         versions = (f"At {contrast.conditions[other.points[0]]}, it {text}" for text in _courses(contrast, other))

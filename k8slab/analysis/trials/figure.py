@@ -124,7 +124,15 @@ class _Cell:
                 digits = level_digits(contrast)
                 for variant, row in positions.items():
                     level = f"{amounts.number(contrast.means[variant], digits)} {record.symbol}"
-                    style.label_row(ax, row, change_label(contrast, variant) if is_difference else level)
+                    style.label_row(ax, row, self._gap_label(variant) if is_difference else level)
+
+    def _gap_label(self, variant: int) -> str:
+        """Return a difference in the unit of its axis."""
+        contrast = self._contrast
+        if contrast.verdict(variant) == NOT_RANKED:
+            return NOT_RANKED
+        unit = "pp" if contrast.record.is_share else contrast.record.symbol
+        return f"{amounts.gap_number(contrast.rounded_gap(variant), signed=True)} {unit}".rstrip()
 
     def _place(self, ax: Axes, variants: Sequence[int]) -> dict[int, float]:
         """Set up the axis of the positions, and return the position of each variant."""
@@ -230,7 +238,7 @@ def change_label(contrast: Contrast, variant: int) -> str:
     if contrast.verdict(variant) == NOT_RANKED:
         return NOT_RANKED
     reference = contrast.means[contrast.baselines[variant]]
-    text = amounts.change(contrast.record, contrast.gaps["mean"][variant], reference, signed=True)
+    text = amounts.change(contrast.record, contrast.rounded_gap(variant), reference, signed=True)
     return re.sub("percentage points?", "pp", text)
 
 
@@ -271,9 +279,6 @@ def _add_note(figure: Figure, contrasts: Sequence[Contrast], layout: Layout, wid
         parts[0] += ", 95 % CI"
     if not all(contrast.is_distinguishable(variant) for contrast in contrasts for variant in contrast.others):
         parts.append("hollow: not significant")
-    has_labels = not layout.parameter and len(layout.distinct(layout.series)) == 1
-    if has_labels and not all(contrast.record.is_share for contrast in contrasts):
-        parts.append("labels in %: relative change")
     if not all(contrast.is_complete.all() for contrast in contrasts):
         parts.append("cross: " + ("impossible or incomplete" if trials.impossible.any() else "incomplete"))
     omissions = [contrast.trials.omissions(contrast.metric) for contrast in contrasts]

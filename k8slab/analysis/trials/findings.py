@@ -148,14 +148,17 @@ def _summary(group: Sequence[_Gap]) -> _Gap:
     return gap._replace(contrary=_leading(opposite) if opposite else None, group=group)
 
 
-def _scope(group: Sequence[_Gap]) -> str:
-    """Say in which conditions the gaps of one name are significant."""
-    others = [gap for gap in group if gap.state is not _State.SIGNIFICANT]
-    if not others:
+def scope_text(total: int, exceptions: Sequence[str]) -> str:
+    """Say in which conditions a claim holds. Each exception is " at" and a condition."""
+    if not exceptions:
         return "in every condition"
-    if len(others) == 1 and len(group) > 2:
-        return f"except{others[0].where}"
-    return f"in {len(group) - len(others):,} of {len(group):,} conditions"
+    if len(exceptions) == 1 and total > 2:
+        return f"except{exceptions[0]}"
+    return f"in {total - len(exceptions):,} of {total:,} conditions"
+
+
+def _scope(group: Sequence[_Gap]) -> str:
+    return scope_text(len(group), [gap.where for gap in group if gap.state is not _State.SIGNIFICANT])
 
 
 class _Writer:

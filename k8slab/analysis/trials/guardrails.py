@@ -38,6 +38,7 @@ class _Loss(NamedTuple):
     """The amount by which a variant is worse in one column than the variant `reference`, in its worst condition.
 
     varies : whether the amount depends on the condition
+    rarity : the words that count the seeds with a loss, if most have none
     """
 
     column: str
@@ -45,6 +46,7 @@ class _Loss(NamedTuple):
     variant: int
     reference: int
     varies: bool
+    rarity: str
 
 
 def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
@@ -135,9 +137,8 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
             varies = not (against_same > amounts[worst] - least).all()
             first = by_work.get(guardrail.work)
             if first is None or (trials.record(first.column).unit == record.unit and amount > first.amount + least):
-                by_work[guardrail.work] = _Loss(
-                    column, float(amount), int(variants[worst]), int(references[worst]), varies
-                )
+                pair = int(variants[worst]), int(references[worst])
+                by_work[guardrail.work] = _Loss(column, float(amount), *pair, varies, _rarity(trials, gaps[worst]))
     return sorted(by_work.values(), key=lambda loss: (not trials.record(loss.column).is_share, -loss.amount))
 
 
@@ -170,6 +171,14 @@ def _exceeds_noise(gaps: Floats) -> Mask:
     return np.asarray(((gained <= _MAX_GAINED * lost) | (known.mean(axis=1) > 2 * standard_error)).filled(False))
 
 
+def _rarity(trials: Trials, gaps: Floats) -> str:
+    """Count the seeds that have a loss, if they are the minority. The mean alone would suggest that all have it."""
+    lost, known = int((gaps > _TOLERANCE).sum()), int(np.isfinite(gaps).sum())
+    return (
+        f" (a loss in only {lost:,} of {known:,} {'samples' if trials.blocks else 'seeds'})" if 2 * lost < known else ""
+    )
+
+
 def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> list[tuple[str, str]]:
     """Return each reference of one variant, with what the variant gave up in the condition in which it gave up most."""
     names = pairing.short_names()
@@ -195,7 +204,8 @@ def _without_repeated_verbs(clauses: Sequence[str]) -> list[str]:
 def _clause(trials: Trials, loss: _Loss) -> str:
     amount = format_metric(loss.amount, "s") if trials.record(loss.column).unit == "s" else gap_number(loss.amount)
     endings = {"s": "", "ies": "y"} if amount == "1" else {"s": "s", "ies": "ies"}
-    return trials.guardrails[loss.column].loss.format(amount=f"up to {amount}" if loss.varies else amount, **endings)
+    text = trials.guardrails[loss.column].loss.format(amount=f"up to {amount}" if loss.varies else amount, **endings)
+    return text + loss.rarity
 
 
 def _undone(trials: Trials, column: str) -> Floats:

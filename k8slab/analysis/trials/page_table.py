@@ -35,6 +35,7 @@ def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int
     stated = [contrast.metric for contrast in asked]
     shown = dict.fromkeys(_preferred(first.trials, name) for name in metrics if name not in stated)
     others = [contrast_of(result, name) for name in shown if name not in stated]
+    others = [contrast for contrast in others if not _is_idle(contrast)]
     keys = _key_columns(first)
     conditions = {condition: number for number, condition in enumerate(dict.fromkeys(first.conditions))}
     rows = sorted(order, key=lambda variant: conditions[first.conditions[variant]])
@@ -65,6 +66,13 @@ def _preferred(trials: Trials, metric: str) -> str:
         return metric
     same_work = (column for column, other in trials.guardrails.items() if other.work == guardrail.work)
     return next((column for column in same_work if trials.record(column).name in guardrail.unless), metric)
+
+
+def _is_idle(contrast: Contrast) -> bool:
+    """Return whether a metric is a guardrail in which every variant equals its baseline."""
+    guardrail = contrast.trials.guardrails.get(contrast.metric)
+    is_equal = np.allclose(contrast.means, contrast.means[contrast.baselines], atol=0, rtol=1e-6)
+    return guardrail is not None and not guardrail.is_always_shown and is_equal
 
 
 def page_note(result: TrialResult) -> str:
@@ -120,7 +128,8 @@ def _compared_columns(contrast: Contrast) -> Columns:
         if contrast.verdict(variant) == NOT_RANKED:
             differences[variant] = NOT_RANKED
             continue
-        gap, low, high = contrast.gaps.loc[variant]
+        gap = contrast.rounded_gap(variant)
+        _, low, high = contrast.gaps.loc[variant]
         differences[variant] = _cell(gap, low, high, 3 if abs(gap) >= 100 else 2, signed=True)
         if contrast.names[variant] in contrast.pairing.unreliable:
             differences[variant] += "; unreliable"

@@ -93,13 +93,13 @@ def _rows(item: object) -> list[Row]:
     return [Row(kind, "; ".join(chosen) or ALL_DEFAULTS, "; ".join(defaults)), *nested]
 
 
-def complete_text(item: object) -> str:
-    """List the settings of an object, with those left at their defaults, and with long lists."""
+def complete_text(item: object, **shown: object) -> str:
+    """List the settings of an object, with those left at their defaults, and with long lists. `shown` replaces some."""
     if not _is_settings_object(item):
         return value_text(item)
     entries = []
     for field in _shown_fields(item):
-        value = getattr(item, field.name)
+        value = shown.get(field.name, getattr(item, field.name))
         if isinstance(value, list | tuple) and len(value) > MAX_ITEMS:
             texts = [value_text(part, field.name, str(field.type)) for part in value[:_MAX_COMPLETE_ITEMS]]
             entries.append(f"{_label(field.name)}: {_listing(texts, len(value))}")

@@ -10,6 +10,7 @@ from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.analysis import ResponseTime
 from k8slab.analysis.policy_text import policy_sentence
+from k8slab.analysis.setting_sentences import fault_sentence
 from k8slab.analysis.varied_settings import varied_sentences
 
 QUIET = {"workers": 1, "progress": False}
@@ -49,6 +50,14 @@ def test_data_that_differs_only_in_its_hash_varies_by_seed():
 def test_scores_are_named_by_their_difference_from_kube_default():
     sentence = policy_sentence(k8slab.policy("kube-default").with_weight("ImageLocality", 4).arguments())
     assert "has the scores of kube-default with ImageLocality (weight = 4); the default filters" in sentence
+
+
+def test_listed_failures_that_differ_only_in_their_node_are_counted():
+    events = [*({"at": "5m", "node": node} for node in "abc"), {"at": "9m", "node": "d", "effect": "partition"}]
+    assert fault_sentence(sim.ListedFailures(events=events)) == (
+        "For ListedFailures, we set events = (at = 5m, effect = down, nodes = 3), "
+        "(at = 9m, node = d, effect = partition)."
+    )
 
 
 def test_input_of_some_variants_names_them_once():
@@ -112,7 +121,7 @@ def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depen
 
     methods = k8slab.sweep(trial, {"grace": [20, 50]}, seeds=2, **QUIET).methods()
     assert "The cluster began with 3 nodes (1 with 4 cores, 32 GiB; 2 with 8 cores, 32 GiB)." in methods
-    assert "For ListedFailures, we set events = (at = 1m, node = a); default effect = node down." in methods
+    assert "For ListedFailures, we set events = (at = 1m, node = a, effect = down)." in methods
     assert "detector = LeaseMonitor (grace = 20s or 50s (set by grace), period = 5s)" in methods
     assert "For the Deployment web, we set requests = (cpu = 1 core); replicas = 2 (varied by seed, with" in methods
 
