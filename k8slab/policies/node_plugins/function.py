@@ -101,7 +101,7 @@ class NodeFunction:
     @property
     def is_shipped(self) -> bool:
         """Whether the function is part of k8slab."""
-        return str(self.function.__module__).startswith("k8slab.policies.")
+        return _is_shipped(self.function)
 
     def _default(self, parameter: inspect.Parameter) -> Parameter:
         if parameter.default is parameter.empty:
@@ -138,16 +138,20 @@ class NodeFunction:
 
 
 def _restore(data: bytes) -> NodeFunction:
-    restored = NodeFunction(*pickle.loads(data))
-    if not restored.is_shipped or restored.prepare is None:
-        return restored
+    function, name, declared, *options = pickle.loads(data)
+    prepare = options[0] if options else None  # Release 0.1.0 had no options.
     # A shipped plugin's hash is computed from its source file, which may now hold a later version than the pickle.
     # `prepare` is pickled by name, so its module is the one that holds the pickled version. Use the plugin from there.
-    plugin = getattr(inspect.getmodule(restored.prepare), restored.function.__name__, None)
-    source = getattr(plugin, "source", None)
-    if isinstance(source, NodeFunction) and source.prepare is restored.prepare and source.name == restored.name:
-        return source
-    return restored
+    # This comes first, because the pickled code may be that of another version of Python.
+    if prepare is not None and _is_shipped(function):
+        source = getattr(getattr(inspect.getmodule(prepare), function.__name__, None), "source", None)
+        if isinstance(source, NodeFunction) and source.prepare is prepare and source.name == name:
+            return source
+    return NodeFunction(function, name, declared, *options)
+
+
+def _is_shipped(function: Callable[..., Any]) -> bool:
+    return str(function.__module__).startswith("k8slab.policies.")
 
 
 def _reads(function: types.FunctionType, argument: str) -> Reads:
