@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import hashlib
+import linecache
 import threading
 from collections import namedtuple
 from collections.abc import Hashable, Mapping, Sequence
@@ -116,7 +117,9 @@ class Callback:
         scope = {**kinds, "function": inlined, "carray": carray, "array_at": callbacks.array_at, "__name__": __name__}
         scope |= {"nan": np.nan, "inf": np.inf}
         file = function.function.__code__.co_filename if function.is_shipped else "<string>"
-        exec(compile(source, file, "exec"), scope)
+        # Numba reads the lines that the code claims to have in that file. Other text there need not be valid Python.
+        padding = "\n" * len(linecache.getlines(file))
+        exec(compile(padding + source, file, "exec"), scope)
         # The disk cache knows the function's file. The name stands for everything else that shapes the code.
         identity = repr((source, [*node], [*pod], Path(callbacks.__file__).read_bytes())).encode()
         scope["callback"].__qualname__ = f"{function.function.__name__}_{hashlib.sha256(identity).hexdigest()[:16]}"
