@@ -537,7 +537,7 @@ _GUARDRAILS: Final = (
     ),
     _count(
         "pods_disrupted",
-        "pods disrupted",
+        "running pods evicted or killed",
         "Evictions, preemptions and kills of working pods on working or spot nodes, apart from rollouts",
         guardrail=EVICTION,
     ),

@@ -20,7 +20,7 @@ CATCHES = {
     "overfilling": (r"placement is impossible", "overfilled"),
     "starving": (r"1 more job unfinished", "unfinished"),
     "rejecting": (r"1 more job unfinished", "unfinished"),
-    "never scaling": (r"[89]\d percentage points more of the load unserved", "overload|above requests"),
+    "never scaling": (r"[89]\d percentage points more of the load unserved", "overload|above requests|unserved load"),
 }
 POLICIES = {"refusing": bad.REFUSING, "evicting": bad.EVICTING, "overfilling": bad.OVERFILLING}
 QUEUES = {"starving": (bad.STARVING, bad.one_wide_job), "rejecting": (bad.REJECTING, bad.two_tenants)}

@@ -90,6 +90,8 @@ def page_note(result: TrialResult) -> str:
     note += f" Differences are from {first.short_baseline}{scope}, paired by {noun}"
     note += " (pp: percentage points)." if any(contrast.record.is_share for contrast in contrasts) else "."
     is_exact = first.trials.seed_independent
+    if seeds == 1 and not is_exact.any():
+        return note
     if is_exact.all():
         return f"{note} * Exact difference."
     return f"{note} * Significant after Holm's correction within the metric{', or exact' if is_exact.any() else ''}."

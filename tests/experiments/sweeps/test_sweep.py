@@ -191,4 +191,4 @@ def test_report_has_plots_differences_and_methods(result, tmp_path):
     page = result.to_html(tmp_path / "report.html", metrics=["value"]).read_text(encoding="utf-8")
     assert page.count("data:image/svg+xml") == 3
     assert "minus slope=1 in the same condition, paired by seed" in page
-    assert "each of 6 combinations of slope (1, 2, 4) and shape (flat, steep), with 9 seeds (0 to 8)" in page
+    assert "to run 6 combinations of slope (1, 2, 4) and shape (flat, steep), with 9 seeds (0 to 8)" in page
