@@ -107,7 +107,7 @@ class Counting:
     period, step = "1m", 1
 
     def __init__(self):
-        numbers = count(1)
+        numbers = iter(range(1, 100))
         self.next_number = lambda: next(numbers)
         self.seen = []
 
