@@ -40,8 +40,8 @@ LABELS = {"fullest": "the README's score", "aligned": "a score that reads the po
 HEADLINES = {(10_000, "best-fit"): Headline.DISTINCT_SIZES, (10_000, "fullest"): Headline.CUSTOM_SCORE}
 # The limit on the ratio to the single pass, by number of nodes.
 LIMITS = {
-    1_000: {"first-fit": 4, "best-fit": 4, "fullest": 4, "aligned": 5},
-    10_000: {"first-fit": 0.9, "best-fit": 0.9, "fullest": 2, "aligned": 4},
+    1_000: {"first-fit": 4, "best-fit": 4, "fullest": 5, "aligned": 5},
+    10_000: {"first-fit": 0.9, "best-fit": 0.9, "fullest": 4, "aligned": 4},
     100_000: {"first-fit": 0.4, "best-fit": 0.4, "fullest": 3, "aligned": 3},
 }
 

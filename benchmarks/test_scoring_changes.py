@@ -161,7 +161,7 @@ CHANGES = {
         "Simulate 7,200 pods of openb: `least-stranded`, not `best-fit`",
         sharing_gpus,
         {"policy": "least-stranded"},
-        11,
+        16,
         "b6f841660aab",
     ),
     "deployment": Change(
@@ -192,7 +192,7 @@ def test_fgd_over_time():
     (nodes, seconds), (_, base_s) = best_rounds(sharing_gpus("fgd"), sharing_gpus())
     check_nodes(nodes, "04ce73608383")
     case = "Simulate two hours of GPU sharing under `fgd`: about 7,200 pods on 1,213 nodes"
-    publish_against("`best-fit`", case, seconds, base_s, limit=10, headline=Headline.GPU_SHARING)
+    publish_against("`best-fit`", case, seconds, base_s, limit=12, headline=Headline.GPU_SHARING)
 
 
 def test_memory_with_distinct_sizes():

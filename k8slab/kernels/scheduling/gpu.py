@@ -226,13 +226,13 @@ def _count_at_most(values, amount):
 @kernel
 def _usable_milli(nodes, i, step, typical):
     """Return the usable milli-GPU * W of node i at CPU step `step`: W * R minus the fragmentation."""
-    model, whole = nodes.model[i], nodes.whole[i]
-    usable = WHOLE * whole * (typical.single[model, step, typical.step[WHOLE]] + typical.several[model, step, whole])
-    if nodes.idle[i] > WHOLE * whole:  # Some device is partly free.
-        for j in range(nodes.devices[i]):
-            free = nodes.milli[i, j] if nodes.milli[i, j] < WHOLE else 0
-            usable += free * typical.single[model, step, typical.step[free]]
-    return usable
+    model = nodes.model[i]
+    usable = 0
+    for j in range(nodes.devices[i]):
+        free = nodes.milli[i, j]
+        usable += free * typical.single[model, step, typical.step[free]]
+    whole = nodes.whole[i]
+    return usable + WHOLE * whole * typical.several[model, step, whole]
 
 
 @kernel
@@ -374,9 +374,6 @@ def fgd(nodes, i, before, shapes, s, typical, scratch):
     shares a device gets the first of the best-scoring devices.
     """
     step = _count_at_most(typical.cpu_steps, nodes.cpu[i] - shapes.cpu[s])
-    # If the same typical pods fit afterwards, the floating-point sums are equal too, so they need not be computed.
-    if shapes.milli[s] == 0 and (nodes.idle[i] == 0 or step == _count_at_most(typical.cpu_steps, nodes.cpu[i])):
-        return int(_sigmoid_score(0.0)), -1
     usable = _usable_milli(nodes, i, step, typical)
     model, whole, request = nodes.model[i], nodes.whole[i], shapes.milli[s]
     full_before = WHOLE * whole * typical.several[model, step, whole]

@@ -41,10 +41,6 @@ class NodePlugins(NamedTuple):
     offset     : the constant that the caller's built-in scores omit. It affects how the total is rounded
     scanned    : whether a score index leaves the plugins out of its tree, and evaluates them for each pod
     part, total : float64[max(N, M)]  scratch
-    is_cacheable : whether the scan may keep the totals between pods, and would be faster for it
-    cached     : float64[S, N]  the totals for S distinct pod inputs. If S > 0, `pods[-1]` has each pod's row
-    changed    : int64[L]       a ring buffer of the nodes that have changed. A kernel starts by reading all nodes
-    seen       : int64[S + 1]   the number of changes that each row reflects, followed by the number of all changes
     """
 
     functions: Ints
@@ -60,10 +56,6 @@ class NodePlugins(NamedTuple):
     scanned: bool
     part: Floats
     total: Floats
-    is_cacheable: bool = False
-    cached: Floats = np.zeros((0, 0))
-    changed: Ints = np.zeros(0, dtype=np.int64)
-    seen: Ints = np.zeros(0, dtype=np.int64)
 
 
 @no_refcount_kernel
@@ -167,11 +159,8 @@ def sort_key(total: float) -> np.uint64:
 
 
 @inlined_kernel
-def node_changed(plugins: NodePlugins, gpus: Gpus | None, node: int) -> None:
-    """Record that a node's inputs have changed, and update the free shares of its GPUs."""
-    if plugins.cached.shape[0]:
-        plugins.changed[plugins.seen[-1] % plugins.changed.shape[0]] = node
-        plugins.seen[-1] += 1
+def read_gpus(plugins: NodePlugins, gpus: Gpus | None, node: int) -> None:
+    """Update the free shares of a node's GPUs."""
     if gpus is not None:
         for device in range(plugins.gpus.shape[1]):
             plugins.gpus[node, device] = gpus.free[node, device] / gpus.size[node]
@@ -202,7 +191,7 @@ def score_chunk(
 ) -> int:
     """Set `total` to `earlier` plus the weighted score `k` of the nodes from `first` on, feasible or not.
 
-    Returns the number of totals that exceed `threshold` or are NaN. It is faster if the two arrays differ.
+    Returns the number of totals that exceed `threshold` or are NaN. The two arrays must differ.
     """
     _call(plugins, k, -1, pod, total.shape[0], first)
     part, weight = plugins.part, plugins.weights[k]
@@ -214,21 +203,3 @@ def score_chunk(
         total[i] = added
         count += not added <= threshold
     return count
-
-
-@no_refcount_kernel
-def update_cached(plugins: NodePlugins, pod: int) -> int:
-    """Return a pod's row of `cached`, after scoring the nodes that have changed since the row was last used."""
-    row, capacity = int(plugins.pods[-1, pod]), plugins.changed.shape[0]
-    seen, changes = plugins.seen[row], plugins.seen[-1]
-    # After more changes than the ring buffer holds, one call scores all nodes.
-    has_overflowed = changes - seen > capacity
-    for change in range(changes - 1 if has_overflowed else seen, changes):
-        first = 0 if has_overflowed else plugins.changed[change % capacity]
-        total = plugins.cached[row][first : plugins.cached.shape[1] if has_overflowed else first + 1]
-        for i in range(total.shape[0]):
-            total[i] = 0.0
-        for k in range(plugins.filters, plugins.functions.shape[0]):
-            score_chunk(plugins, k, pod, first, total, total, np.inf)
-    plugins.seen[row] = changes
-    return row

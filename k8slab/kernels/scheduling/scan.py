@@ -40,7 +40,7 @@ from k8slab.kernels.scheduling.inter_pod import (
     score_affinity,
     score_spread,
 )
-from k8slab.kernels.scheduling.node_plugins import FAILED, NodePlugins, node_changed, report_binding, update_cached
+from k8slab.kernels.scheduling.node_plugins import FAILED, NodePlugins, read_gpus, report_binding
 from k8slab.kernels.scheduling.scores import HELD, NONZERO, Scoring, copy_plus
 
 # Indices into Scoring.normalized.
@@ -205,7 +205,7 @@ def _read_nodes(chunks: Chunks, plugins: NodePlugins | None, gpus: Gpus | None, 
                 row[i] = requested[i] * unit
     if plugins is not None:
         for i in range(count):
-            node_changed(plugins, gpus, first + i)
+            read_gpus(plugins, gpus, first + i)
 
 
 @no_refcount_kernel
@@ -251,8 +251,6 @@ def choose_by_scan(
         if not feasible.any():
             return -1
         allowed = feasible
-    if plugins is not None and plugins.cached.shape[0]:
-        base = plugins.cached[update_cached(plugins, pod)]
     if scoring is not None and normalizes:
         weights = scoring.normalized
         copy_plus(base, 0.0, total)

@@ -246,7 +246,7 @@ def _place_with_node_plugins(
         if path == "tree" or batch.pays_off():
             return batch.place_all(report), INDEXED
     why = f"The policy cannot use the score index, because {why_not_tree}." if why_not_tree else MANY_CLASSES
-    return Scan(problem, run, encoder.with_cache(encoder.encode(problem), problem.nodes)).place_all(report), why
+    return Scan(problem, run, encoder.encode(problem)).place_all(report), why
 
 
 def _cannot_index_node_plugins(problem: EncodedProblem, run: PlacementRun) -> str:

@@ -4,23 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.policies import plugins
-from k8slab.policies.engine.compiled import EncodedProblem, group_equal_rows
+from k8slab.policies.engine.compiled import EncodedProblem
 from k8slab.policies.node_plugins.compiler import input_rows, pack_parameters
-from k8slab.policies.node_plugins.inputs import TIME, Layout, reads_other_pods
+from k8slab.policies.node_plugins.inputs import Layout, reads_other_pods
 from k8slab.policies.node_plugins.plugin import NodeFilter, NodePlugin, NodeScore, check_devices
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.node_plugins import NodePlugins
     from k8slab.policies.policy import Policy
-
-_MAX_CACHED_TOTALS: Final = 2**22
 
 
 class PluginFailed(Exception):
@@ -91,9 +89,6 @@ class PluginEncoder:
         pod_values = layout.pod_values(self._snapshot.pods, pods)
         # Two scratch buffers, each long enough for all nodes or for all pods.
         part, total = np.empty((2, max(len(nodes), pod_values.shape[1])))
-        has_other_scores = {type(score) for score, _ in self._policy.scores} != {NodeScore}
-        # The time and the pod counts change for all nodes at once.
-        is_volatile = bool(layout.count_rows) or any(TIME in used for used in layout.node_fields)
         return NodePlugins(
             functions=np.array([callback.address for callback in callbacks]),
             filters=filter_count,
@@ -108,20 +103,7 @@ class PluginEncoder:
             scanned=False,
             part=part,
             total=total,
-            is_cacheable=not (has_other_scores or is_volatile) and (layout.uses_gpus or not layout.pod_inputs),
         )
-
-    @staticmethod
-    def with_cache(encoded: NodePlugins, nodes: int) -> NodePlugins:
-        """Add the arrays in which a scan of so many nodes keeps its totals, if they are cacheable and few enough."""
-        if not encoded.is_cacheable:
-            return encoded
-        row, first = group_equal_rows(encoded.pods.T.copy().view(np.int64))
-        if len(first) * nodes > _MAX_CACHED_TOTALS:
-            return encoded
-        pods, cached = np.vstack([encoded.pods, row]), np.zeros((len(first), nodes))
-        changed, seen = np.zeros(nodes // 2 + 1, dtype=np.int64), np.zeros(len(first) + 1, dtype=np.int64)
-        return encoded._replace(pods=pods, cached=cached, changed=changed, seen=seen)
 
 
 def _padded(rows: Sequence[list[int] | Floats]) -> np.ndarray:

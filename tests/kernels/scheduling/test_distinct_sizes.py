@@ -10,11 +10,10 @@ from hypothesis import strategies as st
 import k8slab
 from k8slab import Cluster, Workload, policy
 from k8slab.errors import PluginError
-from k8slab.kernels.scheduling import blocks, node_plugins
+from k8slab.kernels.scheduling import blocks
 from k8slab.policies import plugins
 from k8slab.policies.engine import index, tree
 from k8slab.policies.engine.compiled import EncodedProblem
-from k8slab.policies.engine.node_plugins import PluginEncoder
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from tests.reference import naive
 from tests.support.strategies import examples
@@ -154,37 +153,6 @@ def test_failed_score_in_a_later_chunk_counts_only_if_the_pod_fits():
     workload = Workload.of(["large", "small"], [[900, 1, 1], [50, 1, 1]])
     with pytest.raises(PluginError, match=r"(?s)(?=.*small)(?=.*n400)"):
         k8slab.schedule(cluster, workload, coarse.with_parameters(fails_at=300), path="scan", progress=False)
-
-
-def test_cache_has_a_row_for_each_pod_input_and_keeps_the_latest_changes():
-    unused = dict.fromkeys(node_plugins.NodePlugins._fields[:13], 0)
-    plain = node_plugins.NodePlugins(**unused | {"pods": np.array([[5.0, 7, 5, 5], [1, 1, 1, 2]])})
-    assert PluginEncoder.with_cache(plain, 4) is plain
-    cacheable = plain._replace(is_cacheable=True)
-    assert PluginEncoder.with_cache(cacheable, 2**21) is cacheable
-    cache = PluginEncoder.with_cache(cacheable, 4)
-    assert (cache.pods[-1].tolist(), cache.cached.shape) == ([0, 1, 0, 2], (3, 4))
-    for node in (0, 1, 2, 3, 1):
-        node_plugins.node_changed(cache, None, node)
-    assert (cache.changed.tolist(), cache.seen.tolist()) == ([3, 1, 2], [0, 0, 0, 5])
-
-
-@pytest.mark.long
-def test_cached_scores_are_added_and_fail_only_where_the_pod_fits():
-    @k8slab.node_score
-    def fullest(node, pod, slope=1.0, fails_at=-1.0):
-        return np.inf if node.free_cpu_milli == fails_at else -slope * node.free_cpu_milli
-
-    cpu = np.full(600, 1000)
-    cpu[[300, 400]] = 950, 300
-    cluster = Cluster.of([f"n{i}" for i in range(600)], [cpu, cpu, cpu])
-    problem = columns(cluster, Workload.of(list("abcd"), [[size, 1, 1] for size in (700, 400, 500, 200)]))
-    # The first score outweighs the second. Pod a leaves 250 on n300, and b and c leave 100 on n0.
-    emptiest = k8slab.node_score(fullest.source.function, name="emptiest").with_parameters(slope=-1)
-    rule = policy("first-fit").with_score(fullest).with_score(emptiest, 0.5)
-    assert rule.place(*problem, path="scan").node_rows.tolist() == [300, 0, 0, 300]
-    with pytest.raises(PluginError, match=r"(?s)(?=.*'d')(?=.*n300)"):
-        policy("first-fit").with_score(fullest.with_parameters(fails_at=250)).place(*problem, path="scan")
 
 
 def test_index_without_tree_gets_one_for_a_nominated_pod(monkeypatch):
