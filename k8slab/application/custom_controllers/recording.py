@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Iterator, Sequence
-from copy import copy, deepcopy
+from copy import copy
 from dataclasses import dataclass
 from functools import wraps
 from types import BuiltinMethodType, CellType, FunctionType, ModuleType
@@ -16,6 +16,7 @@ from k8slab.application.custom_controllers.actions import ClusterActions
 from k8slab.application.custom_controllers.context import Call
 from k8slab.application.custom_controllers.protocol import Controller, read_settings
 from k8slab.application.custom_controllers.view import ClusterView
+from k8slab.domain.copying import deepcopy_replacing
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
 
 _T = TypeVar("_T")
@@ -129,7 +130,7 @@ def _copy_with_closures(value: _T) -> _T:
     for method in callables:
         if isinstance(method, BuiltinMethodType):
             memo[id(method)] = getattr(_copy_or_share(method.__self__, memo), method.__name__)
-    copied = deepcopy(value, memo)
+    copied = deepcopy_replacing(value, memo)
     for cell, new_cell in cells.values():
         for contents in gc.get_referents(cell):  # none if the cell is empty
             new_cell.cell_contents = _copy_or_share(contents, memo)
@@ -142,7 +143,7 @@ def _copy_with_closures(value: _T) -> _T:
 def _copy_or_share(value: Any, memo: dict[int, Any]) -> Any:
     known = set(memo)
     try:
-        return deepcopy(value, memo)
+        return deepcopy_replacing(value, memo)
     except (TypeError, RuntimeError):
         for key in memo.keys() - known - {id(memo)}:  # incomplete copies
             del memo[key]

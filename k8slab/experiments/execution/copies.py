@@ -10,7 +10,7 @@ from __future__ import annotations
 import dis
 import functools
 from collections.abc import Iterable
-from copy import copy, deepcopy
+from copy import copy
 from enum import Enum
 from pathlib import PurePath
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
+from k8slab.domain.copying import deepcopy_replacing
 from k8slab.policies.source_code import is_user_module, referenced_values, with_variables
 
 _T = TypeVar("_T")
@@ -191,7 +192,7 @@ class _Copier:
     def _deep_copy(self, value: Any) -> Any:
         known = set(self._copies)
         try:
-            return deepcopy(value, self._copies)
+            return deepcopy_replacing(value, self._copies)
         except Exception:  # as for a lock, an open file or a PyTorch tensor with a gradient
             for key in self._copies.keys() - known - {id(self._copies)}:  # incomplete copies
                 del self._copies[key]

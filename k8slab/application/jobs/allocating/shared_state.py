@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy
 from k8slab.application.jobs.speed import Speed
+from k8slab.domain.copying import deepcopy_replacing
 from k8slab.domain.notices import Notice
 from k8slab.policies.source_code import is_user_module, loaded_values, with_variables
 
@@ -57,7 +58,7 @@ def _referring_to(copies: dict[int, Any], value: Any, callers: frozenset[int] = 
     for key, item in reachable.items():
         if isinstance(item, FunctionType) and (function := own(item)) is not item:
             copies[key] = function
-    return deepcopy(value, copies)
+    return deepcopy_replacing(value, copies)
 
 
 def _reachable(value: Any, parts: Callable[[Any], list[Any]]) -> dict[int, Any]:
