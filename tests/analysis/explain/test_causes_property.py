@@ -11,6 +11,7 @@ from k8slab.analysis.explain.waits import pod_waits
 from k8slab.domain.columns import NEVER
 from k8slab.policies.engine.compiled import allowed_nodes
 from k8slab.state import EVENT_TYPES
+from tests.support.seeds import seeds
 from tests.support.simulation.feature_pairs import UNTIL_S, random_simulation
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -99,7 +100,7 @@ class Moment:
         return (self.state.allocatable.T[self.matching] > self.request).all(axis=1).any()
 
 
-@pytest.mark.parametrize("seed", range(14))
+@pytest.mark.parametrize("seed", seeds(5, 14))
 def test_each_stated_cause_holds_at_its_time(seed):
     simulation, random = random_simulation(seed), Random(seed)
     diagnosis = simulation.run(UNTIL_S, progress=False).diagnosis
