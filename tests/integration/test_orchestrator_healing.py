@@ -286,6 +286,7 @@ def test_drain_and_node_failure_survive_killed_leader(point):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_drain_and_node_failure_survive_leader_killed_at_any_point():
     trio = Trio(CrashingNetwork(), snapshot_every=60)
     trio.network.victim = trio.leader().consensus.member_id

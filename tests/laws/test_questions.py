@@ -15,6 +15,7 @@ from k8slab import simulation as sim
 from k8slab._typography import typeset
 from k8slab.analysis import latex
 from k8slab.domain.study_metrics import direction_of
+from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 QUIET = {"workers": 1, "progress": False}
@@ -77,7 +78,7 @@ def table_rows(page):
 
 
 @pytest.mark.usefixtures("undrawn")
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(1, 3))
 @pytest.mark.parametrize("kind", KINDS)
 def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     original = result_of(kind)

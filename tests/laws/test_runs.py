@@ -13,6 +13,7 @@ from tests.laws.shrinking import shrink
 from tests.laws.studies import draw
 from tests.laws.worked_metrics import HAS_WORKED_TEST, WORKED
 from tests.support.paths import ROOT
+from tests.support.seeds import seeds
 
 # These laws need only one run, and draw no picture.
 EVERYDAY_LAWS = ["conservation", "capacity", "agreement", "jobs", "usage", "metrics", "placement"]
@@ -27,7 +28,7 @@ def test_frames_and_metrics_of_a_study_agree(seed):
 # The last seeds have evictions in rare moments: just before a success, just after a binding, for memory,
 # and after the end of the run. The very last starts within an outage.
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [*range(100), 7241, 7309, 7333, 7472, 31164, 41028])
+@pytest.mark.parametrize("seed", [*seeds(25, 100), 7241, 7309, 7333, 7472, 31164, 41028])
 def test_study_obeys_the_laws(seed):
     if violations := report(seed):
         pytest.fail(violations, pytrace=False)

@@ -54,6 +54,7 @@ def removable_by_enumeration(case):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_recorded_clusters_reach_the_optimum_with_valid_plans():
     for case in RECORDED:
         cluster = what_if(case)

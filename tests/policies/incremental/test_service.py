@@ -23,10 +23,11 @@ from tests.support.scheduling.random_cluster import (
     attempts,
     with_gpu_filters,
 )
+from tests.support.seeds import seeds
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", seeds(1, 2))
 @pytest.mark.parametrize("name", POLICIES)
 def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed, monkeypatch):
     if not seed:

@@ -12,6 +12,7 @@ from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.simulation.runtime.engine import new_world
 from tests.policies.node_plugins import cases
+from tests.support.seeds import seeds
 
 # Each combination of built-in scorer and GPU tracking compiles its own kernels.
 pytestmark = pytest.mark.long
@@ -91,7 +92,7 @@ def bindings(cluster, parts, policy, seed, placer=None):
     return world.state.pod_last_node.tolist(), world.state.pod_ready_ns.tolist(), world.scheduler.attempts
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", seeds(1, 2))
 @pytest.mark.parametrize("name", cases.CASES)
 def test_simulation_matches_stepwise(name, seed):
     cluster, workload, policy = inputs(name, seed, (6, 25)[seed], 120)

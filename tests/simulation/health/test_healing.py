@@ -505,6 +505,7 @@ def test_invariants_hold_under_random_faults(case):
 @pytest.mark.long
 @settings(max_examples=at_least(8), phases=NO_SHRINKING)
 @given(CASES)
+@pytest.mark.release
 def test_invariants_hold_under_random_faults_in_long_runs(case):
     check_history(case, hours=3)
 

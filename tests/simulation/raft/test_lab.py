@@ -43,6 +43,7 @@ def test_random_schedules_have_no_violation():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_five_hundred_random_schedules_have_no_violation():
     assert violations(range(10_000, 10_500)) == []
 

@@ -177,6 +177,7 @@ def test_line_break_does_not_end_a_comment():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_printed_drain_of_a_mixed_cluster_fails_no_job():
     objects = json.loads(gzip.decompress((ROOT / "tests/recorded/plans/mixed_cluster.json.gz").read_bytes()))
     plan = k8slab.ClusterWhatIf(objects, progress=False).consolidate()

@@ -31,6 +31,7 @@ def cheapest(case, **options):
 
 @pytest.mark.long
 @pytest.mark.usefixtures("one_order")
+@pytest.mark.release
 def test_recorded_clusters_get_valid_plans_at_the_best_known_price():
     plans = [what_if(case).cheapest_nodes(catalogue_of(case)) for case in RECORDED]
     for case, plan in zip(RECORDED, plans, strict=True):

@@ -17,6 +17,7 @@ with gzip.open(ROOT / "tests/recorded/descheduler/cases.jsonl.gz", "rt", encodin
     CASES = {case["name"]: case for case in map(json.loads, lines)}
 NOW = "2026-06-01T12:00:00Z"
 LOW = {"thresholds": {"cpu": 20}, "targetThresholds": {"cpu": 50}}
+SLOWEST = "shared-selector-25"
 
 
 def snapshot(objects, now=NOW):
@@ -31,7 +32,9 @@ def counted(rows):
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.release] * (name == SLOWEST)) for name in CASES]
+)
 def test_first_cycle_equals_the_recording(name, monkeypatch):
     # Further cycles and orders of placement take most of the time, and the recording has neither.
     monkeypatch.setattr("k8slab.operations.what_if.applying.descheduling.run_later_cycle", lambda *_: False)
