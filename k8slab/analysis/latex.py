@@ -106,7 +106,7 @@ def grouped_latex(
 def _grouped_lines(table: pd.DataFrame) -> list[str]:
     alignment = ""
     headings = []
-    rules = []
+    rules: list[str] = []
     names = []
     cells: list[list[str]] = []
     for heading, columns in _groups(table):

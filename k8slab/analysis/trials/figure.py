@@ -170,7 +170,8 @@ class _Cell:
                 real = contrast.trials.omissions(contrast.metric).real_means[own]
                 if np.isfinite(real).any():
                     ax.update_datalim(np.column_stack([positions, real])[:, order])
-                    ax.plot(*(positions, real)[order], **look | {"linestyle": "", "marker": "+", "markersize": 7})
+                    plus: dict[str, Any] = {"linestyle": "", "marker": "+", "markersize": 7}
+                    ax.plot(*(positions, real)[order], **look | plus)
             marks = [self._mark(variant, is_difference) for variant in own]
             for mark in dict.fromkeys(marks):
                 chosen = np.equal(marks, mark)

@@ -1,5 +1,6 @@
 """`node_score` and `node_filter` as users see them: inputs, parameters, errors, and the shipped policies."""
 
+import inspect
 import math
 import pickle
 from functools import partial
@@ -16,7 +17,7 @@ from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import plugin_policy_names
-from k8slab.policies.node_plugins import shipped
+from k8slab.policies.node_plugins import compiler, shipped
 from tests.policies.node_plugins import cases
 
 FIRST_FIT = cases.FIRST_FIT
@@ -274,6 +275,18 @@ def test_shipped_scores_match_their_formulas():
     assert raw_scores(shipped.cosine) == pytest.approx(dot / np.linalg.norm(request, axis=1) / np.sqrt([2, 3]))
     load = shipped.target_load_packing.with_parameters(target=0.125)
     assert raw_scores(load) == pytest.approx([12.5 * 0.75 / 0.875, 12.5 + 87.5 / 2])
+
+
+@pytest.mark.long
+def test_generated_callback_claims_no_line_of_the_shipped_file():
+    """Numba tokenizes these lines when it caches a callback. From Python 3.12, a part of a docstring fails there."""
+    raw_scores(shipped.tetris)
+    generated = [callback._compiled._pyfunc for callback in compiler._CALLBACKS.values()]
+    in_file = [function for function in generated if function.__code__.co_filename == shipped.__file__]
+    assert in_file
+    for function in in_file:
+        with pytest.raises(OSError, match="out of bounds"):
+            inspect.getsourcelines(function)
 
 
 @pytest.mark.long
