@@ -84,7 +84,7 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
         if len(statements) < _MAX_NAMED and name not in statements:
             losses = _losses(pairing, name, claims, claims if are_stated else ())
             statements |= {name: _statement(pairing, losses)} if losses else {}
-            all_gain &= not losses or any(_gains(pairing, name, claim) for claim in claims)
+            all_gain &= not losses or any(_gains(pairing, name, claim, is_stated=are_stated) for claim in claims)
     label = "Trade-off" if all_gain else "Side effect"
     parts = []
     for reference, group in groupby(chain.from_iterable(statements.values()), key=lambda part: part[0]):
@@ -92,10 +92,10 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
     return f"{label}: {'; '.join(parts)}." if parts else ""
 
 
-def _gains(pairing: Pairing, name: str, claim: str) -> bool:
-    """Return whether the variants of one name can have gained in a metric that has a direction."""
+def _gains(pairing: Pairing, name: str, claim: str, *, is_stated: bool) -> bool:
+    """Return whether the variants of one name can have gained in a metric. Only a stated one is judged by its means."""
     trials = pairing.trials
-    if not trials.record(claim).direction or claim not in trials.metrics:
+    if not (is_stated and trials.record(claim).direction and claim in trials.metrics):
         return bool(trials.record(claim).direction)
     variants, references = _pairs(pairing, name)
     costs = as_cost(_means(trials.used_values(claim)), trials.record(claim).direction)
