@@ -16,8 +16,8 @@ from k8slab._html import without_math
 from k8slab._typography import typeset_flowing
 from k8slab.files.output import write_text
 
-# By the name of a column, the cells of its one or two parts.
-_Columns = dict[str, list[tuple[str, ...]]]
+# The cells of some columns, by name.
+_Columns = dict[str, list[str]]
 
 _COMMANDS: Final = {
     **{character: f"\\{character}" for character in "&%$#_{}"},
@@ -41,7 +41,8 @@ _WIDTHS: Final = {
     **dict.fromkeys("()tfr", 3.3),
     **dict.fromkeys("+-=%mwABCDEFGHKLMNOPQRSTUVWXYZ", 6.7),
 }
-_WHOLE_PART: Final = re.compile(r"([-+\d,]*)(.*)", re.DOTALL)
+# The sign of a cell, and its digits before the decimal point.
+_WHOLE_PART: Final = re.compile(r"([-+]?)([\d,]*)")
 _GREEK: Final = re.compile(r"GREEK SMALL LETTER (?!OMICRON)([A-Z]+)")
 # A caption is LaTeX. Outside commands, formulas and arguments, four characters can only be meant literally.
 _CAPTION_PART: Final = re.compile(r"(\\.|\$[^$]*\$|(?<=\w)\{[^}%]*\})|([%&#_])")
@@ -118,10 +119,11 @@ def _grouped_lines(table: pd.DataFrame) -> list[str]:
             names.append("")
             cells.append([""] * len(table))
         start = len(cells)
-        for name, parts in columns.items():
-            alignment += "r@{}l" if len(parts) > 1 else "r" if heading else "l"
-            names.append(rf"\multicolumn{{2}}{{@{{}}c}}{{{escape(name)}}}" if len(parts) > 1 else escape(name))
-            cells += map(_latex_cells, parts)
+        for name, column in columns.items():
+            is_indented = any(" (" in cell for cell in column) and bool(heading)
+            alignment += "r" if heading and not is_indented else "l"
+            names.append(rf"\multicolumn{{1}}{{@{{}}c}}{{{escape(name)}}}" if is_indented else escape(name))
+            cells.append(_latex_cells(column) if heading else list(map(escape, column)))
         stacked = r" \\ ".join(map(escape, _wrapped_heading(heading, _group_points(columns))))
         headings.append(rf"\multicolumn{{{len(cells) - start}}}{{@{{}}c}}{{\shortstack{{{stacked}\strut}}}}")
         rules += [rf"\cmidrule(r{{{_CELL_PADDING}pt}}){{{start + 1}-{len(cells)}}}"] if heading else []
@@ -134,11 +136,25 @@ def _grouped_lines(table: pd.DataFrame) -> list[str]:
     return [*lines, r"\bottomrule", r"\end{tabular} \\"]
 
 
+def _indents(cells: Sequence[str]) -> list[str]:
+    """Return the invisible characters that align a column with intervals at its decimal points. Others need none."""
+    if not any(" (" in cell for cell in cells):
+        return [""] * len(cells)
+    parts = [_WHOLE_PART.findall(cell)[0] for cell in cells]
+    longest = max((digits for _, digits in parts), key=len)
+    any_sign = "+" * any(sign for sign, _ in parts)
+    return [("" if sign else any_sign) + longest[: -len(digits)] if digits else "" for sign, digits in parts]
+
+
 def _latex_cells(cells: Sequence[str]) -> list[str]:
-    """Return a column as LaTeX. If it has stars, its other cells leave room for one, so the numbers align."""
+    """Return a column of numbers as LaTeX. If it has stars, its other cells leave room for one."""
     has_stars = any(cell.endswith("*") for cell in cells)
-    escaped = (re.sub(r"^ ", "~", escape(cell)) for cell in cells)  # LaTeX drops a space that begins a cell
-    return [cell + (r"\phantom{*}" if has_stars and cell and not cell.endswith("{*}") else "") for cell in escaped]
+    texts = []
+    for cell, indent in zip(cells, _indents(cells), strict=True):
+        before = rf"\phantom{{{indent}}}" if indent else ""
+        after = r"\phantom{*}" if has_stars and cell and not cell.endswith("*") else ""
+        texts.append(before + escape(cell) + after)
+    return texts
 
 
 def grouped_points(table: pd.DataFrame) -> float:
@@ -152,21 +168,15 @@ def grouped_points(table: pd.DataFrame) -> float:
 
 
 def _groups(table: pd.DataFrame) -> list[tuple[str, _Columns]]:
-    """Return the heading and the columns of each group. A column with intervals is split at the decimal point."""
-    groups: list[tuple[str, _Columns]] = []
-    for heading, keys in groupby(table.columns, key=lambda key: key[0]):
-        columns: _Columns = {name: [tuple(table[heading, name])] for _, name in keys}
-        for name, (cells,) in columns.items():
-            if heading and any(" (" in cell for cell in cells):
-                columns[name] = list(zip(*(_WHOLE_PART.findall(cell)[0] for cell in cells), strict=True))
-        groups.append((heading, columns))
-    return groups
+    """Return the heading and the columns of each group."""
+    grouped = groupby(table.columns, key=lambda key: key[0])
+    return [(heading, {name: table[heading, name].tolist() for _, name in keys}) for heading, keys in grouped]
 
 
 def _group_points(columns: _Columns) -> float:
     """Estimate the width of some columns with their padding."""
-    widths = (max(_points(name), sum(max(map(_points, part)) for part in parts)) for name, parts in columns.items())
-    return sum(width + 2 * _CELL_PADDING for width in widths)
+    texts = ([name, *map(str.__add__, _indents(cells), cells)] for name, cells in columns.items())
+    return sum(max(map(_points, column)) + 2 * _CELL_PADDING for column in texts)
 
 
 def _points(text: str) -> float:

@@ -7,12 +7,13 @@ from functools import cache
 
 import matplotlib.pyplot as plt
 import numpy as np
+import pandas as pd
 import pytest
 from matplotlib.figure import Figure
 from matplotlib.text import Text
 
 import k8slab
-from k8slab.analysis.latex import grouped_points
+from k8slab.analysis.latex import grouped_latex, grouped_points
 from k8slab.analysis.trials.contrast import contrast_of
 from k8slab.analysis.trials.figure_layout import layout_of
 
@@ -160,8 +161,7 @@ def test_table_groups_its_headings_and_marks_significant_changes():
     assert table["", "load"].tolist() == ["1", "1", "2", "2", "5", "5"]
     assert table["bill"].iloc[1].tolist()[1:] == ["-2", "-1.9 %*"]
     latex = result.to_latex()
-    # The means are split at their decimal points, so their column counts twice.
-    assert r"\multicolumn{4}{@{}c}{\shortstack{bill\strut}}" in latex
+    assert r"\multicolumn{3}{@{}c}{\shortstack{bill\strut}}" in latex
     assert list(result.table().columns[:4]) == ["policy", "load", "bill", "bill: difference"]
 
 
@@ -184,6 +184,11 @@ def test_page_table_omits_a_guardrail_that_only_the_condition_changes_and_rounds
     (table,) = result.__k8slab_page_tables__()
     assert table.columns[-1] == ("bill", "change")
     assert table["bill", "difference"].iloc[1].startswith("0 (-")
+
+
+def test_latex_aligns_means_at_their_decimal_points():
+    table = pd.DataFrame({("", "x"): ["a", "b"], ("bill", "mean"): ["1,200 (1,100 to 1,300)", "7.5"]})
+    assert r"b &  & \phantom{1,20}7.5 \\" in grouped_latex([table], None, None, None, "")
 
 
 def test_share_changes_in_percentage_points_and_two_seeds_give_no_star():
