@@ -2,35 +2,34 @@
 
 from __future__ import annotations
 
-import re
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_sentence, queue_sentence
-from k8slab.analysis.setting_sentences import fault_sentence, setting_sentences, without_hashes
+from k8slab.analysis.clauses import Clause, clause_sentences, continued, statements
+from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_clauses, policy_sentence, queue_sentence
+from k8slab.analysis.setting_clauses import object_clauses, with_si_units
+from k8slab.analysis.size_text import sizes_text
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
-from k8slab.datasets._parts import shape_text
 from k8slab.datasets.traces.card import changes_in
+from k8slab.domain.health.node_lifecycle.taint_eviction import DEFAULT_TOLERATION_SECONDS
 from k8slab.simulation.health.detection import all_detectors
 from k8slab.simulation.health.specs import Health
-from k8slab.simulation.runtime.setting_text import object_rows
+from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.datasets import Cluster
-    from k8slab.domain.arrays import Ints
     from k8slab.domain.notices import Notice
-    from k8slab.domain.resources import ResourceSchema
+    from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.policies import Policy
 
-# With more sizes of nodes, a sentence gives the totals.
-_MAX_SIZES: Final = 3
 _MAX_NAMED: Final = 6
-_WEIBULL: Final = (
-    "A time with a shape is the mean of a Weibull distribution, which is exponential at shape 1 and constant at 0."
+# Other sentences state these settings in full.
+_STATED_ELSEWHERE: Final = (
+    *("cluster", "parts", "policy", "queue", "seed"),
+    *("faults", "health", "start_ready", "load_factor", "gpu_model"),
 )
 # The entries of a manifest that do not determine the result, or that a paragraph states exactly.
 _NOT_SETTINGS: Final = ("versions", "notices", "result", "cautions")
@@ -42,7 +41,7 @@ def change_sentence(subject: str, changes: Sequence[str]) -> str:
 
 
 def earlier_sentences(manifest: Mapping[str, Any], notices: Iterable[Notice]) -> list[str]:
-    """Stand in for `run_sentences` in a result of an earlier release, which has only its manifest and notices."""
+    """Stand in for `run_clauses` in a result of an earlier release, which has only its manifest and notices."""
     sentences = [change_sentence("the workload", changes_in(notices)), policy_sentence(manifest["policy"])]
     return list(filter(None, sentences))
 
@@ -50,18 +49,14 @@ def earlier_sentences(manifest: Mapping[str, Any], notices: Iterable[Notice]) ->
 def size_sentences(cluster: Cluster, workload: Workload) -> list[str]:
     """State the numbers and the sizes of the nodes and the pods of a placement."""
     return [
-        f"The cluster had {counted(len(cluster), 'node')}{_sizes_text(cluster.schema, cluster.allocatable)}.",
-        f"We submitted {counted(len(workload), 'pod')}{_sizes_text(workload.schema, workload.requests.T)}.",
+        f"The cluster had {counted(len(cluster), 'node')}{sizes_text(cluster.schema, cluster.allocatable)}.",
+        f"We submitted {counted(len(workload), 'pod')}{sizes_text(workload.schema, workload.requests.T)}.",
     ]
 
 
 def length_text(span_ns: int) -> str:
-    """Return a duration with SI symbols, because "30m" is Kubernetes' notation.
-
-    >>> length_text(5400 * 10**9)
-    '1 h 30 min'
-    """
-    return re.sub(r"(?<=\d)(?=[a-z])", " ", re.sub(r"m\b", "min", format_duration(span_ns)))
+    """Return a duration with SI symbols."""
+    return with_si_units(format_duration(span_ns))
 
 
 def length_sentence(until_ns: int | None) -> str:
@@ -69,57 +64,86 @@ def length_sentence(until_ns: int | None) -> str:
     return f"We simulated {'until the jobs completed' if until_ns is None else length_text(until_ns)}."
 
 
+def preparation_sentences(cluster: Cluster, workload: Workload) -> list[str]:
+    """Describe the changes to the inputs of a placement."""
+    sentences = [change_sentence("the cluster", cluster.changes), change_sentence("the workload", workload.changes)]
+    return list(filter(None, sentences))
+
+
 def placement_sentences(cluster: Cluster, workload: Workload, policies: Sequence[Policy]) -> list[str]:
     """Describe the changes to the inputs of a placement, and its policies."""
-    sentences = [change_sentence("the cluster", cluster.changes), change_sentence("the workload", workload.changes)]
-    sentences += [policy_sentence(policy.arguments(), is_only=len(policies) == 1) for policy in policies]
-    return list(filter(None, sentences))
+    if len(policies) == 1:
+        described = clause_sentences(policy_clauses(policies[0].arguments(), is_named=False))
+    else:
+        described = [policy_sentence(policy.arguments()) for policy in policies]
+    return [*preparation_sentences(cluster, workload), *filter(None, described)]
 
 
-def run_sentences(run: RunRecord) -> list[str]:
-    """Describe the cluster of a run, the changes to its inputs, its policies, its faults and its chosen settings."""
+def run_clauses(run: RunRecord) -> list[Clause]:
+    """Describe the cluster of a run, its workloads, its policies, its other settings and its faults."""
     simulation = run.simulation
-    sentences = [_cluster_sentence(simulation.cluster), change_sentence("the cluster", simulation.cluster.changes)]
-    for number, part in enumerate(simulation.parts, start=1):
-        pods = getattr(part, "pods", part)
-        if isinstance(pods, Workload):
-            subject = "the workload" if len(simulation.parts) == 1 else f"workload {number}"
-            sentences.append(change_sentence(subject, pods.changes))
-    sentences.append(policy_sentence(simulation.policy.arguments(), is_only=True))
-    if isinstance(scheduler := run.world.scheduler, JobScheduler):
-        table = scheduler.parts.table
-        queue = simulation.queue
-        jobs = {"estimate_s": table.estimate_ns[: table.count], "duration_s": table.duration_ns[: table.count]}
-        # A replay names kube-scheduler's queue after the Kueue configuration.
-        if simulation.kueue is None or simulation.kueue.name != queue.name:
-            sentences.append(queue_sentence(queue))
-        sentences += estimate_sentences(queue, jobs)
-    rows = run.input_summary.rows
-    if simulation.health is None and run.world.parts.lives is not None:
-        rows = [*({**row._asdict(), "setting": "health"} for row in object_rows([Health()])), *rows]
-    sentences += map(fault_sentence, simulation.faults)
-    if any(hasattr(fault, "shape") or hasattr(fault, "repair_shape") for fault in simulation.faults):
-        sentences.append(_WEIBULL)
-    sentences += [*setting_sentences(rows), _history_sentence(run)]
-    return list(filter(None, sentences))
+    cluster = simulation.cluster
+    clauses = statements([_cluster_sentence(cluster), change_sentence("the cluster", cluster.changes)])
+    clauses += _workload_clauses(simulation)
+    clauses += policy_clauses(simulation.policy.arguments(), is_named=False)
+    clauses += statements(_queue_sentences(run))
+    for setting in SETTINGS:
+        if setting.name not in _STATED_ELSEWHERE:
+            rows = setting.other_rows(simulation)
+            clauses += statements(f"For the {row.kind}, we used {row.text.replace(': ', ' = ')}." for row in rows)
+            clauses += object_clauses(setting.objects_in(simulation))
+    return [*clauses, *_failure_clauses(run)]
 
 
 def _cluster_sentence(cluster: Cluster) -> str:
     """State the number of nodes at the start, and their sizes."""
     if not len(cluster):
         return "The cluster began without nodes."
-    return f"The cluster began with {counted(len(cluster), 'node')}{_sizes_text(cluster.schema, cluster.allocatable)}."
+    return f"The cluster began with {counted(len(cluster), 'node')}{sizes_text(cluster.schema, cluster.allocatable)}."
 
 
-def _sizes_text(schema: ResourceSchema, amounts: Ints) -> str:
-    """Return the words after a count of nodes or pods: their resources, by size or in total. `amounts` is [R, N]."""
-    rows = amounts.tolist()
-    sizes = Counter(zip(*rows, strict=True))
-    if len(sizes) > _MAX_SIZES or not sizes:
-        return f" ({shape_text(schema, map(sum, rows)).replace(', ', ' and ')} in total)"
-    if len(sizes) == 1:
-        return f" ({shape_text(schema, amounts[:, 0])}{' each' if amounts.shape[1] > 1 else ''})"
-    return f" ({'; '.join(f'{count:,} with {shape_text(schema, size)}' for size, count in sorted(sizes.items()))})"
+def _workload_clauses(simulation: Simulation) -> list[Clause]:
+    sentences = []
+    for number, part in enumerate(simulation.parts, start=1):
+        pods = getattr(part, "pods", part)
+        if isinstance(pods, Workload):
+            subject = "the workload" if len(simulation.parts) == 1 else f"workload {number}"
+            if pods is part:
+                sizes = sizes_text(pods.schema, pods.requests.T)
+                sentences.append(f"{subject.capitalize()} had {counted(len(pods), 'pod')}{sizes}.")
+            sentences.append(change_sentence(subject, pods.changes))
+    others = [part for part in simulation.parts if not isinstance(part, Workload)]
+    return [*statements(sentences), *object_clauses(others)]
+
+
+def _queue_sentences(run: RunRecord) -> list[str]:
+    if not isinstance(scheduler := run.world.scheduler, JobScheduler):
+        return []
+    table = scheduler.parts.table
+    queue = run.simulation.queue
+    kueue = run.simulation.kueue
+    jobs = {"estimate_s": table.estimate_ns[: table.count], "duration_s": table.duration_ns[: table.count]}
+    # A replay names kube-scheduler's queue after the Kueue configuration.
+    is_kueue = kueue is not None and kueue.name == queue.name
+    return ["" if is_kueue else queue_sentence(queue), *estimate_sentences(queue, jobs)]
+
+
+def _failure_clauses(run: RunRecord) -> list[Clause]:
+    """Describe all faults, and the rules that decide how soon pods leave a failed node."""
+    simulation = run.simulation
+    faults = [fault for fault in simulation.faults if fault.enabled]
+    clauses = object_clauses(faults, limit=len(faults))
+    if simulation.health is None and run.world.parts.lives is None:
+        return clauses
+    health = simulation.health or Health()
+    clauses += object_clauses([health])
+    if not faults:
+        return [*clauses, *statements([_history_sentence(run)])]
+    sentences = [
+        f"Pods without a toleration of their own tolerated a failed node for {DEFAULT_TOLERATION_SECONDS} s.",
+        f"A zone's evictions slowed or stopped once {100 * health.unhealthy_zone_threshold:g} % of its nodes failed.",
+    ]
+    return [*clauses, *statements([*sentences, _history_sentence(run)])]
 
 
 def _history_sentence(run: RunRecord) -> str:
@@ -136,7 +160,7 @@ def merged_sentences(by_variant: Mapping[str, Sequence[str]], preposition: str) 
     """List each sentence once. A sentence that only some variants have names them, as in "Under a and b, ..."."""
     variants_of: dict[str, list[str]] = {}
     for variant, sentences in by_variant.items():
-        for sentence in dict.fromkeys(map(without_hashes, sentences)):
+        for sentence in dict.fromkeys(sentences):
             variants_of.setdefault(sentence, []).append(variant)
     merged = []
     for sentence, variants in variants_of.items():
@@ -145,7 +169,7 @@ def merged_sentences(by_variant: Mapping[str, Sequence[str]], preposition: str) 
             merged.append(sentence)
             continue
         names = joined(variants) if len(variants) <= _MAX_NAMED else f"{len(variants):,} of {len(by_variant):,}"
-        merged.append(f"{preposition} {names}, {sentence[0].lower()}{sentence[1:]}")
+        merged.append(f"{preposition} {names}, {continued(sentence)}")
     return merged
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.analysis.clauses import Clause, statements
 from k8slab.analysis.input_sentences import (
     checksum_sentence,
     earlier_sentences,
@@ -14,11 +15,12 @@ from k8slab.analysis.input_sentences import (
     merged_sentences,
     placement_sentences,
 )
-from k8slab.analysis.policy_text import estimate_sentences, name_sentences
+from k8slab.analysis.policy_text import SCHEDULER, estimate_sentences, policy_clauses
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE
 from k8slab.policies.node_plugins import stranded_0_2
+from k8slab.simulation.node_autoscaling.instance_types import GROUPS_SOURCE
 from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.units import counted, format_duration, joined
 
@@ -35,6 +37,7 @@ if TYPE_CHECKING:
 
 # A data set's `source` gives its citation after these words. Further lines of the citation are indented.
 _CITATION: Final = re.compile(r"^Please cite:?\s+(.*(?:\n[ \t]+.*)*)", re.MULTILINE)
+_SEED_ARGUMENT: Final = re.compile(r", seed=\d+")
 _MAX_SOURCES: Final = 4
 _MAX_SEEDS_LISTED: Final = 10
 # `_model_sentence` lists the settings except those of these two groups, which have sentences of their own.
@@ -77,7 +80,14 @@ def short_source(source: str) -> str:
 def data_sentences(sources: Iterable[str]) -> str:
     """Name the data sets and cite them."""
     distinct = [source for source in dict.fromkeys(sources) if source not in ("", "a frame")]
-    titles = list(dict.fromkeys(source.partition("\n")[0] for source in distinct))
+    distinct = [source for source in distinct if not source.startswith(GROUPS_SOURCE)]
+    by_generator: dict[str, set[str]] = {}
+    for title in (source.partition("\n")[0] for source in distinct):
+        by_generator.setdefault(_SEED_ARGUMENT.sub("", title), set()).add(title)
+    titles = [
+        f"{generator} with {len(found):,} seeds" if len(found) > 1 else found.pop()
+        for generator, found in by_generator.items()
+    ]
     if len(titles) > _MAX_SOURCES:
         titles[_MAX_SOURCES - 1 :] = [f"{len(titles) - _MAX_SOURCES + 1:,} others"]
     citations = [cited.rstrip(".") for cited in dict.fromkeys(map(citation, distinct)) if cited]
@@ -213,14 +223,17 @@ def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
     )
 
 
-def setup_sentences(run: RunRecord) -> list[str]:
-    """State the duration and each main setting of a run in its own sentence, for a sweep."""
+def study_clauses(run: RunRecord) -> list[Clause]:
+    """Describe a run for a sweep, whose opening sentence states neither its length nor its main settings."""
     manifest = run.manifest()
-    sentences = [length_sentence(None if run.to_completion else run.until_ns)]
-    sentences += name_sentences(manifest["policy"])
-    sentences += [f"We used {phrase}." for phrase in _phrases([manifest], ("queue", "load_factor"))]
-    # The input sentences name all other settings.
-    return [*sentences, *(f"The runs had {phrase}." for phrase in _phrases([manifest], ("gpu_model", "start_ready")))]
+    length = length_sentence(None if run.to_completion else run.until_ns)
+    # The clauses of the run omit the name of a built-in policy.
+    named = {one.name: one for one in policy_clauses(manifest["policy"]) if one.opening}
+    clauses = [named[one.name] if one.opening == SCHEDULER else one for one in run._input_clauses]
+    sentences = [f"We used {phrase}." for phrase in _phrases([manifest], ("queue", "load_factor", "gpu_model"))]
+    if "start_ready" in manifest:
+        sentences.append("The initial replicas were ready from the start.")
+    return [*statements([length]), *clauses, *statements(sentences)]
 
 
 def changes_text(changes: Mapping[str, tuple[str, str]]) -> str:

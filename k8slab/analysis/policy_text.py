@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.analysis.setting_sentences import USED, setting_sentence
+from k8slab.analysis.clauses import Clause, statements
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QUEUES, QueuePolicy
 from k8slab.errors import InputError
 from k8slab.policies import FILTERS, policy
@@ -24,6 +24,8 @@ from k8slab.units import joined
 if TYPE_CHECKING:
     import pandas as pd
 
+# The opening of the clauses of a policy.
+SCHEDULER: Final = "the scheduler used"
 _HASH_DIGITS: Final = 8
 _MAX_VALUE_LENGTH: Final = 120
 _WHEN_BLOCKED: Final = {
@@ -48,11 +50,8 @@ def checksum(value: object) -> str:
     return hashlib.sha256(json.dumps(plain, sort_keys=True).encode()).hexdigest()[:_HASH_DIGITS]
 
 
-def policy_sentence(entry: Mapping[str, Any], *, is_only: bool = False) -> str:
-    """Describe a policy from its `arguments`. Empty if it is the built-in policy of its name.
-
-    is_only : whether the runs have no other policy, so that the sentence needs no name
-    """
+def policy_sentence(entry: Mapping[str, Any]) -> str:
+    """Describe a policy from its `arguments`. Empty if it is the built-in policy of its name."""
     name = entry["name"]
     version = entry.get("kubernetes_version")
     if is_built_in(entry):
@@ -63,14 +62,22 @@ def policy_sentence(entry: Mapping[str, Any], *, is_only: bool = False) -> str:
             f"Its profile {profile['scheduler_name']} has {_profile_text(profile)}." for profile in entry["profiles"]
         ]
         return " ".join([f"The policy {name} chooses a profile by each pod's scheduler name.", *profiles])
-    if is_only:
-        return setting_sentence("the scheduling policy", [_profile_text(entry)], USED)
     return f"The policy {name} has {_profile_text(entry)}."
 
 
-def name_sentences(entry: Mapping[str, Any]) -> list[str]:
-    """Name the only policy of a run, unless `policy_sentence` describes it. A derived name repeats the settings."""
-    return [f"We used the scheduling policy {entry['name']}."] if is_built_in(entry) else []
+def policy_clauses(entry: Mapping[str, Any], *, is_named: bool = True) -> list[Clause]:
+    """Describe the only policy of a run. A derived policy needs no name, because that repeats its settings.
+
+    is_named : whether to state the name of a built-in policy
+    """
+    if "profiles" in entry:
+        return statements([policy_sentence(entry)])
+    clauses = [Clause(SCHEDULER, name, text) for name, text in _profile_parts(entry).items()]
+    if not is_built_in(entry):
+        return clauses
+    scores, *others = (one._replace(is_default=True) for one in clauses)
+    named = scores._replace(text=f"the policy {entry['name']}", is_default=not is_named)
+    return [named, *others, *statements([policy_sentence(entry)])]
 
 
 def is_built_in(entry: Mapping[str, Any]) -> bool:
@@ -84,15 +91,19 @@ def is_built_in(entry: Mapping[str, Any]) -> bool:
 
 
 def _profile_text(entry: Mapping[str, Any]) -> str:
-    parts = [_scores_text(entry["scores"]), _filters_text(entry["filters"])]
-    parts.append("random ties" if entry["ties"] == "random" else "ties to the first node")
+    return "; ".join(_profile_parts(entry).values())
+
+
+def _profile_parts(entry: Mapping[str, Any]) -> dict[str, str]:
+    parts = {"scores": _scores_text(entry["scores"]), "filters": _filters_text(entry["filters"])}
+    parts["ties"] = "random ties" if entry["ties"] == "random" else "ties to the first node"
     if entry["post_filter"]:
-        parts.append(f"preemption by {_plugin_text(entry['post_filter'])}")
+        parts["preemption"] = f"preemption by {_plugin_text(entry['post_filter'])}"
     if "sampling" in entry:
-        parts.append(f"node sampling ({_arguments_text(entry['sampling'])})")
+        parts["sampling"] = f"node sampling ({_arguments_text(entry['sampling'])})"
     if "kubernetes_version" in entry:
-        parts.append(f"the rules of Kubernetes {entry['kubernetes_version']}")
-    return "; ".join(parts)
+        parts["version"] = f"the rules of Kubernetes {entry['kubernetes_version']}"
+    return parts
 
 
 def _scores_text(scores: Sequence[Mapping[str, Any]]) -> str:

@@ -1,182 +1,219 @@
 """The sentences of a methods paragraph for runs that differ in some settings.
 
-Sentences that differ only in numbers or in the parameters' values become one sentence. It lists the values, followed by
-the parameters that change them, as in "startup = 10s or 1m (set by boot_s)".
+The clauses of one setting become one if they differ only in their values, as in "a boot time of 10 or 60 s (set by
+boot_s)". If the order of the values is not enough, each names its variants. Any other clause that only some variants
+have goes into a sentence that begins with them, as in "With policy=mine, the scheduler used ...".
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
-from k8slab.analysis.setting_sentences import (
-    KEPT,
-    SET,
-    USED,
-    setting_name,
-    setting_sentence,
-    split_sentence,
-    without_hashes,
-)
-from k8slab.units import counted
+from k8slab.analysis.clauses import Clause, continued, listing
+from k8slab.units import counted, joined
 
 # The value of each parameter, as text.
 Variant = tuple[str, ...]
 
-# A word with a digit, or several of them, as in "1,700", "1m 30s", "2 min" and "200 to 400".
-_WORD_WITH_DIGIT: Final = r"-?\w*\d(?:[.,]?\w)*(?: (?:ms|s|min|h|d|cores?|[KMGT]iB)\b)?"
+_UNIT: Final = r" (?:(?:[mun]?s|min|h|d|cores?|[KMGT]iB)\b|%)"
+# A word with a digit, or several of them, as in "1,700", "1 min 30 s" and "200 to 400 ms".
+_WORD_WITH_DIGIT: Final = rf"-?\w*\d(?:[.,]?\w)*(?:{_UNIT})?"
 _AMOUNT: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
+_WITH_ONE_UNIT: Final = re.compile(rf"([-\d.,]+)({_UNIT})")
 _CLAUSE_END: Final = re.compile(r"[,;)]| and |$")
 _PLURAL: Final = re.compile(r"^( \w+)s\b")
+# These labels mean nothing without their parameter, and neither does one that begins with a number.
+_SWITCHES: Final = ("true", "false", "none", "on", "off", "yes", "no")
 _MAX_VALUES: Final = 12
-# The most sentences, or settings of one sentence, that only some variants have.
+# The most sentences that only some variants have.
 _MAX_PARTIAL: Final = 12
 
 
 def varied_sentences(
-    parameters: Sequence[str], by_variant: Mapping[Variant, Sequence[str]], seeded: Collection[str] = ()
+    parameters: Sequence[str], by_variant: Mapping[Variant, Sequence[Clause]], seeded: Collection[Clause] = ()
 ) -> list[str]:
     """State each setting of some variants once.
 
-    by_variant : the sentences of each variant, which can include its `default_sentences`
-    seeded     : the settings that other seeds did not have
+    seeded : the clauses that other seeds did not have. It also has them without their `content` if their texts differed
 
-    >>> varied_sentences(["n", "x"], {(n, x): [f"We ran {n}0 s."] for n in "12" for x in "ab"})
-    ['We ran 10 s or 20 s (set by n).']
+    >>> varied_sentences(["n", "x"], {(n, x): [Clause("", "", f"We ran {n}0 s")] for n in "12" for x in "ab"})
+    ['We ran 10 or 20 s (set by n).']
     """
-    plain = {variant: list(map(without_hashes, texts)) for variant, texts in by_variant.items()}
-    return _Merger(parameters, list(plain), set(map(without_hashes, seeded))).sentences(_with_changed_defaults(plain))
-
-
-def _with_changed_defaults(by_variant: Mapping[Variant, Sequence[str]]) -> dict[Variant, list[str]]:
-    """Replace the lists of defaults by those values in them that another variant changes."""
-    parts = {text: split_sentence(text) for texts in by_variant.values() for text in texts}
-    listed = {text for text, (_, verb, settings) in parts.items() if verb == KEPT and settings}
-    changed = {(parts[text][0], setting_name(one)) for text in parts.keys() - listed for one in parts[text][2]}
-    completed: dict[Variant, list[str]] = {}
-    for variant, texts in by_variant.items():
-        defaults = {parts[text][0]: parts[text][2] for text in texts if text in listed}
-        completed[variant] = []
-        for text in (text for text in texts if text not in listed):
-            subject, _, settings = parts[text]
-            unset = [one for one in defaults.get(subject, ()) if setting_name(one) not in map(setting_name, settings)]
-            added = [one for one in unset if (subject, setting_name(one)) in changed]
-            completed[variant].append(setting_sentence(subject, [*settings, *added]) if added else text)
-    return completed
+    stated = {(one.opening, one.name) for clauses in by_variant.values() for one in clauses if not one.is_default}
+    # A nameless clause says that an object had its defaults. The values that another variant changes replace it.
+    stated -= {(opening, "") for opening, name in stated if name}
+    shown = {key: [one for one in clauses if (one.opening, one.name) in stated] for key, clauses in by_variant.items()}
+    return _Merger(parameters, list(shown), seeded).sentences(shown)
 
 
 class _Merger:
-    """Merges the texts of the variants of one study."""
+    """Merges the clauses of the variants of one study."""
 
-    def __init__(self, parameters: Sequence[str], variants: Sequence[Variant], seeded: Collection[str]) -> None:
-        self._seeded = seeded
+    def __init__(self, parameters: Sequence[str], variants: Sequence[Variant], seeded: Collection[Clause]) -> None:
+        self._seeded = set(seeded)
         self._parameters = parameters
         self._variants = variants
-        names = {label for variant in variants for label in variant if label and not re.fullmatch(_AMOUNT, label)}
-        patterns = [*map(re.escape, sorted(names, key=len, reverse=True)), _AMOUNT]
+        self._names = {label for variant in variants for label in variant if label and not _is_amount(label)}
+        patterns = [*map(re.escape, sorted(self._names, key=len, reverse=True)), _AMOUNT]
         # Splitting by this pattern gives the fixed words at the even positions, and the values at the odd ones.
         self._value = re.compile(rf"(?<![\w-])({'|'.join(patterns)})(?![\w-])")
 
-    def sentences(self, by_variant: Mapping[Variant, Sequence[str]]) -> list[str]:
-        groups, omitted = _aligned(by_variant, lambda text: split_sentence(text)[0] or self._wording(text))
-        sentences = [self._sentence(group) for group in groups]
-        if omitted:
-            sentences.append(f"We omit {counted(omitted, 'further setting')} that only some runs had.")
+    def sentences(self, by_variant: Mapping[Variant, Sequence[Clause]]) -> list[str]:
+        """Return the sentences. The clauses of one have the same opening and the same variants."""
+        texts: dict[tuple[str | int, tuple[Variant, ...]], list[str]] = {}
+        for number, setting in enumerate(self._aligned(by_variant)):
+            opening = next(iter(setting.values())).opening
+            for variants, text in self._merged_parts(setting):
+                # A whole sentence has no opening, and its number keeps it apart from the others.
+                texts.setdefault((opening or number, variants), []).append(text)
+        omitted = [key for key in texts if len(key[1]) < len(self._variants)][_MAX_PARTIAL:]
+        count = sum(len(texts.pop(key)) for key in omitted)
+        sentences = []
+        for (subject, variants), found in texts.items():
+            text = listing(subject, found) if isinstance(subject, str) else f"{found[0]}."
+            is_shared = len(variants) == len(self._variants)
+            sentences.append(text if is_shared else f"With {self._which(variants)}, {continued(text)}")
+        if count:
+            sentences.append(f"We omit {counted(count, 'further setting')} that only some runs had.")
         return sentences
+
+    def _aligned(self, by_variant: Mapping[Variant, Sequence[Clause]]) -> list[dict[Variant, Clause]]:
+        """Group the clauses by setting, in the order of the paragraph.
+
+        A clause that all variants have is a setting. Each variant's n-th other clause of the same kind forms another.
+        """
+        shared = set.intersection(*map(set, by_variant.values()))
+        settings: dict[Hashable, dict[Variant, Clause]] = {}
+        order: list[Hashable] = []
+        for variant, clauses in by_variant.items():
+            seen: Counter[Hashable] = Counter()
+            keyed: dict[Hashable, Clause] = {}
+            for one in dict.fromkeys(clauses):
+                kind = one if one in shared else (one.opening, one.name or self._wording(one.text))
+                keyed[kind, seen[kind]] = one
+                seen[kind] += 1
+            previous = None
+            for key, one in keyed.items():
+                if key not in settings:
+                    # After the variant's previous setting, and after those that it lacks.
+                    start = order.index(previous) + 1 if previous else 0
+                    order.insert(next((at for at in range(start, len(order)) if order[at] in keyed), len(order)), key)
+                settings.setdefault(key, {})[variant] = one
+                previous = key
+        return [settings[key] for key in order]
 
     def _wording(self, text: str) -> Hashable:
         """Return the words between the values. "1 node" and "2 nodes" have the same."""
         return tuple(_PLURAL.sub(r"\1", words) for words in self._value.split(text)[::2])
 
-    def _sentence(self, by_variant: Mapping[Variant, str]) -> str:
-        subject, verb, _ = split_sentence(next(iter(by_variant.values())))
-        if not subject:
-            return "; ".join(self.settings(by_variant)) + "."
-        # If only some variants have the input, its subject says so once for all its settings.
-        settings = _Merger(self._parameters, list(by_variant), self._seeded).settings(by_variant)
-        return setting_sentence(subject + self._presence(by_variant), settings, USED if verb == USED else SET)
+    def _merged_parts(self, setting: Mapping[Variant, Clause]) -> list[tuple[tuple[Variant, ...], str]]:
+        """Return the variants and the text of a setting. If one text cannot say all, there is one for each value."""
+        by_wording: dict[Hashable, dict[Variant, str]] = {}
+        for variant, one in setting.items():
+            by_wording.setdefault(self._wording(one.text), {})[variant] = one.text
+        parts: list[tuple[tuple[Variant, ...], str]] = []
+        for texts in by_wording.values():
+            if merged := self._merged(texts):
+                parts.append((tuple(texts), merged))
+                continue
+            variants_of: dict[str, list[Variant]] = {}
+            for variant, text in texts.items():
+                variants_of.setdefault(text, []).append(variant)
+            parts += [(tuple(variants), text) for text, variants in variants_of.items()]
+        return [(variants, self._with_seeds(text, [setting[one] for one in variants])) for variants, text in parts]
 
-    def settings(self, by_variant: Mapping[Variant, str]) -> list[str]:
-        settings = {variant: split_sentence(text)[2] for variant, text in by_variant.items()}
-        groups, omitted = _aligned(settings, self._wording)
-        texts = []
-        for group in groups:
-            is_seeded = any(text in self._seeded for text in group.values())
-            texts.append(self._setting(group) + (" (varied by seed, with the first shown)" if is_seeded else ""))
-        return [*texts, f"and {omitted:,} more"] if omitted else texts
+    def _with_seeds(self, text: str, clauses: Sequence[Clause]) -> str:
+        """Add to a text whether its setting depends on the seed."""
+        if self._seeded.isdisjoint(clauses):
+            return text
+        is_visible = any(one._replace(content="") in self._seeded for one in clauses)
+        remark = "varied by seed, shown for the first" if is_visible else "varied by seed"
+        return f"{text[:-1]}; {remark})" if text.endswith(")") else f"{text} ({remark})"
 
-    def _presence(self, variants: Collection[Variant]) -> str:
-        """Return the parameter values of some variants, in parentheses; empty for all variants."""
-        return "" if len(variants) == len(self._variants) else self._alternatives(dict.fromkeys(variants, ""))[1]
-
-    def _setting(self, by_variant: Mapping[Variant, str]) -> str:
-        """Merge texts that have the same wording."""
-        if len(by_variant) == len(self._variants) and len(set(by_variant.values())) == 1:
-            return by_variant[self._variants[0]]
-        pieces = {variant: self._value.split(text) for variant, text in by_variant.items()}
+    def _merged(self, texts: Mapping[Variant, str]) -> str:
+        """Merge texts that have the same wording. The result is empty if it would repeat the names of the variants."""
+        if len(set(texts.values())) == 1:
+            return next(iter(texts.values()))
+        pieces = {variant: self._value.split(text) for variant, text in texts.items()}
         words = []
-        # By position in `words`, the parameter values to which the alternatives there belong.
-        conditions = {}
+        # By position in `words`, the parameters that set the values there; empty if each value names its variants.
+        causes = {}
         for position, values in enumerate(zip(*pieces.values(), strict=True)):
             if position % 2 == 0 or len(set(values)) == 1:
                 words.append(max(values, key=len))
             else:
-                alternatives, conditions[position] = self._alternatives(dict(zip(pieces, values, strict=True)))
+                alternatives, causes[position] = self._alternatives(dict(zip(pieces, values, strict=True)))
                 words.append(alternatives)
-        if len(set(conditions.values())) > 1:
-            return "".join(word + conditions.get(position, "") for position, word in enumerate(words))
-        if not conditions:
-            return "".join(words) + self._presence(by_variant)
-        # One condition serves all alternatives, at the end of the clause that has the last of them.
-        last = max(conditions)
-        return "".join(words[: last + 1]) + _CLAUSE_END.sub(
-            lambda end: conditions[last] + end[0], "".join(words[last + 1 :]), count=1
-        )
+        is_enclosed = any("".join(words[:at]).count("(") > "".join(words[:at]).count(")") for at in causes)
+        if not any(causes.values()) and (len(causes) != 1 or is_enclosed):
+            return ""
+        if len(set(causes.values())) > 1:
+            return "".join(word + causes.get(position, "") for position, word in enumerate(words))
+        # One cause serves all values, at the end of the phrase that has the last of them.
+        last = max(causes)
+        rest = _CLAUSE_END.sub(lambda end: causes[last] + end[0], "".join(words[last + 1 :]), count=1)
+        return "".join(words[: last + 1]) + rest
 
     def _alternatives(self, values: Mapping[Variant, str]) -> tuple[str, str]:
-        """List the values, and the values of the parameters that determine them."""
+        """List the values, and name the parameters that set them unless each value names its variants."""
+        kept = self._deciding(values)
+        by_labels = {_labels(variant, kept): value for variant, value in values.items()}
+        labels_of: dict[str, list[Variant]] = {}
+        for labels, value in by_labels.items():
+            labels_of.setdefault(value, []).append(labels)
+        # The paragraph has already listed the values of each parameter, in this order.
+        is_in_order = len(kept) == 1 and len(labels_of) == len({variant[kept[0]] for variant in self._variants})
+        is_plain = all(labels[0] in value or labels[0] not in self._names for labels, value in by_labels.items())
+        if (is_in_order and is_plain) or len(labels_of) > _MAX_VALUES:
+            return _either(_with_last_unit(list(labels_of))), f" (set by {joined(_labels(self._parameters, kept))})"
+        are_names = all(label[:1].isalpha() and label.lower() not in _SWITCHES for one in by_labels for label in one)
+        texts = {
+            value: _either(map(" at ".join, labels)) if are_names else self._described(kept, labels)
+            for value, labels in labels_of.items()
+        }
+        return _either(f"{value} ({variants})" for value, variants in texts.items()), ""
+
+    def _which(self, variants: Collection[Variant]) -> str:
+        """Name some of the variants by as few parameters as possible."""
+        chosen = set(variants)
+        kept = self._deciding({variant: variant in chosen for variant in self._variants})
+        return self._described(kept, dict.fromkeys(_labels(variant, kept) for variant in variants))
+
+    def _deciding(self, values: Mapping[Variant, Hashable]) -> list[int]:
+        """Return the positions of the parameters that determine a value."""
         kept = list(range(len(self._parameters)))
         for candidate in reversed(range(len(self._parameters))):
             others = [number for number in kept if number != candidate]
-            outcomes = {(_labels(variant, others), values.get(variant)) for variant in self._variants}
+            outcomes = {(_labels(variant, others), value) for variant, value in values.items()}
             if len(outcomes) == len({labels for labels, _ in outcomes}):
                 kept = others
-        by_labels = {_labels(variant, kept): value for variant, value in values.items()}
+        return kept
+
+    def _described(self, kept: Sequence[int], combinations: Iterable[Variant]) -> str:
+        """Name some combinations of the parameters at the positions `kept`."""
         names = _labels(self._parameters, kept)
-        if len(kept) == 1 and len(values) == len(self._variants):
-            # The paragraph has already listed the values of the parameter, in this order.
-            return _either(by_labels.values()), f" (set by {names})"
-        return _either(by_labels.values()), f" (for {names} = {_either(by_labels)})"
+        if len(names) == 1:
+            return f"{names[0]}={_either(label for (label,) in combinations)}"
+        return _either(" at ".join(map("{}={}".format, names, labels)) for labels in combinations)
 
 
-def _aligned(
-    by_variant: Mapping[Variant, Sequence[str]], key: Callable[[str], Hashable]
-) -> tuple[list[dict[Variant, str]], int]:
-    """Group the texts that correspond to each other, and count the groups that are omitted.
-
-    A text that all variants have is a group. Each variant's n-th other text with the same key forms another.
-    """
-    shared = set.intersection(*map(set, by_variant.values()))
-    groups: dict[Hashable, dict[Variant, str]] = {}
-    positions: dict[Hashable, int] = {}
-    for variant, texts in by_variant.items():
-        seen: Counter[Hashable] = Counter()
-        for position, text in enumerate(dict.fromkeys(texts)):
-            kind = text if text in shared else key(text)
-            groups.setdefault((kind, seen[kind]), {})[variant] = text
-            positions.setdefault((kind, seen[kind]), position)
-            seen[kind] += 1
-    omitted = [name for name, group in groups.items() if len(group) < len(by_variant)][_MAX_PARTIAL:]
-    for name in omitted:
-        del groups[name]
-    return [groups[name] for name in sorted(groups, key=positions.__getitem__)], len(omitted)
+def _is_amount(label: str) -> bool:
+    return not label[0].isalpha() and re.fullmatch(_AMOUNT, label) is not None
 
 
-def _labels(labels: Sequence[str], positions: Sequence[int]) -> str:
-    text = ", ".join(labels[position] for position in positions)
-    return f"({text})" if len(positions) > 1 else text
+def _labels(labels: Sequence[str], positions: Sequence[int]) -> Variant:
+    return tuple(labels[position] for position in positions)
+
+
+def _with_last_unit(values: Sequence[str]) -> list[str]:
+    """Leave out the unit of all amounts but the last, if they have the same."""
+    matches = [match for match in map(_WITH_ONE_UNIT.fullmatch, values) if match]
+    if len(matches) < len(values) or len({match[2] for match in matches}) > 1:
+        return list(values)
+    return [*(match[1] for match in matches[:-1]), values[-1]]
 
 
 def _either(values: Iterable[str]) -> str:

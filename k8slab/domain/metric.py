@@ -111,12 +111,17 @@ class Metric(NamedTuple):
         return self.symbol in ("%", "pp")
 
     @property
+    def things(self) -> str:
+        """What a built-in metric counts, in the plural; empty for any other metric."""
+        return self.label.partition(" (")[0].removeprefix("mean ") if self.is_count and not self.is_users else ""
+
+    @property
     def subject(self) -> str:
         """A singular noun phrase with its article. A user's metric reads badly as prose, so it keeps its name."""
         if self.is_users:
             return self.name
         label = self.label.partition(" (")[0]
-        return "the " + (self.noun or (f"number of {label.removeprefix('mean ')}" if self.is_count else label))
+        return "the " + (self.noun or (f"number of {self.things}" if self.is_count else label))
 
     @property
     def is_zero_if_absent(self) -> bool:

@@ -10,7 +10,6 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.setting_sentences import setting_sentences
 from k8slab.datasets import load_trace
 from tests.support.paths import ROOT
 
@@ -236,9 +235,3 @@ def test_replay_of_an_earlier_release_has_a_paragraph():
 def test_record_of_changes_keeps_the_compiled_queue_loop():
     paths = replay(TRACE.cleaned()).runs["fcfs"].placement_paths
     assert [use.path for use in paths] == ["fast-forward"]
-
-
-def test_long_settings_are_left_out_whole():
-    events = ", ".join(f"(at: {minute}m, node: a)" for minute in range(50))
-    rows = [{"setting": "health", "kind": "Health", "text": f"kind: long, events: ({events}), enabled: True"}]
-    assert setting_sentences(rows) == ["For Health, we set kind = long, and more in the manifest."]

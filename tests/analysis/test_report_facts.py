@@ -29,7 +29,7 @@ def backtest():
 def test_backtest_and_sweep_state_the_cluster(backtest):
     sweep = k8slab.sweep(lambda until, seed: SERVICE.run(until), {"until": ["1m"]}, **QUIET)
     for result in (backtest, sweep):
-        assert "began with 3 nodes (8 cores, 32 GiB each)" in result.methods()
+        assert "began with 3 nodes (8 cores and 32 GiB each)" in result.methods()
 
 
 def test_methods_state_each_of_many_faults_and_events():
@@ -39,14 +39,15 @@ def test_methods_state_each_of_many_faults_and_events():
         *(sim.ListedFailures(events=[one], name=one["at"]) for one in events[10:]),
     ]
     methods = SERVICE.replaced(faults=faults).run("1m").methods()
-    assert [event for event in events if f"at = {event['at']}" not in methods] == []
+    assert [event for event in events if f"at {event['at'][:-1]} s for 1 s" not in methods] == []
 
 
 def test_sweep_of_labs_states_its_crash_after_many_requests():
     writes = [raft.Request(f"{ms}ms", client=ms, kind="put", key="x") for ms in range(600, 900, 50)]
     actions = [*writes, raft.Crash("1s", raft.LEADER)]
     result = k8slab.sweep(lambda n, seed: raft.RaftLab(n, seed).run(*actions, until="2s"), {"n": [3]}, **QUIET)
-    assert "We injected a crash of the leader at 1,000 ms. Clients sent 6 requests." in result.methods()
+    assert "We injected a crash of the leader at 1 s. A crashed member stayed down." in result.methods()
+    assert "Clients sent 6 requests." in result.methods()
     assert "network had a delay of 1 to 5 ms, with no loss." in result.methods()
     assert "_ns" not in result.methods()
 
@@ -54,7 +55,7 @@ def test_sweep_of_labs_states_its_crash_after_many_requests():
 @pytest.mark.parametrize(
     ("action", "words"),
     [
-        (raft.Crash("1s", "a", "2s"), "a crash of a for 2,000 ms"),
+        (raft.Crash("1s", "a", "2s"), "a crash of a (restarted after 2 s)"),
         (raft.Partition("1s", (("a",), ("b", "c"))), "a partition into (a) and (b, c)"),
         (raft.CutOneWay("1s", raft.LEADER, "b"), "a cut of the link from the leader to b"),
         (raft.ChangeMembers("1s", (raft.Change("remove", "c"),)), "a membership change (remove c)"),
@@ -62,7 +63,7 @@ def test_sweep_of_labs_states_its_crash_after_many_requests():
 )
 def test_raft_fault_is_stated_in_words(action, words):
     schedule = raft.Schedule(("a", "b", "c"), actions=(action,))
-    assert f"We injected {words} at 1,000 ms." in lab_sentences(schedule, raft.RaftConfig(), raft.Raft)
+    assert f"We injected {words} at 1 s." in lab_sentences(schedule, raft.RaftConfig(), raft.Raft)
 
 
 def test_split_table_repeats_the_columns_that_identify_its_rows():

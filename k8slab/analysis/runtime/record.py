@@ -16,7 +16,8 @@ import numpy as np
 
 from k8slab._aliases import TextFromAnswer
 from k8slab._collector import infrequent_gc
-from k8slab.analysis.input_sentences import run_sentences
+from k8slab.analysis.clauses import Clause, clause_sentences
+from k8slab.analysis.input_sentences import run_clauses
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
 from k8slab.analysis.runtime.absent_resources import resource_notices
@@ -722,9 +723,13 @@ class RunRecord(TextFromAnswer):
         return summarize_inputs(self.simulation)
 
     @cached_property
+    def _input_clauses(self) -> tuple[Clause, ...]:
+        return tuple(run_clauses(self))
+
+    @cached_property
     def input_sentences(self) -> tuple[str, ...]:
         """What `methods` says about the changes to the inputs, the policies and the other settings."""
-        return tuple(run_sentences(self))
+        return tuple(clause_sentences(self._input_clauses))
 
     def manifest(self) -> dict[str, Any]:
         """Return the versions, inputs and seed that reproduce this run exactly.

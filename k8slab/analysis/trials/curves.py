@@ -38,10 +38,11 @@ class _Shape(NamedTuple):
     verbs: tuple[str, ...]
 
 
-def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
+def curve_finding(contrast: Contrast, significance: float, *, follows_curve: bool = False) -> Finding | None:
     """Describe the curve over the compared parameter. Return None if it is not numeric, or the tests support no curve.
 
-    significance : the p-value that the tests must reach
+    significance  : the p-value that the tests must reach
+    follows_curve : whether the line before has given the range of the parameter
     """
     pairing = contrast.pairing
     curves = _ordered(contrast, pairing.compared, pairing.by_condition().T)
@@ -58,7 +59,7 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
         is_untested = contrast.lacks_seeds and _least_p_value(contrast) > significance
         return _untested_finding(contrast, curves) if is_untested and contrast.is_complete.all() else None
     lead = found[0]
-    claim = _opening(contrast, curves[0])
+    claim = f"Over the same range, {contrast.record.subject}" if follows_curve else _opening(contrast, curves[0])
     where = f" at {contrast.conditions[lead.points[0]]}" if len(curves) > 1 else ""
     course, short_course = _courses(contrast, lead)
     alike = sum(shape.verbs == lead.verbs for shape in found)
@@ -75,7 +76,7 @@ def curve_finding(contrast: Contrast, significance: float) -> Finding | None:
     elif where and len(lead.verbs) > 1:
         sentences.append(f"It turns in {alike:,} of {len(curves):,} conditions.")
     elif not where and (baseline := int(contrast.baselines[0])) not in lead.points:
-        mean = level(contrast.record, contrast.means[baseline])
+        mean = contrast.at_least(baseline) + level(contrast.record, contrast.means[baseline])
         sentences.append(f"The baseline, {_value(contrast, baseline)}, gives {mean}.")
     return Finding(sentences, [variant for shape in (lead, other) if shape for variant in _best(contrast, shape)])
 

@@ -360,4 +360,7 @@ class _Writer:
         in_percent = in_percent and not np.isnan(percents).any()
         text = " to ".join(gap_number(end, signed=True) for end in (percents if in_percent else ends))
         text = text if len(ends) > 1 else f"up to {text}"
-        return f"{text} %" if in_percent else with_gap_unit(self._record, text)
+        if in_percent:
+            return f"{text} %"
+        things = "" if self._record.noun else self._record.things  # A label that needs a noun is no plural.
+        return f"{text} {things}" if things else with_gap_unit(self._record, text)

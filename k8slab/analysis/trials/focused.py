@@ -38,10 +38,13 @@ def focused_answer(
     lines = []
     winners: list[Favored] = []
     tied: list[Favored] = []
-    names_baseline = is_untested = False
+    names_baseline = is_untested = is_curve = False
     for contrast in contrasts:
         significance = _further_significance(contrast)
-        finding = curve_finding(contrast, significance) if contrast.others else _levels(contrast)
+        finding = (
+            curve_finding(contrast, significance, follows_curve=is_curve) if contrast.others else _levels(contrast)
+        )
+        is_curve = finding is not None
         if finding is None:
             finding = named_finding(contrast, significance / len(contrast.groups()), ranking)
             names_baseline = True

@@ -38,7 +38,7 @@ class _Loss(NamedTuple):
     """The amount by which a variant is worse in one column than the variant `reference`, in its worst condition.
 
     varies : whether the amount depends on the condition
-    rarity : the words that count the seeds with a loss, if most have none
+    gaps   : float64[seeds]  the amount in each seed
     """
 
     column: str
@@ -46,7 +46,7 @@ class _Loss(NamedTuple):
     variant: int
     reference: int
     varies: bool
-    rarity: str
+    gaps: Floats
 
 
 def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
@@ -138,7 +138,7 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
             first = by_work.get(guardrail.work)
             if first is None or (trials.record(first.column).unit == record.unit and amount > first.amount + least):
                 pair = int(variants[worst]), int(references[worst])
-                by_work[guardrail.work] = _Loss(column, float(amount), *pair, varies, _rarity(trials, gaps[worst]))
+                by_work[guardrail.work] = _Loss(column, float(amount), *pair, varies, gaps[worst])
     return sorted(by_work.values(), key=lambda loss: (not trials.record(loss.column).is_share, -loss.amount))
 
 
@@ -171,14 +171,6 @@ def _exceeds_noise(gaps: Floats) -> Mask:
     return np.asarray(((gained <= _MAX_GAINED * lost) | (known.mean(axis=1) > 2 * standard_error)).filled(False))
 
 
-def _rarity(trials: Trials, gaps: Floats) -> str:
-    """Count the seeds that have a loss, if they are the minority. The mean alone would suggest that all have it."""
-    lost, known = int((gaps > _TOLERANCE).sum()), int(np.isfinite(gaps).sum())
-    return (
-        f" (a loss in only {lost:,} of {known:,} {'samples' if trials.blocks else 'seeds'})" if 2 * lost < known else ""
-    )
-
-
 def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> list[tuple[str, str]]:
     """Return each reference of one variant, with what the variant gave up in the condition in which it gave up most."""
     names = pairing.short_names()
@@ -188,7 +180,7 @@ def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> list[tuple[str, str
         found = list(group)
         conditions = {pairing.conditions[loss.variant] for loss in found if loss.varies}
         clauses = [_clause(pairing.trials, loss) for loss in found]
-        where = f" (at {conditions.pop()})" if len(conditions) == 1 else ""
+        where = f", at {conditions.pop()}" if len(conditions) == 1 else ""
         parts.append((reference, f"{names[found[0].variant]} {joined(_without_repeated_verbs(clauses))}{where}"))
     return parts
 
@@ -202,10 +194,16 @@ def _without_repeated_verbs(clauses: Sequence[str]) -> list[str]:
 
 
 def _clause(trials: Trials, loss: _Loss) -> str:
-    amount = format_metric(loss.amount, "s") if trials.record(loss.column).unit == "s" else gap_number(loss.amount)
+    """Say what a variant lost. If most seeds have no loss, give it for the others, because a mean would hide that."""
+    guardrail = trials.guardrails[loss.column]
+    lost = loss.gaps[loss.gaps > _TOLERANCE]
+    known = int(np.isfinite(loss.gaps).sum())
+    is_rare = guardrail.is_relative and 2 * len(lost) < known
+    value = float(lost.mean()) if is_rare else loss.amount
+    amount = format_metric(value, "s") if trials.record(loss.column).unit == "s" else gap_number(value)
     endings = {"s": "", "ies": "y"} if amount == "1" else {"s": "s", "ies": "ies"}
-    text = trials.guardrails[loss.column].loss.format(amount=f"up to {amount}" if loss.varies else amount, **endings)
-    return text + loss.rarity
+    text = guardrail.loss.format(amount=f"up to {amount}" if loss.varies and not is_rare else amount, **endings)
+    return f"{text} in {len(lost):,} of {known:,} {'samples' if trials.blocks else 'seeds'}" if is_rare else text
 
 
 def _undone(trials: Trials, column: str) -> Floats:

@@ -84,6 +84,8 @@ def page_note(result: TrialResult) -> str:
     note = (
         f"Means over {seeds:,} {noun}s, with 95 % confidence intervals in parentheses." if seeds > 1 else f"One {noun}."
     )
+    if seeds > 1 and any((one.intervals["low"] == one.intervals["high"]).any() for one in contrasts):
+        note += f" A mean without one was the same in all {noun}s."
     if not first.others:
         return note
     scope = " in the same condition" if any(first.conditions) else ""

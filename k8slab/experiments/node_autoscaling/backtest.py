@@ -12,6 +12,7 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.clauses import Clause
 from k8slab.analysis.frames.added_metrics import LAST_METRICS, built_in_name, with_added_last, with_last_metrics
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
 from k8slab.analysis.input_sentences import length_sentence, merged_sentences
@@ -27,7 +28,6 @@ from k8slab.analysis.node_autoscaling.backtest_timeline import run_timeline
 from k8slab.analysis.outcomes import candidate_outcomes
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.input_summary import summarize_inputs
-from k8slab.analysis.setting_sentences import default_sentences
 from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.guardrails import with_guardrails
@@ -83,7 +83,7 @@ class _Outcome(NamedTuple):
     notices         : the run's notices, as text
     custom_units    : the unit of each metric of a custom reporter
     assumptions     : the run's `assumptions`
-    input_sentences : what the methods paragraph says about the inputs
+    clauses : what the methods paragraph says about the inputs
     cautions        : the cautions among the run's notices
     answer_cautions : the cautions that the answer gives too
     timeline        : the replicas and nodes over time, for the first seed
@@ -94,7 +94,7 @@ class _Outcome(NamedTuple):
     notices: list[str]
     custom_units: dict[str, str]
     assumptions: tuple[str, ...]
-    input_sentences: tuple[str, ...]
+    clauses: tuple[Clause, ...]
     cautions: list[str]
     answer_cautions: list[str]
     timeline: pd.DataFrame | None = None
@@ -288,8 +288,8 @@ def _remarks(runs: Sequence[_Outcome], variant_count: int, relocated: Sequence[s
     if assumptions := list(dict.fromkeys(sentence for run in runs for sentence in run.assumptions)):
         remarks["assumptions"] = assumptions
     # The runs are ordered by seed, so the first `variant_count` runs have the first seed.
-    of_first_seed: dict[Variant, Sequence[str]] = {
-        (run.row["autoscaler"],): run.input_sentences for run in runs[:variant_count]
+    of_first_seed: dict[Variant, Sequence[Clause]] = {
+        (run.row["autoscaler"],): run.clauses for run in runs[:variant_count]
     }
     remarks["input_sentences"] = varied_sentences(["autoscaler"], of_first_seed)
     remarks["cautions"] = cautions
@@ -655,8 +655,7 @@ def _outcome(variant: str, run: Run, slo_ns: int, *, is_fixed: bool) -> _Outcome
             name = built_in_name(metric.name, units) if metric.name in LAST_METRICS else metric.name
             row.setdefault(name, float(built_in[metric.name][0]))  # a reporter's metric keeps its name
     cautions = cautions_in(run.notices)
-    sentences = (*run.input_sentences, *default_sentences(run.input_summary.rows))
-    return _Outcome(row, notices, units, run.assumptions, sentences, cautions, decision_cautions(run.notices))
+    return _Outcome(row, notices, units, run.assumptions, run._input_clauses, cautions, decision_cautions(run.notices))
 
 
 def _run_metrics(run: Run, slo_ns: int, *, is_fixed: bool) -> dict[str, float]:

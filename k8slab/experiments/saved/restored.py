@@ -14,6 +14,7 @@ import pandas as pd
 
 from k8slab._aliases import FrameResult
 from k8slab._suggestions import MANY_NAMES, suggestion
+from k8slab.analysis.clauses import statements
 from k8slab.analysis.explain.checks import WaitChecks
 from k8slab.analysis.explain.evidence import Evidence, decode_evidence
 from k8slab.analysis.explain.reporter import WaitTables
@@ -145,8 +146,8 @@ class SavedRun(SavedExplanations, Run):
         self.notices = decode_notices(self._attributes["notices"])
         self.input_summary = InputSummary(**self._attributes["input_summary"])
         sentences = self._attributes.get("input_sentences")
-        self.input_sentences = tuple(
-            earlier_sentences(self._manifest, self.notices) if sentences is None else sentences
+        self._input_clauses = tuple(
+            statements(earlier_sentences(self._manifest, self.notices) if sentences is None else sentences)
         )
 
     @cached_property

@@ -16,15 +16,15 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.clauses import Clause
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.added_metrics import LAST_METRICS, last_metrics
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
-from k8slab.analysis.input_sentences import placement_sentences, size_sentences
-from k8slab.analysis.methods import procedure_sentences, setup_sentences, short_source
+from k8slab.analysis.input_sentences import preparation_sentences, size_sentences
+from k8slab.analysis.methods import procedure_sentences, short_source, study_clauses
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
-from k8slab.analysis.policy_text import name_sentences
+from k8slab.analysis.policy_text import policy_clauses
 from k8slab.analysis.runtime.result_names import DISPLACED
-from k8slab.analysis.setting_sentences import default_sentences
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.impossible import impossible_text
 from k8slab.domain.metric import unit_symbol
@@ -75,6 +75,7 @@ class Outcome:
     violated_rules : the rules of Raft that the run violated
     answer_cautions : the cautions that the answer gives too
     last_metrics : the built-in metrics that come last in the table
+    clauses : the settings of a run or a placement, between the two kinds of sentences
     warnings : the warnings that the run issued, which the journal omits
     """
 
@@ -94,6 +95,7 @@ class Outcome:
     violated_rules: list[str] = field(default_factory=list)
     answer_cautions: list[str] = field(default_factory=list)
     last_metrics: list[str] = field(default_factory=list)
+    clauses: list[Clause] = field(default_factory=list)
     warnings: list[RunWarning] = field(default_factory=list)
 
 
@@ -147,8 +149,7 @@ def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
             featured=[*result.custom_metrics, *(name for name in RELEASED_DEFAULTS["sweep"] if name in metrics)],
             sources=[short_source(source) for source in result.input_summary.sources],
             assumptions=list(result.assumptions),
-            setup_sentences=setup_sentences(result),
-            input_sentences=[*result.input_sentences, *default_sentences(result.input_summary.rows)],
+            clauses=study_clauses(result),
             cautions=cautions_in(result.notices),
             answer_cautions=decision_cautions(result.notices),
             last_metrics=last_metrics(metrics, result.custom_metrics),
@@ -245,8 +246,10 @@ def _measure_placement(placement: Placement) -> Outcome:
         "placement",
         featured=[allocated, *FEATURED_OF_PLACEMENTS],
         sources=[short_source(placement.cluster.source), short_source(placement.workload.source)],
-        setup_sentences=[*size_sentences(cluster, workload), *name_sentences(placement.policy.arguments())],
-        input_sentences=[*placement_sentences(cluster, workload, [placement.policy]), *procedure_sentences(placement)],
+        setup_sentences=[*size_sentences(cluster, workload), *preparation_sentences(cluster, workload)],
+        # A placement can override its policy's ties, so the procedure states them.
+        clauses=[one for one in policy_clauses(placement.policy.arguments()) if one.name != "ties"],
+        input_sentences=procedure_sentences(placement),
         cautions=cautions_in([*filter_notices(placement), *input_notices([placement.policy], cluster, workload)]),
     )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from k8slab.analysis.setting_sentences import split_sentence
+from k8slab.analysis.clauses import Clause, statements
 from k8slab.analysis.sweeps.labels import Label, label_text
 from k8slab.analysis.varied_settings import varied_sentences
 from k8slab.experiments.execution.job import Product
@@ -21,11 +21,11 @@ class SweepRecord:
     def __init__(self, grid: Mapping[str, Sequence[Label]], seeds: int) -> None:
         self._grid = grid
         self._seeds = seeds
-        # By combination: its first successful run, and that run's sentences.
+        # By combination: its first successful run, and that run's clauses.
         self._first_run: dict[int, int] = {}
-        self._sentences: dict[int, list[str]] = {}
+        self._clauses: dict[int, list[Clause]] = {}
         # By combination: the settings of all its runs, and how many settings each had.
-        self._shared: dict[int, set[str]] = {}
+        self._shared: dict[int, set[Clause]] = {}
         self._lengths: dict[int, set[int]] = {}
         # The first run that has each warning.
         self._cautions: dict[str, int] = {}
@@ -34,25 +34,27 @@ class SweepRecord:
         """Record a run. A failed run has no sentences."""
         if outcome.error:
             return
-        sentences = [*outcome.setup_sentences, *outcome.input_sentences]
+        clauses = statements(outcome.setup_sentences)
+        clauses += map(Clause._make, outcome.clauses)  # The journal stores them as lists.
+        clauses += statements(outcome.input_sentences)
         combination = run // self._seeds
         is_new = combination not in self._first_run
-        settings = _settings(sentences)
+        settings = _settings(clauses)
         self._shared[combination] = self._shared.get(combination, settings) & settings
-        self._lengths.setdefault(combination, set()).add(len(settings))
+        self._lengths.setdefault(combination, set()).add(len(clauses))
         if is_new or run <= self._first_run[combination]:
             self._first_run[combination] = run
-            self._sentences[combination] = sentences
+            self._clauses[combination] = clauses
         for caution in outcome.cautions:
             self._cautions[caution] = min(run, self._cautions.get(caution, run))
 
     def input_sentences(self) -> list[str]:
         """Return the sentences on the inputs. A setting that varies over the grid names its parameters."""
-        if not self._sentences:
+        if not self._clauses:
             return []
         labels = Product(*self._grid.values())
-        by_labels = {tuple(map(label_text, labels[number])): texts for number, texts in sorted(self._sentences.items())}
-        seeded = {one for number, texts in self._sentences.items() for one in _settings(texts) - self._shared[number]}
+        by_labels = {tuple(map(label_text, labels[number])): texts for number, texts in sorted(self._clauses.items())}
+        seeded = {one for number, texts in self._clauses.items() for one in _settings(texts) - self._shared[number]}
         sentences = varied_sentences(list(self._grid), by_labels, seeded)
         if any(len(lengths) > 1 for lengths in self._lengths.values()):
             sentences.append("Some seeds had other settings than the first.")
@@ -63,5 +65,6 @@ class SweepRecord:
         return sorted(self._cautions, key=lambda text: (self._cautions[text], text))[:_MAX_CAUTIONS]
 
 
-def _settings(sentences: Sequence[str]) -> set[str]:
-    return {setting for sentence in sentences for setting in split_sentence(sentence)[2]}
+def _settings(clauses: Sequence[Clause]) -> set[Clause]:
+    """Return each clause with and without the hash of its data."""
+    return {*clauses, *(one._replace(content="") for one in clauses)}

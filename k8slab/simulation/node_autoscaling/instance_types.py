@@ -26,6 +26,8 @@ from k8slab.validation import check_integer, check_number
 # The label that assigns a node to a group. Autoscalers ignore nodes without it.
 GROUP_LABEL: Final = node_template.GROUP_LABEL
 TYPE_LABEL: Final = "node.kubernetes.io/instance-type"
+# The `source` of a cluster that was made from node groups begins with these words.
+GROUPS_SOURCE: Final = "node groups"
 # Every kubelet sets these labels, and the same values under the deprecated prefix "beta.".
 PLATFORM_LABELS: Final = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"}
 
@@ -319,7 +321,7 @@ def cluster_of(groups: Sequence[NodeGroup]) -> Cluster:
             HOSTNAME: Codes.of(names),
         },
         taints=Codes.of([group.node_taints() for group in node_groups]),
-        source=f"node groups {', '.join(group.name for group in groups)}",
+        source=f"{GROUPS_SOURCE} {', '.join(group.name for group in groups)}",
     )
 
 

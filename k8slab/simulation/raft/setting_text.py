@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import fields
 
 from k8slab.domain.raft import Raft, RaftConfig
@@ -26,8 +27,6 @@ def timers_ns(config: RaftConfig, tick_ns: int) -> tuple[int, int]:
 def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = Raft) -> dict[str, str]:
     """Return the text of each setting, by label. The other options are those that differ from `RaftConfig()`."""
     timeout_ns, heartbeat_ns = timers_ns(config, schedule.clocks.tick_ns)
-    changed = [field.name for field in fields(config) if getattr(config, field.name) != field.default]
-    others = [f"{name}={getattr(config, name)!r}" for name in changed if name not in _MAIN_OPTIONS]
     disk = schedule.disk
     clocks = schedule.clocks
     settings = {
@@ -37,7 +36,7 @@ def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = 
         "heartbeat": f"{heartbeat_ns / MS:,g} ms",
         "PreVote": "on" if config.pre_vote else "off",
         "CheckQuorum": "on" if config.check_quorum else "off",
-        "other options": ", ".join(others) or "none",
+        "other options": ", ".join(_other_options(config)) or "none",
         "network": _network_text(schedule.network),
         "disk": f"a sync takes {_range_text(disk.sync_ns)}, and a crash tears a write with probability {disk.torn:g}",
         "clocks": f"a tick every {_ms(clocks.tick_ns)}"
@@ -58,28 +57,56 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
     count = len(schedule.members)
     are_numbered = list(schedule.members) == [f"n{number}" for number in range(1, count + 1)]
     members = counted(count, "member") + ("" if are_numbered else f" ({settings['members']})")
-    options = "" if settings["other options"] == "none" else f", with {settings['other options']}"
+    kinds = {type(action) for action in schedule.actions}
+    # Stepping down on removal has no effect without a membership change.
+    unused = () if faults.ChangeMembers in kinds else ("step_down_on_removal",)
+    options = _other_options(config, unused)
+    requests = sum(isinstance(action, faults.Request) for action in schedule.actions)
     sentences = [
-        f"We simulated {_ms(schedule.faults_until_ns)}, and then repaired all faults.",
+        f"We simulated {_time(schedule.faults_until_ns)}, and then repaired all faults.",
         f"The Raft group had {members}, which ran {settings.get('protocol', 'standard Raft')}.",
         f"The election timeout was {settings['election timeout']}.",
         f"The heartbeat interval was {settings['heartbeat']}.",
-        f"PreVote was {settings['PreVote']} and CheckQuorum was {settings['CheckQuorum']}{options}.",
+        f"PreVote and CheckQuorum were {settings['PreVote']}."
+        if config.pre_vote == config.check_quorum
+        else f"PreVote was {settings['PreVote']} and CheckQuorum was {settings['CheckQuorum']}.",
+        f"We also set {joined(options)}." if options else "",
         f"The network had {settings['network']}.",
-        f"On the simulated disks, {settings['disk'].partition(';')[0]}.",
         f"The clocks had {settings['clocks']}.",
+        *_disk_sentences(schedule),
+        f"Clients sent {counted(requests, 'request') if requests else 'no requests'}.",
+        *_fault_sentences(schedule),
         "A leader counted only while it was in contact with a majority of the members.",
+    ]
+    return list(filter(None, sentences))
+
+
+def _disk_sentences(schedule: Schedule) -> list[str]:
+    disk = schedule.disk
+    if not disk.sync_ns[1] and not any(isinstance(action, faults.SlowDisk) for action in schedule.actions):
+        return ["Disk writes took no time."]
+    return [
+        f"A disk sync took {_range_text(disk.sync_ns)}, and a crash tore a write with probability {disk.torn:g}.",
         stall_sentence(schedule),
     ]
-    requests = 0
+
+
+def _fault_sentences(schedule: Schedule) -> list[str]:
     times: defaultdict[str, list[str]] = defaultdict(list)
     for action in sorted(schedule.actions, key=lambda action: action.at_ns):
-        if isinstance(action, faults.Request):
-            requests += 1
-        else:
-            times[_action_text(action)].append(_ms(action.at_ns))
+        if not isinstance(action, faults.Request):
+            times[_action_text(action)].append(_time(action.at_ns))
     events = "; ".join(f"{text} at {joined(at)}" for text, at in times.items())
-    return [*sentences, f"We injected {events or 'no fault'}.", f"Clients sent {counted(requests, 'request')}."]
+    crashes = [action for action in schedule.actions if isinstance(action, faults.Crash)]
+    has_restart = any(isinstance(action, faults.Restart) for action in schedule.actions)
+    stay_down = crashes and not has_restart and not any(crash.down_ns for crash in crashes)
+    return [f"We injected {events or 'no fault'}.", "A crashed member stayed down." if stay_down else ""]
+
+
+def _other_options(config: RaftConfig, omitted: Sequence[str] = ()) -> list[str]:
+    """List the options that differ from `RaftConfig()` and have no row of their own."""
+    changed = [field.name for field in fields(config) if getattr(config, field.name) != field.default]
+    return [f"{name}={getattr(config, name)!r}" for name in changed if name not in (*_MAIN_OPTIONS, *omitted)]
 
 
 def stall_sentence(schedule: Schedule) -> str:
@@ -93,7 +120,9 @@ def _action_text(action: faults.Action) -> str:
     """Describe an action without its time, as a noun phrase."""
     match action:
         case faults.Crash():
-            return f"a crash of {_member(action.member)}" + (f" for {_ms(action.down_ns)}" if action.down_ns else "")
+            return f"a crash of {_member(action.member)}" + (
+                f" (restarted after {_time(action.down_ns)})" if action.down_ns else ""
+            )
         case faults.Restart():
             return f"a restart of {_member(action.member)}"
         case faults.Partition():
@@ -130,6 +159,11 @@ def _member(name: str) -> str:
 def _range_text(range_ns: tuple[int, int]) -> str:
     low, high = map(_ms, range_ns)
     return high if low == high else f"{low.removesuffix(' ms')} to {high}"
+
+
+def _time(time_ns: int) -> str:
+    """Write a time of the scenario in seconds."""
+    return f"{time_ns / (1000 * MS):,.10g} s"
 
 
 def _ms(time_ns: int) -> str:

@@ -25,11 +25,9 @@ from k8slab.errors import InputError
 from k8slab.units import amount, counted, format_amount, format_bytes, format_cpu, format_duration
 
 # The text of a row in which no value was chosen.
-ALL_DEFAULTS: Final = "default settings"
+_ALL_DEFAULTS: Final = "default settings"
 # The most items of one list or type that are shown. The manifest has all of them.
-MAX_ITEMS: Final = 6
-# The same for `complete_text`. A log of failures can have thousands of events.
-_MAX_COMPLETE_ITEMS: Final = 50
+_MAX_ITEMS: Final = 6
 # The most entries of one mapping that are shown.
 _MAX_ENTRIES: Final = 20
 # The attributes of a custom object can refer to each other without end.
@@ -65,7 +63,7 @@ def object_rows(items: Sequence[object]) -> list[Row]:
     rows = []
     for kind in dict.fromkeys(type(item).__name__ for item in items):
         same_type = [item for item in items if type(item).__name__ == kind]
-        listed = same_type if len(same_type) <= MAX_ITEMS else same_type[: MAX_ITEMS - 1]
+        listed = same_type if len(same_type) <= _MAX_ITEMS else same_type[: _MAX_ITEMS - 1]
         for item in listed:
             rows += _rows(item)
         if len(same_type) > len(listed):
@@ -76,36 +74,21 @@ def object_rows(items: Sequence[object]) -> list[Row]:
 def _rows(item: object) -> list[Row]:
     """Return the row of an object, followed by the rows of the settings objects that it lists, such as node groups."""
     kind = type(item).__name__
-    if not _is_settings_object(item):
+    if not is_settings_object(item):
         return [Row(kind, value_text(item))]
     chosen = []
     defaults = []
     nested = []
-    for field in _shown_fields(item):
+    for field in shown_fields(item):
         value = getattr(item, field.name)
-        if _is_default(field, value):
+        if has_default(field, value):
             defaults.append(entry_text(field.name, value, str(field.type)))
-        elif isinstance(value, list | tuple) and value and all(map(_is_settings_object, value)):
-            chosen.append(f"{_label(field.name)}: {len(value):,}, listed below")
+        elif isinstance(value, list | tuple) and value and all(map(is_settings_object, value)):
+            chosen.append(f"{field_label(field.name)}: {len(value):,}, listed below")
             nested += object_rows(value)
         else:
             chosen.append(entry_text(field.name, value, str(field.type)))
-    return [Row(kind, "; ".join(chosen) or ALL_DEFAULTS, "; ".join(defaults)), *nested]
-
-
-def complete_text(item: object, **shown: object) -> str:
-    """List the settings of an object, with those left at their defaults, and with long lists. `shown` replaces some."""
-    if not _is_settings_object(item):
-        return value_text(item)
-    entries = []
-    for field in _shown_fields(item):
-        value = shown.get(field.name, getattr(item, field.name))
-        if isinstance(value, list | tuple) and len(value) > MAX_ITEMS:
-            texts = [value_text(part, field.name, str(field.type)) for part in value[:_MAX_COMPLETE_ITEMS]]
-            entries.append(f"{_label(field.name)}: {_listing(texts, len(value))}")
-        else:
-            entries.append(entry_text(field.name, value, str(field.type)))
-    return "; ".join(entries) or "none"
+    return [Row(kind, "; ".join(chosen) or _ALL_DEFAULTS, "; ".join(defaults)), *nested]
 
 
 def value_row(label: str, value: object, name: str = "") -> Row:
@@ -143,8 +126,8 @@ def value_text(value: object, name: str = "", annotation: str = "", depth: int =
         return function_name if function_name.isidentifier() else "a custom function"
     if depth > _MAX_DEPTH:
         return "..."
-    if _is_settings_object(value):
-        shown = _shown_fields(value)
+    if is_settings_object(value):
+        shown = shown_fields(value)
         return _with_entries(
             value, [entry_text(field.name, getattr(value, field.name), str(field.type), depth + 1) for field in shown]
         )
@@ -162,11 +145,12 @@ def value_text(value: object, name: str = "", annotation: str = "", depth: int =
     return _shortened(_ADDRESS.sub("", str(value)))
 
 
-def _is_settings_object(value: object) -> bool:
+def is_settings_object(value: object) -> bool:
+    """Return whether a value is a dataclass of settings, and not data."""
     return is_dataclass(value) and not isinstance(value, type | Cluster | Workload)
 
 
-def _shown_fields(item: Any) -> list[Field[Any]]:
+def shown_fields(item: Any) -> list[Field[Any]]:
     """Return the fields that the manifest records, except fields that are empty by default and were not set."""
     recorded = [field for field in fields(item) if field.repr]
     return [field for field in recorded if not _is_unset(field, getattr(item, field.name))]
@@ -174,10 +158,11 @@ def _shown_fields(item: Any) -> list[Field[Any]]:
 
 def _is_unset(field: Field[Any], value: object) -> bool:
     is_empty = value is None or (isinstance(value, str | tuple | list | Mapping) and not value)
-    return is_empty and _is_default(field, value)
+    return is_empty and has_default(field, value)
 
 
-def _is_default(field: Field[Any], value: object) -> bool:
+def has_default(field: Field[Any], value: object) -> bool:
+    """Return whether a value is the default of its field."""
     default = field.default if field.default_factory is MISSING else field.default_factory()
     if isinstance(value, list):
         value = tuple(value)
@@ -189,10 +174,11 @@ def entry_text(name: str, value: object, annotation: str = "", depth: int = 0) -
     """Return "label: value" for a field."""
     if name.endswith("_ratio"):
         annotation = ""  # the ratios of a LimitRange are quantities by resource, but have no unit
-    return f"{_label(name)}: {value_text(value, name, annotation, depth)}"
+    return f"{field_label(name)}: {value_text(value, name, annotation, depth)}"
 
 
-def _label(name: str) -> str:
+def field_label(name: str) -> str:
+    """Return the name of a field in words, without its unit."""
     words = _UNIT_SUFFIX.sub("", name).split("_")
     return " ".join(_ACRONYMS.get(word, word) for word in words)
 
@@ -222,7 +208,7 @@ def _collection_text(values: Any, name: str, annotation: str, depth: int) -> str
         entries = list(values.items())[:_MAX_ENTRIES]
         texts = [f"{key}: {_mapping_value_text(key, item, name, annotation, depth)}" for key, item in entries]
         return f"({_listing(texts, len(values))})"
-    texts = [value_text(item, name, annotation, depth + 1) for item in values[:MAX_ITEMS]]
+    texts = [value_text(item, name, annotation, depth + 1) for item in values[:_MAX_ITEMS]]
     if "Range" in annotation and len(values) == 2:
         return " to ".join(texts)
     return _listing(texts, len(values))
@@ -254,7 +240,7 @@ def _scalar_text(value: Any, name: str, annotation: str) -> str:
         return _shortened(str(value))
     if name.endswith("_ns"):
         return _duration_text(value / SECOND_NS)
-    if name.endswith(("_s", "_seconds")) or _DURATION_TYPE.search(annotation):
+    if is_duration(name, annotation):
         return _duration_text(value)
     if name.endswith("_bytes"):
         return format_bytes(value)
@@ -263,6 +249,11 @@ def _scalar_text(value: Any, name: str, annotation: str) -> str:
     if name.endswith("_percent"):
         return f"{_number_text(value)} %"
     return _number_text(value)
+
+
+def is_duration(name: str, annotation: str) -> bool:
+    """Return whether a field with this name and annotation holds a duration."""
+    return name.endswith(("_ns", "_s", "_seconds")) or bool(_DURATION_TYPE.search(annotation))
 
 
 def _duration_text(seconds: float) -> str:

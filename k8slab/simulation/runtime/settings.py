@@ -92,7 +92,8 @@ class Setting:
     label              : what tables and paragraphs call the argument
     is_used            : whether a run uses it; by default, if the value is neither None nor empty
     manifest           : its JSON value; by default numbers, text and mappings as they are, and the repr of objects
-    rows               : its rows in tables; by default one per dataclass, or else one under `label`
+    rows               : its rows in tables, apart from those of its `objects`; by default one under `label`
+    objects            : the settings objects in it. Without `rows`, the default is its dataclass or its tuple
     phrase             : a noun phrase for methods paragraphs, or "" to omit it; by default `label`. It takes the value
                          in the manifest, because that is all that a saved result has.
     always_in_manifest : whether the manifest has it even if it is not used. A new setting must leave this False, so
@@ -108,6 +109,7 @@ class Setting:
     is_used: Callable[[RunInputs], bool] | None = None
     manifest: Callable[[RunInputs], Any] | None = None
     rows: Callable[[RunInputs], list[Row]] | None = None
+    objects: Callable[[RunInputs], Sequence[object]] | None = None
     phrase: Callable[[Any], str] | None = None
     always_in_manifest: bool = False
     none_turns_off: bool = False
@@ -140,16 +142,24 @@ class Setting:
 
     def table_rows(self, inputs: RunInputs) -> list[Row]:
         """Return the rows for reports and notebooks; none if the setting is not used."""
+        return [*self.other_rows(inputs), *object_rows(self.objects_in(inputs))]
+
+    def objects_in(self, inputs: RunInputs) -> Sequence[object]:
+        """Return the settings objects, whose text follows from their fields."""
+        if self.objects is not None:
+            return self.objects(inputs)
+        value = getattr(inputs, self.name)
+        if self.rows is None and isinstance(value, tuple):
+            return value
+        return [value] if self.rows is None and is_dataclass(value) else []
+
+    def other_rows(self, inputs: RunInputs) -> list[Row]:
+        """Return the rows for the rest of the value; none if the setting is not used."""
         if not self.applies_to(inputs):
             return []
         if self.rows is not None:
             return self.rows(inputs)
-        value = getattr(inputs, self.name)
-        if isinstance(value, tuple):
-            return object_rows(value)
-        if is_dataclass(value):
-            return object_rows([value])
-        return [value_row(self.label, value, self.name)]
+        return [] if self.objects_in(inputs) else [value_row(self.label, getattr(inputs, self.name), self.name)]
 
     def is_in(self, manifest: Mapping[str, Any]) -> bool:
         """Return whether the run of a manifest used the setting."""
@@ -216,8 +226,7 @@ def _custom_row(kind: str, item: object) -> Row:
 
 def _autoscaler_rows(inputs: RunInputs) -> list[Row]:
     custom = filter(is_controller, inputs.autoscalers)
-    rows = [_custom_row(f"autoscaler {read_settings(item).name}", item) for item in custom]
-    return [*rows, *object_rows(built_in_autoscalers(inputs))]
+    return [_custom_row(f"autoscaler {read_settings(item).name}", item) for item in custom]
 
 
 def _controller_rows(inputs: RunInputs) -> list[Row]:
@@ -288,6 +297,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "autoscalers",
         manifest=_describe_autoscalers,
         rows=_autoscaler_rows,
+        objects=built_in_autoscalers,
         phrase=partial(_with_class_names, "autoscalers"),
         always_in_manifest=True,
         draws_ahead=True,

@@ -9,41 +9,68 @@ import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.analysis import ResponseTime
+from k8slab.analysis.clauses import Clause, clause, statements
 from k8slab.analysis.policy_text import policy_sentence
-from k8slab.analysis.setting_sentences import fault_sentence
 from k8slab.analysis.varied_settings import varied_sentences
 
 QUIET = {"workers": 1, "progress": False}
 
 
-def merged(sentences, **grid):
+def merged(clauses, **grid):
     (first, firsts), (second, seconds) = grid.items()
-    return varied_sentences([first, second], {(a, b): sentences(a, b) for a in firsts for b in seconds})
+    return varied_sentences([first, second], {(a, b): clauses(a, b) for a in firsts for b in seconds})
+
+
+def had(*texts):
+    return [Clause("X had", text.split()[0], text) for text in texts if text]
 
 
 @pytest.mark.parametrize(
     ("sentence", "expected"),
     [
-        (lambda a, b: f"For X, we set p = 1; q = {a}0s.", "For X, we set p = 1; q = 10s or 20s (set by a)."),
-        (lambda a, b: f"It took {a} s, and had 3 disks.", "It took 1 s or 2 s (set by a), and had 3 disks."),
+        (lambda a, b: f"It took {a} s, and had 3 disks.", "It took 1 or 2 s (set by a), and had 3 disks."),
         (lambda a, b: f"We used {b}.", "We used on or off (set by b)."),
         (lambda a, b: f"It had {a} node{'s' * (a != '1')}.", "It had 1 or 2 nodes (set by a)."),
         (lambda a, b: f"X ({a}, {b}).", "X (1 or 2 (set by a), on or off (set by b))."),
-        (lambda a, b: f"For X, we set p = 1{'; q' * (b == 'on')}.", "For X, we set p = 1; q (for b = on)."),
+        (lambda a, b: f"It is {len(b)}.", "It is 2 (b=on) or 3 (b=off)."),
         (
-            lambda a, b: f"It is {int(a) * len(b)}.",
-            "It is 2, 3, 4 or 6 (for (a, b) = (1, on), (1, off), (2, on) or (2, off)).",
+            lambda a, b: f"It is {int(a) + len(b)}.",
+            "It is 3 (a=1 at b=on), 4 (a=1 at b=off or a=2 at b=on) or 5 (a=2 at b=off).",
         ),
     ],
 )
 def test_setting_is_stated_once_with_the_parameters_that_change_it(sentence, expected):
-    assert merged(lambda a, b: [sentence(a, b)], a="12", b=["on", "off"]) == [expected]
+    assert merged(lambda a, b: statements([sentence(a, b)]), a="12", b=["on", "off"]) == [expected]
 
 
-def test_data_that_differs_only_in_its_hash_varies_by_seed():
-    load = "load = 4 samples, sha256 0a1b"
-    assert varied_sentences(["a"], {("1",): [f"For X, we set {load}."]}, [load]) == [
-        "For X, we set load = 4 samples (varied by seed, with the first shown)."
+def test_each_value_names_its_variants_and_appears_once():
+    grace = {"stock": 50, "K3s": 40, "mine": 40}
+    assert varied_sentences(["x"], {(name,): had("p 1", f"grace {value} s") for name, value in grace.items()}) == [
+        "X had p 1 and grace 50 s (stock) or 40 s (K3s or mine)."
+    ]
+
+
+def test_named_variants_that_differ_in_several_values_of_a_setting_get_their_own_sentences():
+    limits = {"fast": "limit 4 pods per 15 s", "slow": "limit 2 pods per 60 s"}
+    assert varied_sentences(["x"], {(name,): had("p 1", text) for name, text in limits.items()}) == [
+        "X had p 1.",
+        "With x=fast, x had limit 4 pods per 15 s.",
+        "With x=slow, x had limit 2 pods per 60 s.",
+    ]
+
+
+def test_values_of_some_numeric_variants_name_them():
+    assert merged(lambda a, b: had("p 1", f"q {a}0" * (a != "1")), a="123", b=["on"]) == [
+        "X had p 1.",
+        "With a=2 or 3, x had q 20 (a=2) or 30 (a=3).",
+    ]
+
+
+def test_setting_that_varies_by_seed_says_whether_its_text_does_too():
+    load = clause("X had", "load", "4 samples, sha256 0a1b")
+    assert varied_sentences(["a"], {("1",): [load]}, [load]) == ["X had 4 samples (varied by seed)."]
+    assert varied_sentences(["a"], {("1",): [load]}, [load, load._replace(content="")]) == [
+        "X had 4 samples (varied by seed, shown for the first)."
     ]
 
 
@@ -52,17 +79,9 @@ def test_scores_are_named_by_their_difference_from_kube_default():
     assert "has the scores of kube-default with ImageLocality (weight = 4); the default filters" in sentence
 
 
-def test_listed_failures_that_differ_only_in_their_node_are_counted():
-    events = [*({"at": "5m", "node": node} for node in "abc"), {"at": "9m", "node": "d", "effect": "partition"}]
-    assert fault_sentence(sim.ListedFailures(events=events)) == (
-        "For ListedFailures, we set events = (at = 5m, effect = down, nodes = 3), "
-        "(at = 9m, node = d, effect = partition)."
-    )
-
-
 def test_input_of_some_variants_names_them_once():
-    sentences = merged(lambda a, b: [f"For X, we set p = {a}0; q = 3."] * (b == "on"), a="12", b=["on", "off"])
-    assert sentences == ["For X (for b = on), we set p = 10 or 20 (set by a); q = 3."]
+    sentences = merged(lambda a, b: had(f"p {a}0", "q 3") * (b == "on"), a="12", b=["on", "off"])
+    assert sentences == ["With b=on, x had p 10 or 20 (set by a) and q 3."]
 
 
 @pytest.mark.long
@@ -95,18 +114,12 @@ def test_answer_and_table_say_that_a_slow_disk_counts_as_an_outage():
 
 
 def test_default_is_stated_if_another_variant_changes_it():
+    unchanged = [Clause("X had", "q", "q 7", is_default=True), Clause("Y had", "", "the default settings")]
     by_variant = {
-        ("1",): ["For X, we set p = 1s.", "For X, we kept the defaults q = 7.", "For Y, we kept the defaults."],
-        ("5",): [
-            "For X, we kept the defaults.",
-            "For X, we kept the defaults p = 5s; q = 7.",
-            "For Y, we kept the defaults.",
-        ],
+        ("1",): [*had("p 1 s"), *unchanged],
+        ("5",): [Clause("X had", "", "the default settings"), Clause("X had", "p", "p 5 s", True), *unchanged],
     }
-    assert varied_sentences(["a"], by_variant) == [
-        "For X, we set p = 1s or 5s (set by a).",
-        "For Y, we kept the defaults.",
-    ]
+    assert varied_sentences(["a"], by_variant) == ["X had p 1 or 5 s (set by a).", "Y had the default settings."]
 
 
 @pytest.mark.long
@@ -120,16 +133,17 @@ def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depen
         return k8slab.Simulation(nodes, web, faults=faults, health=health, seed=seed).run("10m")
 
     methods = k8slab.sweep(trial, {"grace": [20, 50]}, seeds=2, **QUIET).methods()
-    assert "The cluster began with 3 nodes (1 with 4 cores, 32 GiB; 2 with 8 cores, 32 GiB)." in methods
-    assert "For ListedFailures, we set events = (at = 1m, node = a, effect = down)." in methods
-    assert "detector = LeaseMonitor (grace = 20s or 50s (set by grace), period = 5s)" in methods
-    assert "For the Deployment web, we set requests = (cpu = 1 core); replicas = 2 (varied by seed, with" in methods
+    assert "The cluster began with 3 nodes (1 with 4 cores and 32 GiB, 2 with 8 cores and 32 GiB)." in methods
+    assert "We injected an outage of node a at 1 min for the rest of the run." in methods
+    assert "a node monitor grace period of 20 or 50 s (set by grace) and a check every 5 s." in methods
+    assert "tolerated a failed node for 300 s." in methods
+    assert "The Deployment web had 2 replicas (varied by seed, shown for the first) and requests of 1 core" in methods
 
 
 def test_many_values_and_many_wordings_are_shortened():
     values = [str(number) for number in range(1, 21)]
-    sentences = merged(lambda a, b: [f"It is {a}.", f"It is {'x' * int(a)}."], a=values, b=["on"])
-    assert sentences[:2] == ["It is 1, 2, ... or 20 (set by a).", "It is x (for a = 1)."]
+    sentences = merged(lambda a, b: statements([f"It is {a}.", f"It is {'x' * int(a)}."]), a=values, b=["on"])
+    assert sentences[:2] == ["It is 1, 2, ... or 20 (set by a).", "With a=1, it is x."]
     assert sentences[13:] == ["We omit 8 further settings that only some runs had."]
 
 
@@ -139,8 +153,8 @@ def test_methods_of_a_raft_grid_give_the_length_and_list_no_combination():
         return raft.RaftLab(members, seed, network=raft.NetworkModel(delay=f"{delay_ms}ms")).run(until="1700ms")
 
     methods = k8slab.sweep(trial, {"members": [3, 5], "delay_ms": [1, 5]}, seeds=1, **QUIET).methods()
-    assert "We simulated 1,700 ms, and then repaired all faults. The Raft group had 3 or 5 members (set by" in methods
-    assert "a delay of 1 ms or 5 ms (set by delay_ms), with no loss." in methods
+    assert "We simulated 1.7 s, and then repaired all faults. The Raft group had 3 or 5 members (set by" in methods
+    assert "a delay of 1 or 5 ms (set by delay_ms), with no loss." in methods
 
 
 @pytest.mark.long
@@ -150,9 +164,9 @@ def test_methods_of_a_grid_of_simulations_give_a_varying_length_and_each_workloa
         return k8slab.Simulation(k8slab.Cluster.synthetic(2), web, seed=seed).run(60 * minutes)
 
     methods = k8slab.sweep(trial, {"startup": ["10s", "30s"], "minutes": [1, 2]}, seeds=1, **QUIET).methods()
-    assert "We simulated 1 min or 2 min (set by minutes)." in methods
-    assert methods.count("the Deployment web") == 1
-    assert "; startup = 10s or 30s (set by startup); replicas = 2." in methods
+    assert "We simulated 1 or 2 min (set by minutes)." in methods
+    assert methods.count("The Deployment web") == 1
+    assert "a startup time of 10 or 30 s (set by startup)." in methods
 
 
 @pytest.mark.long
@@ -168,8 +182,8 @@ def test_methods_of_grids_of_replays_and_placements_give_their_size():
     placements = k8slab.sweep(
         lambda nodes, seed: k8slab.schedule(k8slab.Cluster.synthetic(nodes), jobs), {"nodes": [1, 2]}, seeds=1, **QUIET
     )
-    assert "We submitted 2 pods (1 core, 1 GiB each)." in placements.methods()
-    assert "The cluster had 2 nodes (" in placements.methods()
+    assert "We submitted 2 pods (1 core and 1 GiB each)." in placements.methods()
+    assert "the cluster had 2 nodes (" in placements.methods()
 
 
 @pytest.mark.long
@@ -182,9 +196,7 @@ def test_backtest_gives_a_warning_of_its_runs_and_each_setting_once():
         result = k8slab.backtest(simulation, scalers, until="5m", seeds=3, **QUIET)
     messages = [str(warning.message) for warning in caught]
     assert len(messages) == len(set(messages))
-    assert (
-        "Metric of the HorizontalAutoscaler web, we set utilization = 50 or 70 (set by autoscaler)." in result.methods()
-    )
+    assert "a target CPU utilization of 50 % (t50) or 70 % (t70)." in result.methods()
 
 
 class OldModel(UserWarning):

@@ -1,0 +1,68 @@
+"""The parts of a methods paragraph. Each states one setting, so that a study can merge those of its variants."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from k8slab.units import joined
+
+_PARENTHESES: Final = re.compile(r"\([^()]*\)")
+_DATA_HASH: Final = re.compile(r", sha256 \w+")
+
+
+class Clause(NamedTuple):
+    """One setting in words.
+
+    opening    : the subject and the verb that it shares with others, as in "the Deployment web had". If this is empty,
+                 the text is a whole sentence without its period
+    name       : what identifies the setting among those with the same opening, whatever its value
+    text       : the words for the setting, as in "3 replicas"
+    is_default : whether it is stated only if another variant changes the setting
+    content    : a hash of the data that the text only summarizes
+    """
+
+    opening: str
+    name: str
+    text: str
+    is_default: bool = False
+    content: str = ""
+
+
+def clause(opening: str, name: str, text: str, *, is_default: bool = False) -> Clause:
+    """Return a clause whose text lacks the hashes of data. The checksum of the paragraph covers them."""
+    return Clause(opening, name, _DATA_HASH.sub("", text), is_default, "".join(_DATA_HASH.findall(text)))
+
+
+def statements(sentences: Iterable[str]) -> list[Clause]:
+    """Return a clause for each sentence that is not empty."""
+    return [clause("", "", sentence.removesuffix(".")) for sentence in sentences if sentence]
+
+
+def clause_sentences(clauses: Iterable[Clause]) -> list[str]:
+    """Write the clauses that are not defaults.
+
+    >>> clause_sentences([Clause("web had", "replicas", "3 replicas"), Clause("web had", "priority", "priority 5")])
+    ['Web had 3 replicas and priority 5.']
+    """
+    sentences = []
+    for opening, group in groupby((one for one in clauses if not one.is_default), key=lambda one: one.opening):
+        texts = [one.text for one in group]
+        sentences += [listing(opening, texts)] if opening else [f"{text}." for text in texts]
+    return sentences
+
+
+def listing(opening: str, texts: Sequence[str]) -> str:
+    """Return a sentence that lists some texts. Semicolons separate them if they are lists themselves."""
+    *others, last = texts
+    has_lists = any(", " in _PARENTHESES.sub("", text) for text in texts)
+    items = f"{'; '.join(others)}; and {last}" if len(others) > 1 and has_lists else joined(texts)
+    return f"{opening[0].upper()}{opening[1:]} {items}."
+
+
+def continued(sentence: str) -> str:
+    """Return a sentence as it follows an introductory phrase. A name such as PreVote keeps its capital."""
+    first_word = sentence.partition(" ")[0]
+    return sentence[0].lower() + sentence[1:] if first_word.istitle() else sentence
