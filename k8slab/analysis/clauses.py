@@ -55,10 +55,12 @@ def clause_sentences(clauses: Iterable[Clause]) -> list[str]:
 
 
 def listing(opening: str, texts: Sequence[str]) -> str:
-    """Return a sentence that lists some texts. Semicolons separate them if they are lists themselves."""
+    """Return a sentence that lists some texts. Texts that are lists themselves get stronger separators."""
     *others, last = texts
-    has_lists = any(", " in _PARENTHESES.sub("", text) for text in texts)
-    items = f"{'; '.join(others)}; and {last}" if len(others) > 1 and has_lists else joined(texts)
+    outside = [_PARENTHESES.sub("", text) for text in texts]
+    separator = "; " if len(others) > 1 and any(", " in text for text in outside) else ", "
+    is_plain = separator == ", " and not any(" and " in text for text in outside)
+    items = joined(texts) if is_plain or not others else f"{separator.join(others)}{separator}and {last}"
     return f"{opening[0].upper()}{opening[1:]} {items}."
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.analysis.clauses import Clause, clause_sentences, continued, statements
 from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_clauses, policy_sentence, queue_sentence
 from k8slab.analysis.setting_clauses import object_clauses, with_si_units
-from k8slab.analysis.size_text import sizes_text
+from k8slab.analysis.size_text import cluster_clauses, demand_sentence, requests_text
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
 from k8slab.datasets.traces.card import changes_in
@@ -46,12 +46,10 @@ def earlier_sentences(manifest: Mapping[str, Any], notices: Iterable[Notice]) ->
     return list(filter(None, sentences))
 
 
-def size_sentences(cluster: Cluster, workload: Workload) -> list[str]:
+def size_clauses(cluster: Cluster, workload: Workload) -> list[Clause]:
     """State the numbers and the sizes of the nodes and the pods of a placement."""
-    return [
-        f"The cluster had {counted(len(cluster), 'node')}{sizes_text(cluster.schema, cluster.allocatable)}.",
-        f"We submitted {counted(len(workload), 'pod')}{sizes_text(workload.schema, workload.requests.T)}.",
-    ]
+    pods = [f"We submitted {counted(len(workload), 'pod')}.", f"Each requested {requests_text(workload)}."]
+    return [*cluster_clauses(cluster, "had"), *statements([*pods, demand_sentence(cluster, workload)])]
 
 
 def length_text(span_ns: int) -> str:
@@ -83,7 +81,7 @@ def run_clauses(run: RunRecord) -> list[Clause]:
     """Describe the cluster of a run, its workloads, its policies, its other settings and its faults."""
     simulation = run.simulation
     cluster = simulation.cluster
-    clauses = statements([_cluster_sentence(cluster), change_sentence("the cluster", cluster.changes)])
+    clauses = [*cluster_clauses(cluster, "began with"), *statements([change_sentence("the cluster", cluster.changes)])]
     clauses += _workload_clauses(simulation)
     clauses += policy_clauses(simulation.policy.arguments(), is_named=False)
     clauses += statements(_queue_sentences(run))
@@ -95,13 +93,6 @@ def run_clauses(run: RunRecord) -> list[Clause]:
     return [*clauses, *_failure_clauses(run)]
 
 
-def _cluster_sentence(cluster: Cluster) -> str:
-    """State the number of nodes at the start, and their sizes."""
-    if not len(cluster):
-        return "The cluster began without nodes."
-    return f"The cluster began with {counted(len(cluster), 'node')}{sizes_text(cluster.schema, cluster.allocatable)}."
-
-
 def _workload_clauses(simulation: Simulation) -> list[Clause]:
     sentences = []
     for number, part in enumerate(simulation.parts, start=1):
@@ -109,8 +100,8 @@ def _workload_clauses(simulation: Simulation) -> list[Clause]:
         if isinstance(pods, Workload):
             subject = "the workload" if len(simulation.parts) == 1 else f"workload {number}"
             if pods is part:
-                sizes = sizes_text(pods.schema, pods.requests.T)
-                sentences.append(f"{subject.capitalize()} had {counted(len(pods), 'pod')}{sizes}.")
+                count = counted(len(pods), "pod")
+                sentences.append(f"{subject.capitalize()} had {count}, each of which requested {requests_text(pods)}.")
             sentences.append(change_sentence(subject, pods.changes))
     others = [part for part in simulation.parts if not isinstance(part, Workload)]
     return [*statements(sentences), *object_clauses(others)]

@@ -13,7 +13,7 @@ from typing import Any, Final
 from k8slab.analysis.clauses import Clause, clause, statements
 from k8slab.analysis.policy_text import checksum
 from k8slab.analysis.setting_phrases import EFFECTS, WORDINGS, Wording
-from k8slab.analysis.size_text import pod_sizes_text
+from k8slab.analysis.size_text import requests_text
 from k8slab.datasets import Workload
 from k8slab.simulation.health.faults import DEFAULT_EFFECT, ListedFailures
 from k8slab.simulation.runtime.setting_text import (
@@ -179,10 +179,10 @@ def _value_words(value: Any, name: str, annotation: str) -> str:
     if isinstance(value, bool):
         return "on" if value else "off"
     if isinstance(value, Workload):
-        return pod_sizes_text(value)
+        return f"requests of {requests_text(value)} per pod"
     if isinstance(value, RecordedLoad):
         span, _, peak = value_text(value).partition(", ")  # In the peak, "m" means millicores.
-        return f"a recorded load ({with_si_units(span)}, {peak})"
+        return f"a load given as a time series ({with_si_units(span)}, {peak})"
     if is_settings_object(value) and (inner := [one.text for one in _inner_clauses(value) if not one.is_default]):
         return joined(inner)
     if isinstance(value, Mapping) and value and "Quantity" in annotation:

@@ -2,37 +2,61 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.datasets._parts import shape_text
+from k8slab.analysis.clauses import Clause, statements
+from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
+from k8slab.units import counted, format_amount, joined
 
 if TYPE_CHECKING:
-    from k8slab.datasets import Workload
+    from k8slab.datasets import Cluster, Workload
     from k8slab.domain.arrays import Ints
-    from k8slab.domain.resources import ResourceSchema
 
-# With more sizes, a text gives the totals or the means.
+# With more sizes, a text gives the totals or the ranges.
 _MAX_SIZES: Final = 3
+_RESOURCE_NAMES: Final = {CPU: "CPU", GPU: "GPU"}
 
 
-def sizes_text(schema: ResourceSchema, amounts: Ints) -> str:
-    """Return the words after a count of nodes or pods: their resources, by size or in total. `amounts` is [R, N]."""
+def cluster_clauses(cluster: Cluster, verb: str) -> list[Clause]:
+    """State the number of nodes and their sizes. `verb` follows "The cluster"."""
+    names = cluster.schema.names
+    amounts = cluster.allocatable
     sizes = _few_sizes(amounts)
+    opening = f"The cluster {verb} {counted(len(cluster), 'node')}"
+    if not len(cluster):
+        return statements([opening])
     if not sizes:
-        return f" ({_size_text(schema, amounts.sum(axis=1, dtype=np.float64))} in total)"
+        return statements([opening, f"Together they had {_size_text(names, amounts.sum(axis=1, dtype=np.float64))}"])
     if len(sizes) == 1:
-        return f" ({_size_text(schema, amounts[:, 0])}{' each' if amounts.shape[1] > 1 else ''})"
-    return f" ({', '.join(f'{count:,} with {_size_text(schema, size)}' for size, count in sorted(sizes.items()))})"
+        return statements([f"{opening} ({_size_text(names, amounts[:, 0])}{' each' if len(cluster) > 1 else ''})"])
+    texts = [f"{count:,} had {_size_text(names, size)}" for size, count in sorted(sizes.items())]
+    return [*statements([opening]), *(Clause("of these,", f"size {at}", text) for at, text in enumerate(texts))]
 
 
-def pod_sizes_text(pods: Workload) -> str:
-    """Describe the pods from which a stream draws its own, as a noun phrase."""
-    if len(_few_sizes(pods.requests.T)) == 1:
-        return f"requests of {_size_text(pods.schema, pods.requests[0])} per pod"
-    return f"requests drawn from {len(pods):,} pods{sizes_text(pods.schema, pods.requests.T)}"
+def requests_text(pods: Workload) -> str:
+    """Give the amounts of each resource that the pods request: a few values, or their range."""
+    texts = []
+    for name, column in zip(pods.schema.names, pods.requests.T, strict=True):
+        if name == PODS or not column.any():
+            continue
+        values = sorted(value for (value,) in _few_sizes(column[np.newaxis]))
+        texts.append(_amounts_text(name, values or [column.min(), column.max()], "or" if values else "to"))
+    return joined(texts or ["nothing"])
+
+
+def demand_sentence(cluster: Cluster, pods: Workload) -> str:
+    """Say how much of the scarcest resource of a cluster the pods request; empty if they request none of them."""
+    capacity = dict(zip(cluster.schema.names, cluster.allocatable.sum(axis=1, dtype=np.float64), strict=True))
+    demand = zip(pods.schema.names, pods.requests.sum(axis=0, dtype=np.float64), strict=True)
+    shares = {name: total / capacity[name] for name, total in demand if total and capacity.get(name) and name != PODS}
+    if not shares:
+        return ""
+    name = max(shares, key=shares.__getitem__)
+    label = _RESOURCE_NAMES.get(name, name)
+    return f"Together they requested {100 * shares[name]:,.0f} % of the cluster's {label} capacity."
 
 
 def _few_sizes(amounts: Ints) -> dict[tuple[int, ...], int]:
@@ -49,5 +73,18 @@ def _few_sizes(amounts: Ints) -> dict[tuple[int, ...], int]:
     return sizes
 
 
-def _size_text(schema: ResourceSchema, amounts: Iterable[int]) -> str:
-    return shape_text(schema, amounts).replace(", ", " and ")
+def _size_text(names: Sequence[str], amounts: Iterable[int]) -> str:
+    pairs = zip(names, amounts, strict=True)
+    return joined([_amounts_text(name, [value]) for name, value in pairs if value and name != PODS] or ["nothing"])
+
+
+def _amounts_text(resource: str, values: Sequence[int], conjunction: str = "") -> str:
+    """List amounts of one resource. A unit that they share is written once."""
+    *others, last = (format_amount(resource, int(value)) for value in values)
+    unit = last.partition(" ")[2].removesuffix("s")
+    if unit and all(text.partition(" ")[2].removesuffix("s") == unit for text in others):
+        others = [text.partition(" ")[0] for text in others]
+    text = f"{', '.join(others)} {conjunction} {last}" if others else last
+    if resource == GPU:
+        return f"{text} GPU{'' if last == '1' else 's'}"
+    return text if resource in (CPU, MEMORY) else f"{text} {resource}"

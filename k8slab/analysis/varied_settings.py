@@ -23,11 +23,13 @@ _UNIT: Final = r" (?:(?:[mun]?s|min|h|d|cores?|[KMGT]iB)\b|%)"
 _WORD_WITH_DIGIT: Final = rf"-?\w*\d(?:[.,]?\w)*(?:{_UNIT})?"
 _AMOUNT: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
 _WITH_ONE_UNIT: Final = re.compile(rf"([-\d.,]+)({_UNIT})")
-_CLAUSE_END: Final = re.compile(r"[,;)]| and |$")
+_PHRASE_END: Final = re.compile(r"[,;)] |\)| \(|$")
 _PLURAL: Final = re.compile(r"^( \w+)s\b")
 # These labels mean nothing without their parameter, and neither does one that begins with a number.
 _SWITCHES: Final = ("true", "false", "none", "on", "off", "yes", "no")
 _MAX_VALUES: Final = 12
+# The most lists of values in one text.
+_MAX_LISTS: Final = 3
 # The most sentences that only some variants have.
 _MAX_PARTIAL: Final = 12
 
@@ -134,7 +136,7 @@ class _Merger:
         return f"{text[:-1]}; {remark})" if text.endswith(")") else f"{text} ({remark})"
 
     def _merged(self, texts: Mapping[Variant, str]) -> str:
-        """Merge texts that have the same wording. The result is empty if it would repeat the names of the variants."""
+        """Merge texts that have the same wording. The result is empty if it would be hard to read."""
         if len(set(texts.values())) == 1:
             return next(iter(texts.values()))
         pieces = {variant: self._value.split(text) for variant, text in texts.items()}
@@ -148,14 +150,14 @@ class _Merger:
                 alternatives, causes[position] = self._alternatives(dict(zip(pieces, values, strict=True)))
                 words.append(alternatives)
         is_enclosed = any("".join(words[:at]).count("(") > "".join(words[:at]).count(")") for at in causes)
-        if not any(causes.values()) and (len(causes) != 1 or is_enclosed):
+        is_short = len(causes) <= _MAX_LISTS if all(causes.values()) else len(causes) == 1 and not is_enclosed
+        if not causes or not is_short:
             return ""
         if len(set(causes.values())) > 1:
             return "".join(word + causes.get(position, "") for position, word in enumerate(words))
         # One cause serves all values, at the end of the phrase that has the last of them.
         last = max(causes)
-        rest = _CLAUSE_END.sub(lambda end: causes[last] + end[0], "".join(words[last + 1 :]), count=1)
-        return "".join(words[: last + 1]) + rest
+        return "".join(words[: last + 1]) + _with_cause("".join(words[last + 1 :]), causes[last])
 
     def _alternatives(self, values: Mapping[Variant, str]) -> tuple[str, str]:
         """List the values, and name the parameters that set them unless each value names its variants."""
@@ -198,6 +200,15 @@ class _Merger:
         if len(names) == 1:
             return f"{names[0]}={_either(label for (label,) in combinations)}"
         return _either(" at ".join(map("{}={}".format, names, labels)) for labels in combinations)
+
+
+def _with_cause(rest: str, cause: str) -> str:
+    """Insert a remark in parentheses at the end of the first phrase. It joins parentheses that follow directly."""
+
+    def inserted(end: re.Match[str]) -> str:
+        return f"{cause[:-1]}; " if cause and end[0] == " (" else cause + end[0]
+
+    return _PHRASE_END.sub(inserted, rest, count=1)
 
 
 def _is_amount(label: str) -> bool:

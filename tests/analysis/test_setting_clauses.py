@@ -3,7 +3,6 @@
 import dataclasses
 import re
 
-import numpy as np
 import pandas as pd
 import pytest
 
@@ -13,7 +12,7 @@ from k8slab.analysis.clauses import clause_sentences
 from k8slab.analysis.methods import data_sentences
 from k8slab.analysis.setting_clauses import object_clauses
 from k8slab.analysis.setting_phrases import EFFECTS, WORDINGS
-from k8slab.analysis.size_text import sizes_text
+from k8slab.analysis.size_text import cluster_clauses, demand_sentence, requests_text
 from k8slab.simulation.health import fault_times
 from k8slab.simulation.pod_autoscaling.horizontal import Policy
 
@@ -40,7 +39,7 @@ def test_phrases_name_the_fields_of_their_classes():
     [
         (
             sim.Deployment("web", {"cpu": "500m", "memory": "1Gi"}, startup="2m", load=sim.Load(cpu="500m")),
-            "The Deployment web had 1 replica, requests of 500m and 1 GiB per pod, a startup time of 2 min and a "
+            "The Deployment web had 1 replica, requests of 500m and 1 GiB per pod, a startup time of 2 min, and a "
             "mean CPU demand of 500m.",
         ),
         (
@@ -81,7 +80,7 @@ def test_object_is_one_sentence(item, expected):
 
 def test_millicores_of_a_load_are_not_minutes():
     web = sim.Deployment("web", {"cpu": 1}, load=pd.Series([0.2, 0.5], index=[0, 60]))
-    assert words(web).endswith("a recorded load (2 samples over 2 min, peak CPU 500m).")
+    assert words(web).endswith("a load given as a time series (2 samples over 2 min, peak CPU 500m).")
 
 
 def test_listed_objects_follow_their_owner_with_their_own_sentences():
@@ -112,16 +111,21 @@ def test_long_value_is_left_to_the_manifest():
 @pytest.mark.parametrize(
     ("cores", "expected"),
     [
-        ([2, 1, 2], " (1 with 1 core, 2 with 2 cores)"),
-        ([1, 2, 3, 4], " (10 cores in total)"),
-        ([], " (nothing in total)"),
+        ([2, 2], "2 nodes (2 cores and 1 GiB each)."),
+        ([2, 1, 2], "3 nodes. Of these, 1 had 1 core and 1 GiB, and 2 had 2 cores and 1 GiB."),
+        ([1, 2, 3, 4], "4 nodes. Together they had 10 cores and 4 GiB."),
     ],
 )
-def test_few_sizes_are_listed_and_many_are_summed(cores, expected):
-    schema = k8slab.Cluster.synthetic(1).schema
-    amounts = np.zeros((len(schema.names), len(cores)), dtype=np.int64)
-    amounts[schema.names.index("cpu")] = 1000 * np.array(cores)
-    assert sizes_text(schema, amounts) == expected
+def test_few_sizes_of_nodes_are_listed_and_many_are_summed(cores, expected):
+    cluster = k8slab.Cluster.from_frame({"node": list("abcd")[: len(cores)], "cpu": cores, "memory": "1Gi"})
+    assert " ".join(clause_sentences(cluster_clauses(cluster, "had"))) == f"The cluster had {expected}"
+
+
+def test_pods_are_described_by_their_requests_and_their_share_of_the_scarcest_resource():
+    cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 100, "memory": "64Gi", "gpu": 10})
+    pods = k8slab.Workload.from_frame({"pod": list("abcd"), "cpu": [1, 2, 3, 4], "memory": "8Gi", "gpu": [1, 1, 2, 4]})
+    assert requests_text(pods) == "1 to 4 cores, 8 GiB and 1, 2 or 4 GPUs"
+    assert demand_sentence(cluster, pods) == "Together they requested 80 % of the cluster's GPU capacity."
 
 
 def test_generated_data_of_several_seeds_is_named_once():

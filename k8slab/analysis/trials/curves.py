@@ -68,14 +68,18 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
             curve[0] for curve, shape in zip(curves, shapes, strict=True) if not shape or shape.verbs != lead.verbs
         ]
         scope = scope_text(len(curves), [f" at {contrast.conditions[variant]}" for variant in unlike])
-        course, short_course = (text.replace(" from ", f" {scope}, from ", 1) for text in (course, short_course))
+        if alike > 1 and _span(contrast, lead) == max(_span(contrast, shape) for shape in found):
+            scope, where = f"{scope}, most{where}:", ""
+        else:
+            scope += ","
+        course, short_course = (text.replace(" from ", f" {scope} from ", 1) for text in (course, short_course))
     sentences = [sentence(f"{claim} {course}{where}", f"{claim} {short_course}{where}", f"{claim} {short_course}")]
     if other := next((shape for shape in found if shape.verbs != lead.verbs), None):
         versions = (f"At {contrast.conditions[other.points[0]]}, it {text}" for text in _courses(contrast, other))
         sentences.append(sentence(*versions))
     elif where and len(lead.verbs) > 1:
         sentences.append(f"It turns in {alike:,} of {len(curves):,} conditions.")
-    elif not where and (baseline := int(contrast.baselines[0])) not in lead.points:
+    elif len(curves) == 1 and (baseline := int(contrast.baselines[0])) not in lead.points:
         mean = contrast.at_least(baseline) + level(contrast.record, contrast.means[baseline])
         sentences.append(f"The baseline, {_value(contrast, baseline)}, gives {mean}.")
     return Finding(sentences, [variant for shape in (lead, other) if shape for variant in _best(contrast, shape)])
@@ -83,8 +87,11 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
 
 def _rank(contrast: Contrast, shape: _Shape) -> tuple[bool, float]:
     """Sort the largest change first. Recoveries from false alarms distort a curve, so one with any comes last."""
-    points = list(shape.points)
-    return bool(contrast.trials.omissions(contrast.metric).spurious[points].any()), -np.ptp(contrast.means[points])
+    return bool(contrast.trials.omissions(contrast.metric).spurious[list(shape.points)].any()), -_span(contrast, shape)
+
+
+def _span(contrast: Contrast, shape: _Shape) -> float:
+    return float(np.ptp(contrast.means[list(shape.points)]))
 
 
 def _untested_finding(contrast: Contrast, curves: Ints) -> Finding:

@@ -84,8 +84,9 @@ def page_note(result: TrialResult) -> str:
     note = (
         f"Means over {seeds:,} {noun}s, with 95 % confidence intervals in parentheses." if seeds > 1 else f"One {noun}."
     )
-    if seeds > 1 and any((one.intervals["low"] == one.intervals["high"]).any() for one in contrasts):
-        note += f" A mean without one was the same in all {noun}s."
+    constant = [one.record.subject for one in contrasts if (one.intervals["low"] == one.intervals["high"]).any()]
+    if seeds > 1 and constant:
+        note += f" Where {' or '.join(constant)} has none, all {noun}s gave the same value."
     if not first.others:
         return note
     scope = " in the same condition" if any(first.conditions) else ""
@@ -199,7 +200,8 @@ def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = F
         # As in a text, a difference of 100 or more has three digits.
         own_digits = max(digits, 3) if scale >= 100 else digits
         decimals = own_digits - 1 - math.floor(math.log10(scale))
-        return f"{round(value, decimals):{'+' if has_sign else ''},.{max(decimals, 0)}f}"
+        # NumPy would round 83.35 up, although it is stored as a little less. A text rounds it down.
+        return f"{round(float(value), decimals):{'+' if has_sign else ''},.{max(decimals, 0)}f}"
 
     cell = text(mean, abs(mean), has_sign=signed)
     if not has_interval:

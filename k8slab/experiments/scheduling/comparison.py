@@ -19,9 +19,10 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
+from k8slab.analysis.clauses import clause_sentences
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.added_metrics import added_after
-from k8slab.analysis.input_sentences import placement_sentences, size_sentences
+from k8slab.analysis.input_sentences import placement_sentences, size_clauses
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
@@ -585,7 +586,7 @@ class Comparison(TrialResult):
 
     def __k8slab_input_sentences__(self) -> list[str]:
         inputs = (self.cluster, self.workload)
-        return [*size_sentences(*inputs), *placement_sentences(*inputs, self.policies)]
+        return [*clause_sentences(size_clauses(*inputs)), *placement_sentences(*inputs, self.policies)]
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""

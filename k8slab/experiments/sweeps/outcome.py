@@ -16,11 +16,11 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.clauses import Clause
+from k8slab.analysis.clauses import Clause, statements
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.added_metrics import LAST_METRICS, last_metrics
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
-from k8slab.analysis.input_sentences import preparation_sentences, size_sentences
+from k8slab.analysis.input_sentences import preparation_sentences, size_clauses
 from k8slab.analysis.methods import procedure_sentences, short_source, study_clauses
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.policy_text import policy_clauses
@@ -69,7 +69,7 @@ class Outcome:
     error    : the type and message of the exception if the run failed, else empty
     traceback : the traceback of that exception
     assumptions : the sentences of the run's reporters for the methods paragraph
-    setup_sentences : the sentences on the run's size and main settings
+    setup_sentences : in the journal of an earlier release, the sentences on the run's size and main settings
     input_sentences : the sentences on the run's inputs, policies and settings
     cautions : the warnings for a table of the results
     violated_rules : the rules of Raft that the run violated
@@ -157,15 +157,17 @@ def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
     if isinstance(result, LabRun):
         # Released sweeps have `ended_ns` as their first metric.
         measured = {"ended_ns": result.ended_ns, **result.metrics}
-        stalls = [stall_sentence(result.schedule)] if result.record.disks else []
+        remarks = [stall_sentence(result.schedule)] if result.record.disks else []
+        if not result.metrics["leaders_elected"]:
+            remarks.append("Some runs elected no leader. Their whole length counts as an outage.")
         return Outcome(
             {name: _number(name, value) for name, value in measured.items()},
             featured=[name for name in result.metrics if name not in (*AFTER_START.values(), *LAST_METRICS)],
             last_metrics=last_metrics(measured),
             input_sentences=lab_sentences(result.schedule, result.config, result.protocol),
             violated_rules=[result.violation.rule] if result.violation else [],
-            cautions=[*stalls, *(["A fault hit no member."] if result.missed_actions else [])],
-            answer_cautions=stalls,
+            cautions=[*remarks, *(["A fault hit no member."] if result.missed_actions else [])],
+            answer_cautions=remarks,
         )
     values = _named_values(result)
     if isinstance(result, Soak):
@@ -241,14 +243,14 @@ def _measure_placement(placement: Placement) -> Outcome:
     workload = placement.workload
     row = measured_row(placement, {})
     allocated = percent_column(dominant_resource(placement.cluster, placement.workload), "allocated")
+    # A placement can override its policy's ties, so the procedure states them.
+    policy = [one for one in policy_clauses(placement.policy.arguments()) if one.name != "ties"]
     return Outcome(
         {name: _number(name, value) for name, value in row.items() if name not in ("policy", "seed", "path")},
         "placement",
         featured=[allocated, *FEATURED_OF_PLACEMENTS],
         sources=[short_source(placement.cluster.source), short_source(placement.workload.source)],
-        setup_sentences=[*size_sentences(cluster, workload), *preparation_sentences(cluster, workload)],
-        # A placement can override its policy's ties, so the procedure states them.
-        clauses=[one for one in policy_clauses(placement.policy.arguments()) if one.name != "ties"],
+        clauses=[*size_clauses(cluster, workload), *statements(preparation_sentences(cluster, workload)), *policy],
         input_sentences=procedure_sentences(placement),
         cautions=cautions_in([*filter_notices(placement), *input_notices([placement.policy], cluster, workload)]),
     )

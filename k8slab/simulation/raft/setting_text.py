@@ -63,7 +63,7 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
     options = _other_options(config, unused)
     requests = sum(isinstance(action, faults.Request) for action in schedule.actions)
     sentences = [
-        f"We simulated {_time(schedule.faults_until_ns)}, and then repaired all faults.",
+        f"We simulated {_time(schedule.faults_until_ns)}.",
         f"The Raft group had {members}, which ran {settings.get('protocol', 'standard Raft')}.",
         f"The election timeout was {settings['election timeout']}.",
         f"The heartbeat interval was {settings['heartbeat']}.",
@@ -76,6 +76,7 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
         *_disk_sentences(schedule),
         f"Clients sent {counted(requests, 'request') if requests else 'no requests'}.",
         *_fault_sentences(schedule),
+        "After the simulated time, we repaired all faults." if schedule.actions else "",
         "A leader counted only while it was in contact with a majority of the members.",
     ]
     return list(filter(None, sentences))

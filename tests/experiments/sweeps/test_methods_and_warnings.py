@@ -29,6 +29,7 @@ def had(*texts):
     ("sentence", "expected"),
     [
         (lambda a, b: f"It took {a} s, and had 3 disks.", "It took 1 or 2 s (set by a), and had 3 disks."),
+        (lambda a, b: f"It took {a} s (exponential).", "It took 1 or 2 s (set by a; exponential)."),
         (lambda a, b: f"We used {b}.", "We used on or off (set by b)."),
         (lambda a, b: f"It had {a} node{'s' * (a != '1')}.", "It had 1 or 2 nodes (set by a)."),
         (lambda a, b: f"X ({a}, {b}).", "X (1 or 2 (set by a), on or off (set by b))."),
@@ -113,6 +114,19 @@ def test_answer_and_table_say_that_a_slow_disk_counts_as_an_outage():
     assert "disk sync" not in fast.text
 
 
+@pytest.mark.long
+def test_answer_says_how_a_run_without_a_leader_counts():
+    def trial(until, seed):
+        return raft.RaftLab(3, seed).run(until=until)
+
+    short, enough = (
+        k8slab.sweep(trial, {"until": [until, "2s"]}, seeds=1, metric="without_leader_max_ms", **QUIET).text
+        for until in ("10ms", "1s")
+    )
+    assert "elected no leader" in short
+    assert "elected no leader" not in enough
+
+
 def test_default_is_stated_if_another_variant_changes_it():
     unchanged = [Clause("X had", "q", "q 7", is_default=True), Clause("Y had", "", "the default settings")]
     by_variant = {
@@ -133,7 +147,9 @@ def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depen
         return k8slab.Simulation(nodes, web, faults=faults, health=health, seed=seed).run("10m")
 
     methods = k8slab.sweep(trial, {"grace": [20, 50]}, seeds=2, **QUIET).methods()
-    assert "The cluster began with 3 nodes (1 with 4 cores and 32 GiB, 2 with 8 cores and 32 GiB)." in methods
+    assert (
+        "with 3 nodes. Of these, 1 had 4 cores and 32 GiB, and 2 had 8 cores and 32 GiB." in methods
+    )
     assert "We injected an outage of node a at 1 min for the rest of the run." in methods
     assert "a node monitor grace period of 20 or 50 s (set by grace) and a check every 5 s." in methods
     assert "tolerated a failed node for 300 s." in methods
@@ -153,7 +169,7 @@ def test_methods_of_a_raft_grid_give_the_length_and_list_no_combination():
         return raft.RaftLab(members, seed, network=raft.NetworkModel(delay=f"{delay_ms}ms")).run(until="1700ms")
 
     methods = k8slab.sweep(trial, {"members": [3, 5], "delay_ms": [1, 5]}, seeds=1, **QUIET).methods()
-    assert "We simulated 1.7 s, and then repaired all faults. The Raft group had 3 or 5 members (set by" in methods
+    assert "We simulated 1.7 s. The Raft group had 3 or 5 members (set by" in methods
     assert "a delay of 1 or 5 ms (set by delay_ms), with no loss." in methods
 
 
@@ -182,8 +198,8 @@ def test_methods_of_grids_of_replays_and_placements_give_their_size():
     placements = k8slab.sweep(
         lambda nodes, seed: k8slab.schedule(k8slab.Cluster.synthetic(nodes), jobs), {"nodes": [1, 2]}, seeds=1, **QUIET
     )
-    assert "We submitted 2 pods (1 core and 1 GiB each)." in placements.methods()
-    assert "the cluster had 2 nodes (" in placements.methods()
+    assert "We submitted 2 pods. Each requested 1 core and 1 GiB." in placements.methods()
+    assert "the cluster had 2 nodes." in placements.methods()
 
 
 @pytest.mark.long
@@ -196,7 +212,7 @@ def test_backtest_gives_a_warning_of_its_runs_and_each_setting_once():
         result = k8slab.backtest(simulation, scalers, until="5m", seeds=3, **QUIET)
     messages = [str(warning.message) for warning in caught]
     assert len(messages) == len(set(messages))
-    assert "a target CPU utilization of 50 % (t50) or 70 % (t70)." in result.methods()
+    assert "a target CPU utilization of 50 or 70 % (set by autoscaler);" in result.methods()
 
 
 class OldModel(UserWarning):
