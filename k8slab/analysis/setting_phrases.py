@@ -26,6 +26,7 @@ class Wording(NamedTuple):
 
 
 _STARTUP: Final = "a startup time of {startup}"
+_MAX_UNAVAILABLE: Final = "a maximum of {max_unavailable} unavailable"
 _REPLICAS: Final = "{replicas} replica{s}"
 _BOUNDS: Final = "{min_replicas} to {max_replicas} replicas"
 _REPAIR: Final = "a mean repair time of {repair} ({repair_shape})"
@@ -48,13 +49,13 @@ _WORKLOADS: Final = {
     ),
     "Load": Wording(
         main=("a mean CPU demand of {cpu}",),
-        other=("a cosine in the demand (relative amplitude {swing}, period {period}, peak at {peak})",),
+        other=("a sinusoidal variation of the demand (relative amplitude {swing}, period {period}, peak at {peak})",),
     ),
     "Poisson": Wording(main=("Poisson arrivals every {every} on average",)),
     "Diurnal": Wording(
         main=(
             "Poisson arrivals every {every} on average",
-            "a cosine in the arrival rate (relative amplitude {swing}, period {period}, peak at {peak})",
+            "a sinusoidal arrival rate (relative amplitude {swing}, period {period}, peak at {peak})",
         )
     ),
     "Bursts": Wording(
@@ -68,7 +69,13 @@ _WORKLOADS: Final = {
     "Exponential": Wording(main=("{mean} on average (exponential)",)),
     "Weibull": Wording(main=("{mean} on average ({shape})",)),
     "LogNormal": Wording(main=("{median} at the median (log-normal with sigma {sigma})",)),
-    "WorkloadUpdate": Wording("the update of {workload}", ("its start at {at}",)),
+    "WorkloadUpdate": Wording(
+        "the update of {workload}", ("its start at {at}",), ("a maximum surge of {max_surge}", _MAX_UNAVAILABLE)
+    ),
+    "DisruptionBudget": Wording(
+        "the PodDisruptionBudget {name}",
+        other=("a selector for {workload}", "a minimum of {min_available} available", _MAX_UNAVAILABLE),
+    ),
 }
 
 _AUTOSCALERS: Final = {
@@ -78,7 +85,14 @@ _AUTOSCALERS: Final = {
         ("{scale_up} for scaling up", "{scale_down} for scaling down"),
         ("name",),
     ),
-    "Metric": Wording(main=("a target {resource} utilization of {utilization} %",)),
+    "Metric": Wording(
+        main=(
+            "a target {resource} utilization of {utilization} %",
+            "a target of {average} per pod for the {kind} metric {name}",
+            "a target of {value} for the {kind} metric {name}",
+            "a target {resource} usage of {average} per pod",
+        )
+    ),
     "AutoscalerFlags": Wording(
         main=(
             "a sync period of {period}",
@@ -129,12 +143,16 @@ _HEALTH: Final = {
             "an eviction rate of {node_eviction_rate} nodes per second per zone",
             "a termination grace period of {pod_grace}",
             "{probes}",
+            "{compare} (a detector for comparison)",
         ),
     ),
     "LeaseMonitor": Wording(main=("a node monitor grace period of {grace_ns}", "a check every {period_ns}")),
     "FixedTimeout": Wording(main=("a fixed timeout of {timeout_ns}",)),
     "PhiAccrual": Wording(main=("a phi accrual detector with a threshold of {threshold} over {window} heartbeats",)),
-    "Probes": Wording(other=tuple(f"{{{kind}}} for the {kind} probe" for kind in ("startup", "liveness", "readiness"))),
+    "Probes": Wording(
+        main=("a timeout of {timeout_seconds} for the probes",),
+        other=tuple(f"{{{kind}}} for the {kind} probe" for kind in ("startup", "liveness", "readiness")),
+    ),
     "Probe": Wording(
         main=("a period of {period_seconds} with a failure threshold of {failure_threshold}",), omitted=("kind",)
     ),

@@ -212,7 +212,7 @@ def test_backtest_gives_a_warning_of_its_runs_and_each_setting_once():
         result = k8slab.backtest(simulation, scalers, until="5m", seeds=3, **QUIET)
     messages = [str(warning.message) for warning in caught]
     assert len(messages) == len(set(messages))
-    assert "a target CPU utilization of 50 or 70 % (set by autoscaler);" in result.methods()
+    assert "a target CPU utilization of 50 % (t50) or 70 % (t70)," in result.methods()
 
 
 class OldModel(UserWarning):
