@@ -9,6 +9,13 @@ from typing import Final, NamedTuple
 
 from k8slab.units import joined
 
+_UNIT: Final = r" (?:(?:[mun]?s|min|h|d|cores?|[KMGT]iB)\b|%)"
+_WORD_WITH_DIGIT: Final = rf"-?\w*\d(?:[.,]?\w)*(?:{_UNIT})?"
+# A word with a digit, or several of them, as in "1,700", "1 min 30 s" and "200 to 400 ms".
+AMOUNT_PATTERN: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
+AMOUNT: Final = re.compile(rf"({AMOUNT_PATTERN})")
+# One number, and its unit if it has one.
+SINGLE_AMOUNT: Final = re.compile(rf"(-?\d[\d,]*(?:\.\d+)?)((?:{_UNIT})?)")
 _PARENTHESES: Final = re.compile(r"\([^()]*\)")
 _DATA_HASH: Final = re.compile(r", sha256 \w+")
 
@@ -22,6 +29,7 @@ class Clause(NamedTuple):
     text       : the words for the setting, as in "3 replicas"
     is_default : whether it is stated only if another variant changes the setting
     content    : a hash of the data that the text only summarizes
+    remark     : what a study adds in parentheses after it has merged the texts
     """
 
     opening: str
@@ -29,6 +37,7 @@ class Clause(NamedTuple):
     text: str
     is_default: bool = False
     content: str = ""
+    remark: str = ""
 
 
 def clause(opening: str, name: str, text: str, *, is_default: bool = False) -> Clause:

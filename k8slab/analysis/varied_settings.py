@@ -12,17 +12,12 @@ from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
-from k8slab.analysis.clauses import Clause, continued, listing
+from k8slab.analysis.clauses import AMOUNT, AMOUNT_PATTERN, SINGLE_AMOUNT, Clause, continued, listing
 from k8slab.units import counted, joined
 
 # The value of each parameter, as text.
 Variant = tuple[str, ...]
 
-_UNIT: Final = r" (?:(?:[mun]?s|min|h|d|cores?|[KMGT]iB)\b|%)"
-# A word with a digit, or several of them, as in "1,700", "1 min 30 s" and "200 to 400 ms".
-_WORD_WITH_DIGIT: Final = rf"-?\w*\d(?:[.,]?\w)*(?:{_UNIT})?"
-_AMOUNT: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
-_WITH_ONE_UNIT: Final = re.compile(rf"([-\d.,]+)({_UNIT})")
 _PHRASE_END: Final = re.compile(r"[,;)] |\)| \(|$")
 _PLURAL: Final = re.compile(r"^( \w+)s\b")
 # These labels mean nothing without their parameter, and neither does one that begins with a number.
@@ -34,12 +29,8 @@ _MAX_LISTS: Final = 3
 _MAX_PARTIAL: Final = 12
 
 
-def varied_sentences(
-    parameters: Sequence[str], by_variant: Mapping[Variant, Sequence[Clause]], seeded: Collection[Clause] = ()
-) -> list[str]:
+def varied_sentences(parameters: Sequence[str], by_variant: Mapping[Variant, Sequence[Clause]]) -> list[str]:
     """State each setting of some variants once.
-
-    seeded : the clauses that other seeds did not have. It also has them without their `content` if their texts differed
 
     >>> varied_sentences(["n", "x"], {(n, x): [Clause("", "", f"We ran {n}0 s")] for n in "12" for x in "ab"})
     ['We ran 10 or 20 s (set by n).']
@@ -48,18 +39,17 @@ def varied_sentences(
     # A nameless clause says that an object had its defaults. The values that another variant changes replace it.
     stated -= {(opening, "") for opening, name in stated if name}
     shown = {key: [one for one in clauses if (one.opening, one.name) in stated] for key, clauses in by_variant.items()}
-    return _Merger(parameters, list(shown), seeded).sentences(shown)
+    return _Merger(parameters, list(shown)).sentences(shown)
 
 
 class _Merger:
     """Merges the clauses of the variants of one study."""
 
-    def __init__(self, parameters: Sequence[str], variants: Sequence[Variant], seeded: Collection[Clause]) -> None:
-        self._seeded = set(seeded)
+    def __init__(self, parameters: Sequence[str], variants: Sequence[Variant]) -> None:
         self._parameters = parameters
         self._variants = variants
         self._names = {label for variant in variants for label in variant if label and not _is_amount(label)}
-        patterns = [*map(re.escape, sorted(self._names, key=len, reverse=True)), _AMOUNT]
+        patterns = [*map(re.escape, sorted(self._names, key=len, reverse=True)), AMOUNT_PATTERN]
         # Splitting by this pattern gives the fixed words at the even positions, and the values at the odd ones.
         self._value = re.compile(rf"(?<![\w-])({'|'.join(patterns)})(?![\w-])")
 
@@ -125,15 +115,7 @@ class _Merger:
             for variant, text in texts.items():
                 variants_of.setdefault(text, []).append(variant)
             parts += [(tuple(variants), text) for text, variants in variants_of.items()]
-        return [(variants, self._with_seeds(text, [setting[one] for one in variants])) for variants, text in parts]
-
-    def _with_seeds(self, text: str, clauses: Sequence[Clause]) -> str:
-        """Add to a text whether its setting depends on the seed."""
-        if self._seeded.isdisjoint(clauses):
-            return text
-        is_visible = any(one._replace(content="") in self._seeded for one in clauses)
-        remark = "varied by seed, shown for the first" if is_visible else "varied by seed"
-        return f"{text[:-1]}; {remark})" if text.endswith(")") else f"{text} ({remark})"
+        return [(variants, _with_remark(text, [setting[one] for one in variants])) for variants, text in parts]
 
     def _merged(self, texts: Mapping[Variant, str]) -> str:
         """Merge texts that have the same wording. The result is empty if it would be hard to read."""
@@ -202,6 +184,14 @@ class _Merger:
         return _either(" at ".join(map("{}={}".format, names, labels)) for labels in combinations)
 
 
+def _with_remark(text: str, clauses: Iterable[Clause]) -> str:
+    """Add the most specific remark of some clauses to their text."""
+    remark = max((one.remark for one in clauses), key=len)
+    if not remark:
+        return text
+    return f"{text[:-1]}; {remark})" if text.endswith(")") else f"{text} ({remark})"
+
+
 def _with_cause(rest: str, cause: str) -> str:
     """Insert a remark in parentheses at the end of the first phrase. It joins parentheses that follow directly."""
 
@@ -212,7 +202,7 @@ def _with_cause(rest: str, cause: str) -> str:
 
 
 def _is_amount(label: str) -> bool:
-    return not label[0].isalpha() and re.fullmatch(_AMOUNT, label) is not None
+    return not label[0].isalpha() and AMOUNT.fullmatch(label) is not None
 
 
 def _labels(labels: Sequence[str], positions: Sequence[int]) -> Variant:
@@ -221,7 +211,7 @@ def _labels(labels: Sequence[str], positions: Sequence[int]) -> Variant:
 
 def _with_last_unit(values: Sequence[str]) -> list[str]:
     """Leave out the unit of all amounts but the last, if they have the same."""
-    matches = [match for match in map(_WITH_ONE_UNIT.fullmatch, values) if match]
+    matches = [match for match in map(SINGLE_AMOUNT.fullmatch, values) if match]
     if len(matches) < len(values) or len({match[2] for match in matches}) > 1:
         return list(values)
     return [*(match[1] for match in matches[:-1]), values[-1]]

@@ -74,6 +74,7 @@ class Metric(NamedTuple):
     needs_event : whether NaN means that nothing happened, so that no value is missing
     is_users    : whether the user defined it
     is_copy     : whether a user's function returned it as a plain number, under the name of a built-in metric
+    reflects    : the `work` of the guardrails that grow in proportion to it, which a text then need not repeat
     """
 
     name: str
@@ -88,6 +89,7 @@ class Metric(NamedTuple):
     needs_event: bool = False
     is_users: bool = False
     is_copy: bool = False
+    reflects: str = ""
 
     @property
     def heading(self) -> str:

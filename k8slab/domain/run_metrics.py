@@ -227,6 +227,7 @@ _RECOVERY: Final = (
         "mean time to recover",
         "s",
         "From a failure until the lost replicas serve again, over the completed recoveries. NaN without any.",
+        reflects="replicas",
         outages=Outages(
             ("recovery", "recoveries"),
             "recoveries_unfinished",
@@ -242,6 +243,7 @@ _RECOVERY: Final = (
         "s",
         "The maximum of the same quantity",
         outages=Outages(("recovery", "recoveries"), "recoveries_unfinished", "recovery_max_low"),
+        reflects="replicas",
         needs_event=True,
     ),
     _count("recoveries_completed", "completed recoveries", "The rows of `run.recoveries` that ended", direction=None),
@@ -256,6 +258,7 @@ _RECOVERY: Final = (
         "replica-seconds lost to failures",
         "replica-seconds",
         "The lost replicas, integrated over time, of all rows",
+        reflects="replicas",
     ),
     Metric(
         "recovery_mean_low",

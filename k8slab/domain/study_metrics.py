@@ -97,6 +97,7 @@ _LABS: Final = (
         "longest time without a leader",
         "ms",
         outages=Outages(("outage", "outages"), "outages_unfinished", "without_leader_max_ms"),
+        reflects=_LEADERLESS.work,
     ),
     Metric("leaders_elected", "leaders elected", "count"),
     Metric("write_latency_median_ms", "median write latency", "ms"),

@@ -114,7 +114,7 @@ def test_second_variant_has_its_range_and_the_exception_is_named():
     grid = {"policy": ["old", "slow", "slower"], "load": [1, 2, 4]}
     question = {"metric": "bill", "baseline": {"policy": "old"}}
     text = k8slab.sweep(measure, grid, seeds=10, workers=1, progress=False, **question).text
-    assert "with slower except at load=4, most at " in text
+    assert "with slower except at load=4; at " in text
     assert "It is 20 to 40 % higher with slow except at load=4." in text
 
 

@@ -41,7 +41,7 @@ def trade_off(metrics, grid=None, metric="cost", **question):
         ({"cost": [1, 2], "evictions": [5, 2]}, "against new, old evicts 3 more running pods"),
         (
             {"cost": [2, 1], "jobs_unfinished": [0, [1] + [0] * 7]},
-            "against old, new leaves 1 more job unfinished in 1 of 8 seeds",
+            "against old, new leaves 1 more job unfinished (in 1 of 8 seeds)",
         ),
         (
             {"cost": [2, 1], "overload_percent": [1, 91], "recoveries_unfinished": [0, 1]},
@@ -68,7 +68,7 @@ def test_winner_is_named_with_what_it_gave_up(metrics, expected):
 def test_grid_gives_the_condition_in_which_the_favored_value_gave_up_most():
     grid = {"design": ["old", "new"], "size": [1, 2]}
     text = trade_off({"cost": [2, 20, 1, 10], "placed": [9, 9, 8, 2]}, grid)
-    assert text == "Trade-off: against old, new leaves up to 7 more pods unplaced, at size=2."
+    assert text == "Trade-off: against old, new at size=2 leaves 7 more pods unplaced."
 
 
 def test_stated_guardrail_is_left_to_its_own_sentence():

@@ -96,7 +96,7 @@ def test_curve_quotes_a_condition_without_false_alarms():
 
     grid = {"grace": [10, 20, 40], "alarms": [1, 0]}
     result = k8slab.sweep(measure, grid, seeds=8, metric="recovery_mean", baseline={"grace": 40}, **QUIET)
-    assert "falls in every condition, from 43.5 to 13.5 (-69 %) at alarms=0." in result.text
+    assert "falls in every condition; at alarms=0, from 43.5 to 13.5 (-69 %)." in result.text
 
 
 def test_mean_of_mostly_unfinished_recoveries_is_a_lower_limit():

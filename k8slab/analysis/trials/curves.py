@@ -68,11 +68,10 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
             curve[0] for curve, shape in zip(curves, shapes, strict=True) if not shape or shape.verbs != lead.verbs
         ]
         scope = scope_text(len(curves), [f" at {contrast.conditions[variant]}" for variant in unlike])
-        if alike > 1 and _span(contrast, lead) == max(_span(contrast, shape) for shape in found):
-            scope, where = f"{scope}, most{where}:", ""
-        else:
-            scope += ","
-        course, short_course = (text.replace(" from ", f" {scope} from ", 1) for text in (course, short_course))
+        course, short_course = (
+            text.replace(" from ", f" {scope};{where}, from ", 1) for text in (course, short_course)
+        )
+        where = ""
     sentences = [sentence(f"{claim} {course}{where}", f"{claim} {short_course}{where}", f"{claim} {short_course}")]
     if other := next((shape for shape in found if shape.verbs != lead.verbs), None):
         versions = (f"At {contrast.conditions[other.points[0]]}, it {text}" for text in _courses(contrast, other))
@@ -87,11 +86,8 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
 
 def _rank(contrast: Contrast, shape: _Shape) -> tuple[bool, float]:
     """Sort the largest change first. Recoveries from false alarms distort a curve, so one with any comes last."""
-    return bool(contrast.trials.omissions(contrast.metric).spurious[list(shape.points)].any()), -_span(contrast, shape)
-
-
-def _span(contrast: Contrast, shape: _Shape) -> float:
-    return float(np.ptp(contrast.means[list(shape.points)]))
+    points = list(shape.points)
+    return bool(contrast.trials.omissions(contrast.metric).spurious[points].any()), -np.ptp(contrast.means[points])
 
 
 def _untested_finding(contrast: Contrast, curves: Ints) -> Finding:

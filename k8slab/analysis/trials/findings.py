@@ -248,9 +248,9 @@ class _Writer:
             return sentence(f"{claim} ({levels}{gap.where})", claim)
         verdict = gap.side if math.isnan(gap.low) else f"significantly {gap.side}"
         claim = f"{subject} is {verdict} with {gap.name} {_scope(group)}"
-        where = f"{claim},{' most' if len(firm) > 1 else ''}{gap.where}"
+        where = f"{claim};{gap.where}"
         signed = self._change(gap, signed=True)
-        return sentence(f"{where}: {levels} ({signed})", f"{where} ({signed})", f"{claim} ({signed})")
+        return sentence(f"{where}, {levels} ({signed})", f"{where}, by {self._change(gap)}", f"{claim} ({signed})")
 
     def _in_every_condition(self, group: list[_Gap], gap: _Gap) -> str:
         return f"{self._subject} is {self._range(group)} {gap.side} with {gap.name} in every condition"

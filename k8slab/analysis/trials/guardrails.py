@@ -31,6 +31,8 @@ _TOLERANCE: Final = 1e-6
 _LEAST_POINTS: Final = 0.1
 # The seeds agree on a loss if those that gain make up for less than this share of it.
 _MAX_GAINED: Final = 0.1
+# Longer outages explain a share of lost time whose relative growth is at most this multiple of theirs.
+_MAX_EXPLAINED: Final = 2
 _MAX_NAMED: Final = 3
 
 
@@ -129,6 +131,8 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
                 # The text has given this loss under another name.
                 costs = _undone(trials, metric)
                 matters &= np.abs(amounts - _means(costs[variants] - costs[references])) >= least
+            if other.reflects == guardrail.work and record.is_share:
+                matters &= ~_is_explained(trials, column, metric, variants, references)
         matters &= _exceeds_noise(gaps)
         if matters.any():
             worst = int(np.where(matters, amounts, 0).argmax())
@@ -140,6 +144,15 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
                 pair = int(variants[worst]), int(references[worst])
                 by_work[guardrail.work] = _Loss(column, float(amount), *pair, varies, gaps[worst])
     return sorted(by_work.values(), key=lambda loss: (not trials.record(loss.column).is_share, -loss.amount))
+
+
+def _is_explained(trials: Trials, column: str, metric: str, variants: Ints, references: Ints) -> Mask:
+    """Return for each pair whether a share of undone work grew about as a stated metric did, which reflects it."""
+    shares = _means(_undone(trials, column)) + 100 * trials.guardrails[column].counts_delivered
+    values = _means(trials.used_values(metric))
+    with np.errstate(divide="ignore", invalid="ignore"):
+        growth, stated_growth = (means[variants] / means[references] - 1 for means in (shares, values))
+    return np.isfinite(stated_growth) & (growth <= _MAX_EXPLAINED * stated_growth)
 
 
 def _pairs(pairing: Pairing, name: str) -> tuple[Ints, Ints]:
@@ -179,9 +192,9 @@ def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> list[tuple[str, str
     for reference, group in groupby(ordered, key=lambda loss: names[loss.reference]):
         found = list(group)
         conditions = {pairing.conditions[loss.variant] for loss in found if loss.varies}
-        clauses = [_clause(pairing.trials, loss) for loss in found]
-        where = f", at {conditions.pop()}" if len(conditions) == 1 else ""
-        parts.append((reference, f"{names[found[0].variant]} {joined(_without_repeated_verbs(clauses))}{where}"))
+        where = f" at {conditions.pop()}" if len(conditions) == 1 else ""
+        clauses = [_clause(pairing.trials, loss._replace(varies=loss.varies and not where)) for loss in found]
+        parts.append((reference, f"{names[found[0].variant]}{where} {joined(_without_repeated_verbs(clauses))}"))
     return parts
 
 
@@ -198,12 +211,13 @@ def _clause(trials: Trials, loss: _Loss) -> str:
     guardrail = trials.guardrails[loss.column]
     lost = loss.gaps[loss.gaps > _TOLERANCE]
     known = int(np.isfinite(loss.gaps).sum())
+    noun = "samples" if trials.blocks else "seeds"
     is_rare = guardrail.is_relative and 2 * len(lost) < known
     value = float(lost.mean()) if is_rare else loss.amount
     amount = format_metric(value, "s") if trials.record(loss.column).unit == "s" else gap_number(value)
     endings = {"s": "", "ies": "y"} if amount == "1" else {"s": "s", "ies": "ies"}
     text = guardrail.loss.format(amount=f"up to {amount}" if loss.varies and not is_rare else amount, **endings)
-    return f"{text} in {len(lost):,} of {known:,} {'samples' if trials.blocks else 'seeds'}" if is_rare else text
+    return f"{text} (in {len(lost):,} of {known:,} {noun})" if is_rare else text
 
 
 def _undone(trials: Trials, column: str) -> Floats:

@@ -206,5 +206,5 @@ def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = F
     cell = text(mean, abs(mean), has_sign=signed)
     if not has_interval:
         return cell
-    ends = (text(end, max(abs(mean), (high - low) / 2), has_sign=signed and low < 0) for end in (low, high))
+    ends = (text(end, max(abs(mean), high - low), has_sign=signed and low < 0) for end in (low, high))
     return f"{cell} ({' to '.join(ends)})"

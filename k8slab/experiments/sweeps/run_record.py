@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from k8slab.analysis.clauses import Clause, statements
+from k8slab.analysis.seeded_clauses import SeededClauses
 from k8slab.analysis.sweeps.labels import Label, label_text
 from k8slab.analysis.varied_settings import varied_sentences
 from k8slab.experiments.execution.job import Product
@@ -21,12 +22,8 @@ class SweepRecord:
     def __init__(self, grid: Mapping[str, Sequence[Label]], seeds: int) -> None:
         self._grid = grid
         self._seeds = seeds
-        # By combination: its first successful run, and that run's clauses.
-        self._first_run: dict[int, int] = {}
-        self._clauses: dict[int, list[Clause]] = {}
-        # By combination: the settings of all its runs, and how many settings each had.
-        self._shared: dict[int, set[Clause]] = {}
-        self._lengths: dict[int, set[int]] = {}
+        # The clauses of the successful runs, by combination.
+        self._clauses: dict[int, SeededClauses] = {}
         # The first run that has each warning.
         self._cautions: dict[str, int] = {}
 
@@ -38,13 +35,10 @@ class SweepRecord:
         clauses += map(Clause._make, outcome.clauses)  # The journal stores them as lists.
         clauses += statements(outcome.input_sentences)
         combination = run // self._seeds
-        is_new = combination not in self._first_run
-        settings = _settings(clauses)
-        self._shared[combination] = self._shared.get(combination, settings) & settings
-        self._lengths.setdefault(combination, set()).add(len(clauses))
-        if is_new or run <= self._first_run[combination]:
-            self._first_run[combination] = run
-            self._clauses[combination] = clauses
+        if combination in self._clauses:
+            self._clauses[combination].add(run, clauses)
+        else:
+            self._clauses[combination] = SeededClauses(run, clauses)
         for caution in outcome.cautions:
             self._cautions[caution] = min(run, self._cautions.get(caution, run))
 
@@ -53,18 +47,12 @@ class SweepRecord:
         if not self._clauses:
             return []
         labels = Product(*self._grid.values())
-        by_labels = {tuple(map(label_text, labels[number])): texts for number, texts in sorted(self._clauses.items())}
-        seeded = {one for number, texts in self._clauses.items() for one in _settings(texts) - self._shared[number]}
-        sentences = varied_sentences(list(self._grid), by_labels, seeded)
-        if any(len(lengths) > 1 for lengths in self._lengths.values()):
+        by_labels = {tuple(map(label_text, labels[at])): self._clauses[at].clauses() for at in sorted(self._clauses)}
+        sentences = varied_sentences(list(self._grid), by_labels)
+        if not all(found.are_alike for found in self._clauses.values()):
             sentences.append("Some seeds had other settings than the first.")
         return sentences
 
     def cautions(self) -> list[str]:
         """Return the distinct warnings, in the order of the runs."""
         return sorted(self._cautions, key=lambda text: (self._cautions[text], text))[:_MAX_CAUTIONS]
-
-
-def _settings(clauses: Sequence[Clause]) -> set[Clause]:
-    """Return each clause with and without the hash of its data."""
-    return {*clauses, *(one._replace(content="") for one in clauses)}

@@ -78,6 +78,7 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
         *_fault_sentences(schedule),
         "After the simulated time, we repaired all faults." if schedule.actions else "",
         "A leader counted only while it was in contact with a majority of the members.",
+        "The longest time without a leader excludes the first election.",
     ]
     return list(filter(None, sentences))
 
@@ -150,7 +151,8 @@ def _network_text(network: faults.NetworkModel) -> str:
     fates = {"lost": network.loss, "duplicated": network.duplicate, "delayed tenfold": network.late}
     shares = [f"{100 * share:g} % of the messages {fate}" for fate, share in fates.items() if share]
     tail = f" plus an exponential delay with a mean of {_ms(network.tail_ns)}" if network.tail_ns else ""
-    return f"a delay of {_range_text(network.delay_ns)}{tail}, with {joined(shares or ['no loss'])}"
+    kind = "a one-way delay" if network.delay_ns[0] == network.delay_ns[1] else "a uniform one-way delay"
+    return f"{kind} of {_range_text(network.delay_ns)}{tail}, with {joined(shares or ['no loss'])}"
 
 
 def _member(name: str) -> str:

@@ -2,6 +2,7 @@
 
 import threading
 import warnings
+from itertools import permutations
 
 import pytest
 
@@ -11,6 +12,7 @@ from k8slab import simulation as sim
 from k8slab.analysis import ResponseTime
 from k8slab.analysis.clauses import Clause, clause, statements
 from k8slab.analysis.policy_text import policy_sentence
+from k8slab.analysis.seeded_clauses import SeededClauses
 from k8slab.analysis.varied_settings import varied_sentences
 
 QUIET = {"workers": 1, "progress": False}
@@ -67,12 +69,22 @@ def test_values_of_some_numeric_variants_name_them():
     ]
 
 
-def test_setting_that_varies_by_seed_says_whether_its_text_does_too():
-    load = clause("X had", "load", "4 samples, sha256 0a1b")
-    assert varied_sentences(["a"], {("1",): [load]}, [load]) == ["X had 4 samples (varied by seed)."]
-    assert varied_sentences(["a"], {("1",): [load]}, [load, load._replace(content="")]) == [
-        "X had 4 samples (varied by seed, shown for the first)."
-    ]
+@pytest.mark.parametrize(
+    ("texts", "expected"),
+    [
+        (["p 9 s", "p 9 s"], "X had p 9 s."),
+        (["p 9 s of 2", "p 1,200 s of 2", "p 10 s of 2"], "X had p 9 to 1,200 s of 2 (varied by seed)."),
+        (["p 4, sha256 0a", "p 4, sha256 1b"], "X had p 4 (varied by seed)."),
+        (["p 9 s", "p 1 min", "p 8 s"], "X had p 9 s (varied by seed, and shown for the first seed)."),
+        (["p of a", "p of b"], "X had p of a (varied by seed, and shown for the first seed)."),
+    ],
+)
+def test_setting_that_varies_by_seed_has_its_range_in_any_order_of_the_runs(texts, expected):
+    for first, *others in permutations((run, [clause("X had", "p", text)]) for run, text in enumerate(texts)):
+        seeded = SeededClauses(*first)
+        for run in others:
+            seeded.add(*run)
+        assert varied_sentences(["a"], {("1",): seeded.clauses()}) == [expected]
 
 
 def test_scores_are_named_by_their_difference_from_kube_default():
@@ -147,13 +159,11 @@ def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depen
         return k8slab.Simulation(nodes, web, faults=faults, health=health, seed=seed).run("10m")
 
     methods = k8slab.sweep(trial, {"grace": [20, 50]}, seeds=2, **QUIET).methods()
-    assert (
-        "with 3 nodes. Of these, 1 had 4 cores and 32 GiB, and 2 had 8 cores and 32 GiB." in methods
-    )
+    assert "with 3 nodes. Of these, 1 had 4 cores and 32 GiB, and 2 had 8 cores and 32 GiB." in methods
     assert "We injected an outage of node a at 1 min for the rest of the run." in methods
     assert "a node monitor grace period of 20 or 50 s (set by grace) and a check every 5 s." in methods
     assert "tolerated a failed node for 300 s." in methods
-    assert "The Deployment web had 2 replicas (varied by seed, shown for the first) and requests of 1 core" in methods
+    assert "The Deployment web had 2 to 3 replicas (varied by seed) and requests of 1 core" in methods
 
 
 def test_many_values_and_many_wordings_are_shortened():
@@ -170,7 +180,7 @@ def test_methods_of_a_raft_grid_give_the_length_and_list_no_combination():
 
     methods = k8slab.sweep(trial, {"members": [3, 5], "delay_ms": [1, 5]}, seeds=1, **QUIET).methods()
     assert "We simulated 1.7 s. The Raft group had 3 or 5 members (set by" in methods
-    assert "a delay of 1 or 5 ms (set by delay_ms), with no loss." in methods
+    assert "a one-way delay of 1 or 5 ms (set by delay_ms), with no loss." in methods
 
 
 @pytest.mark.long
