@@ -13,7 +13,7 @@ from typing import Any, Final
 from k8slab.analysis.clauses import Clause, clause, statements
 from k8slab.analysis.policy_text import checksum
 from k8slab.analysis.setting_phrases import EFFECTS, WORDINGS, Wording
-from k8slab.analysis.size_text import requests_text
+from k8slab.analysis.size_text import in_cores, requests_text
 from k8slab.datasets import Workload
 from k8slab.simulation.health.faults import DEFAULT_EFFECT, ListedFailures
 from k8slab.simulation.runtime.setting_text import (
@@ -186,7 +186,7 @@ def _value_words(value: Any, name: str, annotation: str) -> str:
     if is_settings_object(value) and (inner := [one.text for one in _inner_clauses(value) if not one.is_default]):
         return joined(inner)
     if isinstance(value, Mapping) and value and "Quantity" in annotation:
-        amounts = {key: value_text(amount, key, annotation) for key, amount in value.items()}
+        amounts = {key: in_cores(value_text(amount, key, annotation), key) for key, amount in value.items()}
         return joined(text if key in _UNNAMED_RESOURCES else f"{text} {key}" for key, text in amounts.items())
     if isinstance(value, list | tuple) and value and "Range" not in annotation:
         words = [_value_words(item, name, annotation) for item in value]
@@ -196,7 +196,7 @@ def _value_words(value: Any, name: str, annotation: str) -> str:
         return _SHAPES.get(text, f"Weibull with shape {text}")
     if name == "tolerations":
         return _TOLERATION_SECONDS.sub(r" for \1 s", text)
-    return with_si_units(text) if is_duration(name, annotation) else _SPELLINGS.get(text, text)
+    return with_si_units(text) if is_duration(name, annotation) else _SPELLINGS.get(text, in_cores(text, name))
 
 
 def _event_clauses(events: Iterable[Mapping[str, Any]]) -> list[Clause]:

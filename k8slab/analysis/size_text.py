@@ -59,6 +59,12 @@ def demand_sentence(cluster: Cluster, pods: Workload) -> str:
     return f"Together they requested {100 * shares[name]:,.0f} % of the cluster's {label} capacity."
 
 
+def in_cores(text: str, resource: str) -> str:
+    """Write millicores as cores, because a bare "500m" does not say that it is CPU. Other texts are unchanged."""
+    is_millicores = resource == CPU and text.endswith("m") and text[:-1].isdigit()
+    return f"{int(text[:-1]) / 1000:g} cores" if is_millicores else text
+
+
 def _few_sizes(amounts: Ints) -> dict[tuple[int, ...], int]:
     """Count the columns of each size. The result is empty if there are too many sizes."""
     sizes: dict[tuple[int, ...], int] = {}
@@ -80,7 +86,7 @@ def _size_text(names: Sequence[str], amounts: Iterable[int]) -> str:
 
 def _amounts_text(resource: str, values: Sequence[int], conjunction: str = "") -> str:
     """List amounts of one resource. A unit that they share is written once."""
-    *others, last = (format_amount(resource, int(value)) for value in values)
+    *others, last = (in_cores(format_amount(resource, int(value)), resource) for value in values)
     unit = last.partition(" ")[2].removesuffix("s")
     if unit and all(text.partition(" ")[2].removesuffix("s") == unit for text in others):
         others = [text.partition(" ")[0] for text in others]

@@ -39,8 +39,8 @@ def test_phrases_name_the_fields_of_their_classes():
     [
         (
             sim.Deployment("web", {"cpu": "500m", "memory": "1Gi"}, startup="2m", load=sim.Load(cpu="500m")),
-            "The Deployment web had 1 replica, requests of 500m and 1 GiB per pod, a startup time of 2 min, and a "
-            "mean CPU demand of 500m.",
+            "The Deployment web had 1 replica, requests of 0.5 cores and 1 GiB per pod, a startup time of 2 min, and a "
+            "mean CPU demand of 0.5 cores.",
         ),
         (
             sim.HorizontalAutoscaler("web", target=60, scale_down={"window": 0}),

@@ -71,6 +71,13 @@ def test_grid_gives_the_condition_in_which_the_favored_value_gave_up_most():
     assert text == "Trade-off: against old, new at size=2 leaves 7 more pods unplaced."
 
 
+@pytest.mark.parametrize(("available", "is_named"), [(96, False), (60, True)])
+def test_lost_time_is_named_unless_the_stated_outages_explain_it(available, is_named):
+    # The outages are three times as long, which explains up to five times the 1 % without a leader.
+    metrics = {"cost": [2, 1], "without_leader_max_ms": [100, 300], "availability_after_start_percent": [99, available]}
+    assert ("without a leader" in trade_off(metrics, metric=["cost", "without_leader_max_ms"])) is is_named
+
+
 def test_stated_guardrail_is_left_to_its_own_sentence():
     assert trade_off({"cost": [2, 1], "overload_percent": [1, 91]}, metric=["cost", "overload_percent"]) == ""
 
