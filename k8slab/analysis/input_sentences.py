@@ -14,6 +14,7 @@ from k8slab.datasets import Workload
 from k8slab.datasets.traces.card import changes_in
 from k8slab.domain.health.node_lifecycle.taint_eviction import DEFAULT_TOLERATION_SECONDS
 from k8slab.simulation.health.detection import all_detectors
+from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.units import counted, format_duration, joined
@@ -128,7 +129,7 @@ def _failure_clauses(run: RunRecord) -> list[Clause]:
         return clauses
     health = simulation.health or Health()
     clauses += object_clauses([health])
-    if not faults:
+    if all(isinstance(fault, PodCrashes | PodHangs | OomKills) for fault in faults):
         return [*clauses, *statements([_history_sentence(run)])]
     sentences = [
         f"Pods without a toleration of their own tolerated a failed node for {DEFAULT_TOLERATION_SECONDS} s.",

@@ -339,7 +339,9 @@ def outage_sentence(trials: Trials, metrics: Iterable[str]) -> str:
         if record.outages and trials.column(record.outages.elapsed):
             alarms = ", and those that follow false alarms" if record.outages.spurious else ""
             noun = record.outages.nouns[1]
-            return f"We include {noun} that the end of a run cut short, with their elapsed time{alarms}."
+            included = f"We include {noun} that the end of a run cut short, with their elapsed time{alarms}."
+            excluded = record.outages.excluded
+            return paragraph(included, f"For {record.subject}, we exclude {excluded}." if excluded else "")
     return ""
 
 

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 # The opening of the clauses of a policy.
 SCHEDULER: Final = "the scheduler used"
+_DEFAULT_FILTERS: Final = "the default filters"
 _HASH_DIGITS: Final = 8
 _MAX_VALUE_LENGTH: Final = 120
 _WHEN_BLOCKED: Final = {
@@ -72,7 +73,7 @@ def policy_clauses(entry: Mapping[str, Any], *, is_named: bool = True) -> list[C
     """
     if "profiles" in entry:
         return statements([policy_sentence(entry)])
-    clauses = [Clause(SCHEDULER, name, text) for name, text in _profile_parts(entry).items()]
+    clauses = [Clause(SCHEDULER, name, text, text == _DEFAULT_FILTERS) for name, text in _profile_parts(entry).items()]
     if not is_built_in(entry):
         return clauses
     scores, *others = (one._replace(is_default=True) for one in clauses)
@@ -136,7 +137,7 @@ def _filters_text(filters: Iterable[Mapping[str, Any]]) -> str:
                 added.append(text)
     if missing := [name for name in defaults if name not in names]:
         return f"the default filters without {joined(missing)}" + (f", with {joined(added)}" if added else "")
-    return "the default filters" + (f" with {joined(added)}" if added else "")
+    return _DEFAULT_FILTERS + (f" with {joined(added)}" if added else "")
 
 
 def _plugin_text(entry: Mapping[str, Any]) -> str:

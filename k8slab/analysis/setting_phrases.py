@@ -31,7 +31,10 @@ _REPLICAS: Final = "{replicas} replica{s}"
 _BOUNDS: Final = "{min_replicas} to {max_replicas} replicas"
 _REPAIR: Final = "a mean repair time of {repair} ({repair_shape})"
 _POD_MTBF: Final = "a mean time between failures of {mtbf} per pod ({shape})"
-_EPISODES: Final = ("a mean time between episodes of {mtbf} per node", "a mean duration of {duration}")
+_EPISODES: Final = (
+    "a mean time between episodes of {mtbf} per node (exponential)",
+    "a mean duration of {duration} (exponential)",
+)
 
 _WORKLOADS: Final = {
     "_Template": Wording(
@@ -137,7 +140,7 @@ _AUTOSCALERS: Final = {
 
 _HEALTH: Final = {
     "Health": Wording(
-        "node health monitoring",
+        "health monitoring",
         ("a heartbeat interval of {heartbeat}", "{detector}"),
         (
             "an eviction rate of {node_eviction_rate} nodes per second per zone",
@@ -169,9 +172,9 @@ _HEALTH: Final = {
     "CorrelatedFailures": Wording(
         "correlated node failures",
         (
-            "a mean time between primary failures of {mtbf} per node",
+            "a mean time between primary failures of {mtbf} per node (exponential)",
             "a probability of {probability} of spreading to each node with the same {label} label",
-            "a mean lag of {lag}",
+            "a mean lag of {lag} (exponential)",
             _REPAIR,
         ),
     ),
@@ -179,7 +182,7 @@ _HEALTH: Final = {
     "LateHeartbeats": Wording("heartbeat delays", ("a length of {delay}",)),
     "FlappingHeartbeats": Wording(
         "flapping heartbeats",
-        (*_EPISODES, "mean periods of {lost} without and {heard} with heartbeats"),
+        (*_EPISODES, "mean periods of {lost} without and {heard} with heartbeats (exponential)"),
     ),
     "SlowNodes": Wording("node slowdowns", (*_EPISODES, "a factor of {factor}")),
     "PodCrashes": Wording(
@@ -188,7 +191,7 @@ _HEALTH: Final = {
     ),
     "PodHangs": Wording(
         "container hangs",
-        (_POD_MTBF, "a mean duration of {duration}"),
+        (_POD_MTBF, "a fixed duration of {duration}"),
     ),
     "SpotInterruptions": Wording(
         "spot interruptions", ("a rate of {per_hour} per node-hour", "a warning time of {warning}")

@@ -19,6 +19,7 @@ from k8slab.units import counted, joined
 Variant = tuple[str, ...]
 
 _PHRASE_END: Final = re.compile(r"[,;)] |\)| \(|$")
+_COUNTED_NOUN: Final = re.compile(r"^(?: \w\w\w+s\b)?")
 _PLURAL: Final = re.compile(r"^( \w+)s\b")
 # These labels mean nothing without their parameter, and neither does one that begins with a number.
 _SWITCHES: Final = ("true", "false", "none", "on", "off", "yes", "no")
@@ -151,7 +152,8 @@ class _Merger:
         # The paragraph has already listed the values of each parameter, in this order.
         is_in_order = len(kept) == 1 and len(labels_of) == len({variant[kept[0]] for variant in self._variants})
         is_plain = all(labels[0] in value or labels[0] not in self._names for labels, value in by_labels.items())
-        if (is_in_order and is_plain) or len(labels_of) > _MAX_VALUES:
+        are_labels = all(labels == (value,) and value in self._names for labels, value in by_labels.items())
+        if (is_in_order and is_plain) or are_labels or len(labels_of) > _MAX_VALUES:
             return _either(_with_last_unit(list(labels_of))), f" (set by {joined(_labels(self._parameters, kept))})"
         are_names = all(label[:1].isalpha() and label.lower() not in _SWITCHES for one in by_labels for label in one)
         texts = {
@@ -193,7 +195,12 @@ def _with_remark(text: str, clauses: Iterable[Clause]) -> str:
 
 
 def _with_cause(rest: str, cause: str) -> str:
-    """Insert a remark in parentheses at the end of the first phrase. It joins parentheses that follow directly."""
+    """Insert a remark in parentheses at the end of the first phrase, but before any further amount.
+
+    It joins parentheses that follow directly.
+    """
+    if cause and AMOUNT.search(_PHRASE_END.split(rest)[0]):
+        return _COUNTED_NOUN.sub(lambda noun: noun[0] + cause, rest, count=1)
 
     def inserted(end: re.Match[str]) -> str:
         return f"{cause[:-1]}; " if cause and end[0] == " (" else cause + end[0]

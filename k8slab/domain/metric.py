@@ -50,6 +50,7 @@ class Outages(NamedTuple):
     elapsed    : the same statistic if they count with their elapsed time
     spurious   : the number of outages that false alarms caused, if they can lower the statistic
     real       : `elapsed` without those outages
+    excluded   : the words for the time that is not an outage, although it looks like one
     """
 
     nouns: tuple[str, str]
@@ -57,6 +58,7 @@ class Outages(NamedTuple):
     elapsed: str
     spurious: str = ""
     real: str = ""
+    excluded: str = ""
 
 
 class Metric(NamedTuple):

@@ -96,7 +96,12 @@ _LABS: Final = (
         "without_leader_max_ms",
         "longest time without a leader",
         "ms",
-        outages=Outages(("outage", "outages"), "outages_unfinished", "without_leader_max_ms"),
+        outages=Outages(
+            ("outage", "outages"),
+            "outages_unfinished",
+            "without_leader_max_ms",
+            excluded="the time before the first election",
+        ),
         reflects=_LEADERLESS.work,
     ),
     Metric("leaders_elected", "leaders elected", "count"),

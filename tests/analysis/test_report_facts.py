@@ -66,6 +66,12 @@ def test_raft_fault_is_stated_in_words(action, words):
     assert f"We injected {words} at 1 s." in lab_sentences(schedule, raft.RaftConfig(), raft.Raft)
 
 
+def test_repeated_raft_fault_gives_its_delay_once():
+    actions = [one for at in (1, 3) for one in (raft.Isolate(f"{at}s", "a"), raft.Heal(f"{at}.5s"))]
+    sentences = lab_sentences(raft.Schedule(("a", "b", "c"), actions=tuple(actions)), raft.RaftConfig(), raft.Raft)
+    assert "We injected the isolation of a at 1 s and 3 s; the healing of all links 0.5 s after each." in sentences
+
+
 def test_split_table_repeats_the_columns_that_identify_its_rows():
     rows = [[first, second, *["x" * 30] * 4] for first in "ab" for second in "cd"]
     assert column_groups("abcdef", rows) == [[0, 1, 2, 3, 4], [0, 1, 5]]

@@ -67,6 +67,11 @@ def test_phrases_name_the_fields_of_their_classes():
             "We injected an outage of 3 nodes at 5 min for the rest of the run and a network partition of node d at "
             "9 min for 1 min.",
         ),
+        (
+            sim.PodHangs(mtbf="1h", duration="45s"),
+            "Container hangs had a mean time between failures of 1 h per pod (exponential) and a fixed duration of "
+            "45 s.",
+        ),
         (sim.Descheduler(), "The Descheduler descheduler had the default settings."),
         (
             sim.Descheduler(period="1m", evict_bare_pods=True),

@@ -136,6 +136,15 @@ def test_significant_result_comes_before_an_unclear_one():
     assert "It is 20 % higher with bad and not clearly different with noisy" in result.text
 
 
+@pytest.mark.parametrize(("outlier", "has_note"), [(50, True), (2, False)])
+def test_note_names_a_difference_that_comes_from_one_seed(outlier, has_note):
+    def trial(x, seed):
+        return seed + x * (outlier if seed == 0 else 1 + seed / 100)
+
+    text = k8slab.sweep(trial, {"x": [0, 1]}, 8, metric="value", workers=1, progress=False).text
+    assert text.endswith("Note: The difference in value with x=1 comes mostly from one seed.") is has_note
+
+
 def test_negative_bound_keeps_its_sign():
     gaps = np.array([-20.0, -9, -3, 4, 11, 18, 25, 33, 44, 57])
     gaps -= 0.2 + paired_differences(gaps[np.newaxis], np.zeros(10))[0].interval.low

@@ -78,6 +78,15 @@ def test_lost_time_is_named_unless_the_stated_outages_explain_it(available, is_n
     assert ("without a leader" in trade_off(metrics, metric=["cost", "without_leader_max_ms"])) is is_named
 
 
+@pytest.mark.parametrize(
+    ("unfinished", "expected"),
+    [([1] + [0] * 7, ""), (5, "Side effect: against new, old leaves 5 more jobs unfinished.")],
+)
+def test_baseline_that_loses_in_the_first_metric_is_named_only_with_a_common_loss(unfinished, expected):
+    metrics = {"cost": [2, 1], "pending_mean": [1, 2], "jobs_unfinished": [unfinished, 0]}
+    assert trade_off(metrics, metric=["cost", "pending_mean"]) == expected
+
+
 def test_stated_guardrail_is_left_to_its_own_sentence():
     assert trade_off({"cost": [2, 1], "overload_percent": [1, 91]}, metric=["cost", "overload_percent"]) == ""
 

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 MAX_SENTENCE_WORDS: Final = 30
 # With more variants, a sentence counts them.
 _MAX_NAMED: Final = 3
+# A note names a difference of which one seed contributes more than this share.
+_MAX_SHARE_OF_ONE: Final = 2 / 3
 _UNCLEAR: Final = "not clearly different"
 
 
@@ -31,12 +33,14 @@ class Finding(NamedTuple):
 
     is_untested : whether the seeds are too few for what they say
     is_tie      : whether they find no difference
+    notes       : the cautions on the differences that they name
     """
 
     sentences: list[str]
     favored: list[int]
     is_untested: bool = False
     is_tie: bool = False
+    notes: Sequence[str] = ()
 
 
 class _State(Enum):
@@ -200,7 +204,20 @@ class _Writer:
         named = [*shown, *(others if len(others) <= _MAX_NAMED else [_leading(others)])]
         named += [gap.contrary for gap in named if gap.contrary]
         favored = [variant for gap in named for variant in self._favored(gap, is_tie=is_tie)]
-        return Finding([first, second] if second else [first], favored, firmest.state is _State.UNTESTED, is_tie)
+        sentences = [first, second] if second else [first]
+        notes = [self._outlier_note(gap) for gap in named if gap.state is _State.SIGNIFICANT]
+        return Finding(sentences, favored, firmest.state is _State.UNTESTED, is_tie, notes)
+
+    def _outlier_note(self, gap: _Gap) -> str:
+        """Say if one seed makes up most of a difference, whose mean then suggests a typical value; else nothing."""
+        contrast = self._contrast
+        values = contrast.trials.used_values(contrast.metric)
+        sizes = np.nan_to_num(np.abs(values[gap.variant] - values[contrast.baselines[gap.variant]]))
+        is_average = not gap.where and any(contrast.conditions)
+        if is_average or len(sizes) < 2 or sizes.max() <= _MAX_SHARE_OF_ONE * sizes.sum():
+            return ""
+        noun = "sample" if contrast.trials.blocks else "seed"
+        return f"The difference in {self._record.subject} with {gap.name}{gap.where} comes mostly from one {noun}."
 
     def _is_better(self, gap: _Gap) -> bool:
         return bool(self._record.direction) and self._contrast.better_sides(gap.variant, gap.value, gap.reference) == [
@@ -320,6 +337,8 @@ class _Writer:
         firm = [one for one in gap.group if one.state is _State.SIGNIFICANT]
         if len(firm) > 1 and not gap.contrary:
             return f"{self._range(firm)} {gap.side} with {gap.name} {_scope(gap.group)}"
+        if len(gap.group) > 1 and firm and not gap.contrary:
+            return f"{self._change(gap)} {gap.side} with {gap.name} (significant only{gap.where})"
         parts = []
         for one, name in (gap, f" with {gap.name}"), (gap.contrary, ""):
             if one is not None:

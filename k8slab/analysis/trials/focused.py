@@ -36,6 +36,7 @@ def focused_answer(
     contrasts = asked_contrasts(result)
     main = contrasts[0]
     lines = []
+    own_notes: list[str] = []
     winners: list[Favored] = []
     tied: list[Favored] = []
     names_baseline = is_untested = is_curve = False
@@ -54,8 +55,9 @@ def focused_answer(
         lines.append(" ".join(filter(None, finding.sentences)))
         (tied if finding.is_tie else winners).extend(contrast.pairing.favoring(finding.favored))
         is_untested |= finding.is_untested
+        own_notes += finding.notes
     metrics = [contrast.metric for contrast in contrasts]
-    own_notes = [text for one in contrasts for text in omission_sentences(one.trials, one.metric, one.describe)]
+    own_notes += [text for one in contrasts for text in omission_sentences(one.trials, one.metric, one.describe)]
     own_notes += [seeds_sentence(main) if is_untested else "", impossible_text(main.trials, main.describe)]
     return answer_lines(
         opening(main.trials, main.metric, main.short_baseline if names_baseline else ""),

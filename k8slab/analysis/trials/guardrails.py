@@ -33,6 +33,8 @@ _LEAST_POINTS: Final = 0.1
 _MAX_GAINED: Final = 0.1
 # Longer outages explain a share of lost time whose relative growth is at most this multiple of theirs.
 _MAX_EXPLAINED: Final = 2
+# Two measures of the same work give the same loss if they differ by less than this share of it.
+_SAME_WORK_SLACK: Final = 0.2
 _MAX_NAMED: Final = 3
 
 
@@ -85,6 +87,9 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
         name = pairing.names[variant]
         if len(statements) < _MAX_NAMED and name not in statements:
             losses = _losses(pairing, name, claims, claims if are_stated else ())
+            if are_stated and _is_beaten_baseline(pairing, variant, claims[0]):
+                losses = [loss for loss in losses if not _is_rare(pairing.trials, loss)]
+                all_gain &= not losses
             statements |= {name: _statement(pairing, losses)} if losses else {}
             all_gain &= not losses or any(_gains(pairing, name, claim, is_stated=are_stated) for claim in claims)
     label = "Trade-off" if all_gain else "Side effect"
@@ -92,6 +97,17 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
     for reference, group in groupby(chain.from_iterable(statements.values()), key=lambda part: part[0]):
         parts.append(f"against {reference}, {'; '.join(text for _, text in group)}")
     return f"{label}: {'; '.join(parts)}." if parts else ""
+
+
+def _is_beaten_baseline(pairing: Pairing, variant: int, claim: str) -> bool:
+    """Return whether a variant is the baseline, and worse than the others on average. A text does not recommend it."""
+    trials = pairing.trials
+    direction = trials.record(claim).direction
+    if pairing.baselines[variant] != variant or not direction or claim not in trials.metrics:
+        return False
+    variants, references = _pairs(pairing, pairing.names[variant])
+    costs = as_cost(_means(trials.used_values(claim)), direction)
+    return bool((costs[variants] - costs[references]).sum() > 0)
 
 
 def _gains(pairing: Pairing, name: str, claim: str, *, is_stated: bool) -> bool:
@@ -130,7 +146,9 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
             if _work(other) == guardrail.work or (other.is_share and record.is_share):
                 # The text has given this loss under another name.
                 costs = _undone(trials, metric)
-                matters &= np.abs(amounts - _means(costs[variants] - costs[references])) >= least
+                given = _means(costs[variants] - costs[references])
+                slack = _SAME_WORK_SLACK * given if _work(other) == guardrail.work else 0
+                matters &= np.abs(amounts - given) >= np.maximum(least, slack)
             if other.reflects == guardrail.work and record.is_share:
                 matters &= ~_is_explained(trials, column, metric, variants, references)
         matters &= _exceeds_noise(gaps)
@@ -206,13 +224,19 @@ def _without_repeated_verbs(clauses: Sequence[str]) -> list[str]:
     return [clauses[0], *(clause.removeprefix(verb) for clause in clauses[1:])]
 
 
+def _is_rare(trials: Trials, loss: _Loss) -> bool:
+    """Return whether most seeds do not have a loss."""
+    is_relative = trials.guardrails[loss.column].is_relative
+    return is_relative and bool(2 * (loss.gaps > _TOLERANCE).sum() < np.isfinite(loss.gaps).sum())
+
+
 def _clause(trials: Trials, loss: _Loss) -> str:
     """Say what a variant lost. If most seeds have no loss, give it for the others, because a mean would hide that."""
     guardrail = trials.guardrails[loss.column]
     lost = loss.gaps[loss.gaps > _TOLERANCE]
     known = int(np.isfinite(loss.gaps).sum())
     noun = "samples" if trials.blocks else "seeds"
-    is_rare = guardrail.is_relative and 2 * len(lost) < known
+    is_rare = _is_rare(trials, loss)
     value = float(lost.mean()) if is_rare else loss.amount
     amount = format_metric(value, "s") if trials.record(loss.column).unit == "s" else gap_number(value)
     endings = {"s": "", "ies": "y"} if amount == "1" else {"s": "s", "ies": "ies"}

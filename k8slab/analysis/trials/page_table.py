@@ -35,7 +35,7 @@ def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int
     stated = [contrast.metric for contrast in asked]
     shown = dict.fromkeys(_preferred(first.trials, name) for name in metrics if name not in stated)
     others = [contrast_of(result, name) for name in shown if name not in stated]
-    others = [contrast for contrast in others if not _is_idle(contrast)]
+    others = [one for one in others if not _is_idle(one) and not any(_is_copy(one, other) for other in asked)]
     keys = _key_columns(first)
     conditions = {condition: number for number, condition in enumerate(dict.fromkeys(first.conditions))}
     rows = sorted(order, key=lambda variant: conditions[first.conditions[variant]])
@@ -73,6 +73,12 @@ def _is_idle(contrast: Contrast) -> bool:
     guardrail = contrast.trials.guardrails.get(contrast.metric)
     is_equal = np.allclose(contrast.means, contrast.means[contrast.baselines], atol=0, rtol=1e-6)
     return guardrail is not None and not guardrail.is_always_shown and is_equal
+
+
+def _is_copy(contrast: Contrast, other: Contrast) -> bool:
+    """Return whether two shares have the same means, so that a table needs only one."""
+    are_shares = contrast.record.is_share and other.record.is_share
+    return are_shares and np.allclose(contrast.means, other.means, atol=0, rtol=1e-3)
 
 
 def page_note(result: TrialResult) -> str:
@@ -200,6 +206,8 @@ def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = F
         # As in a text, a difference of 100 or more has three digits.
         own_digits = max(digits, 3) if scale >= 100 else digits
         decimals = own_digits - 1 - math.floor(math.log10(scale))
+        if not round(value, decimals) and decimals >= 0:  # "-0.0" would hide whether an interval includes zero.
+            decimals = min(-math.floor(math.log10(abs(value))), decimals + _MAX_DIGITS // 2)
         # NumPy would round 83.35 up, although it is stored as a little less. A text rounds it down.
         return f"{round(float(value), decimals):{'+' if has_sign else ''},.{max(decimals, 0)}f}"
 

@@ -78,7 +78,6 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
         *_fault_sentences(schedule),
         "After the simulated time, we repaired all faults." if schedule.actions else "",
         "A leader counted only while it was in contact with a majority of the members.",
-        "The longest time without a leader excludes the first election.",
     ]
     return list(filter(None, sentences))
 
@@ -94,11 +93,18 @@ def _disk_sentences(schedule: Schedule) -> list[str]:
 
 
 def _fault_sentences(schedule: Schedule) -> list[str]:
-    times: defaultdict[str, list[str]] = defaultdict(list)
+    times: defaultdict[str, list[int]] = defaultdict(list)
     for action in sorted(schedule.actions, key=lambda action: action.at_ns):
         if not isinstance(action, faults.Request):
-            times[_action_text(action)].append(_time(action.at_ns))
-    events = "; ".join(f"{text} at {joined(at)}" for text, at in times.items())
+            times[_action_text(action)].append(action.at_ns)
+    phrases = []
+    previous: list[int] = []
+    for text, at in times.items():
+        delays = {later - earlier for earlier, later in zip(previous, at, strict=False)}
+        follows = len(at) == len(previous) > 1 and len(delays) == 1
+        phrases.append(f"{text} {_time(delays.pop())} after each" if follows else f"{text} at {joined(map(_time, at))}")
+        previous = at
+    events = "; ".join(phrases)
     crashes = [action for action in schedule.actions if isinstance(action, faults.Crash)]
     has_restart = any(isinstance(action, faults.Restart) for action in schedule.actions)
     stay_down = crashes and not has_restart and not any(crash.down_ns for crash in crashes)

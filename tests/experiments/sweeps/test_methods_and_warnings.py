@@ -32,6 +32,7 @@ def had(*texts):
     [
         (lambda a, b: f"It took {a} s, and had 3 disks.", "It took 1 or 2 s (set by a), and had 3 disks."),
         (lambda a, b: f"It took {a} s (exponential).", "It took 1 or 2 s (set by a; exponential)."),
+        (lambda a, b: f"{a}0 nodes had 4 cores.", "10 or 20 nodes (set by a) had 4 cores."),
         (lambda a, b: f"We used {b}.", "We used on or off (set by b)."),
         (lambda a, b: f"It had {a} node{'s' * (a != '1')}.", "It had 1 or 2 nodes (set by a)."),
         (lambda a, b: f"X ({a}, {b}).", "X (1 or 2 (set by a), on or off (set by b))."),
