@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from k8slab.analysis.clauses import Clause, clause, statements
 from k8slab.analysis.policy_text import checksum
-from k8slab.analysis.setting_phrases import EFFECTS, WORDINGS, Wording
+from k8slab.analysis.setting_phrases import EFFECTS, OVERRIDDEN_BY, WORDINGS, Wording
 from k8slab.analysis.size_text import in_cores, requests_text
 from k8slab.datasets import Workload
 from k8slab.simulation.health.faults import DEFAULT_EFFECT, ListedFailures
@@ -106,7 +106,8 @@ class _Described:
                 clauses += self._filled(_plain_phrase(field, value), [field], is_main=False)
             elif not has_default(field, value):
                 self.listed += value
-        return clauses
+        renamed = (one._replace(name=OVERRIDDEN_BY.get(one.name, one.name)) for one in clauses)
+        return list({one.name: one for one in renamed}.values())
 
     def _filled(self, phrase: str, fields: Sequence[Field[Any]], *, is_main: bool) -> list[Clause]:
         """Return the clause of a phrase, or one for each clause of the settings objects in its only field."""

@@ -100,7 +100,7 @@ _AUTOSCALERS: Final = {
         main=(
             "a sync period of {period}",
             "a tolerance of {tolerance}",
-            "a default scale-down stabilization window of {downscale_stabilization}",
+            "a stabilization window of {downscale_stabilization} for scaling down",
         ),
     ),
     "ScalingBehavior": Wording(
@@ -205,6 +205,8 @@ _HEALTH: Final = {
 
 # By the name of the class.
 WORDINGS: Final = _WORKLOADS | _AUTOSCALERS | _HEALTH
+# The clause that replaces each of these, if an object has both.
+OVERRIDDEN_BY: Final = {"flags.downscale_stabilization": "scale_down.window"}
 # What an event of `ListedFailures` is, by its effect.
 EFFECTS: Final = {
     "down": "an outage of",

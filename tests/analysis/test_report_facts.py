@@ -47,7 +47,7 @@ def test_sweep_of_labs_states_its_crash_after_many_requests():
     actions = [*writes, raft.Crash("1s", raft.LEADER)]
     result = k8slab.sweep(lambda n, seed: raft.RaftLab(n, seed).run(*actions, until="2s"), {"n": [3]}, **QUIET)
     assert "We injected a crash of the leader at 1 s. A crashed member stayed down." in result.methods()
-    assert "Clients sent 6 requests." in result.methods()
+    assert "Clients sent 6 writes between 0.6 s and 0.85 s, at intervals of 0.05 s." in result.methods()
     assert "network had a uniform one-way delay of 1 to 5 ms, with no loss." in result.methods()
     assert "_ns" not in result.methods()
 

@@ -45,8 +45,7 @@ def test_phrases_name_the_fields_of_their_classes():
         (
             sim.HorizontalAutoscaler("web", target=60, scale_down={"window": 0}),
             "The HorizontalPodAutoscaler of web had 1 to 10 replicas, a target CPU utilization of 60 %, a sync period "
-            "of 15 s, a tolerance of 0.1, a default scale-down stabilization window of 5 min and "
-            "a stabilization window of 0 s for scaling down.",
+            "of 15 s, a tolerance of 0.1 and a stabilization window of 0 s for scaling down.",
         ),
         (
             sim.NodeFailures(mtbf="8h", shape=0.7, repair="5m", repair_shape=0),

@@ -46,6 +46,22 @@ def test_curve_of_few_seeds_has_its_ends_and_no_trend():
     )
 
 
+def test_curve_with_conditions_gives_the_baseline_if_that_has_most_of_the_change():
+    near, between = ({1: [10, 10], 2: [middle, middle], 3: [30, 31]} for middle in (29, 20))
+    assert answer(near, [1, 2], baseline={"x": 2})[1].endswith("The baseline, 2, gives 29 there.")
+    assert "baseline" not in answer(between, [1, 2], baseline={"x": 2})[1]
+
+
+def test_curve_claims_no_difference_from_the_baseline_that_the_table_lacks():
+    def trial(x, load, seed):
+        # At load 2, 7 of 10 seeds differ: p = 0.016 alone, but not significant among the four weak comparisons.
+        return seed + x * (10 + seed if load == 1 else seed < 7)
+
+    result = k8slab.sweep(trial, {"x": [0, 1, 2, 3, 4], "load": [1, 2]}, 10, metric="value", **QUIET)
+    assert result.differences().query("load == 2")["verdict"].eq("not distinguishable").all()
+    assert "rises in 1 of 2 conditions; at load=1" in result.text
+
+
 def test_zigzag_is_no_trend():
     assert "goes from" not in answer({1: 5, 2: 9, 3: 2, 4: 7})[1]
 
@@ -53,7 +69,7 @@ def test_zigzag_is_no_trend():
 @pytest.mark.long
 def test_conditions_with_opposite_curves_are_both_given():
     assert answer({1: [10, 9], 2: [20, 6], 3: [30, 3]}, [1, 2])[1] == (
-        "As x goes from 1 to 3, wait rises in 1 of 2 conditions, from 10 to 30 (+200 %) at load=1. "
+        "As x goes from 1 to 3, wait rises in 1 of 2 conditions; at load=1, from 10 to 30 (+200 %). "
         "At load=2, it falls from 9 to 3 (-67 %)."
     )
 

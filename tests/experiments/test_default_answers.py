@@ -97,7 +97,7 @@ def test_change_that_failed_its_test_is_not_called_significant():
         return 12 * (policy and not load) + np.random.default_rng([seed, policy, load]).normal(0, 2)
 
     text = k8slab.sweep(trial, {"policy": [0, 1], "load": [0, 1]}, **QUIET).text
-    assert "significantly higher with policy=1 in 1 of 2 conditions, at load=0" in text
+    assert "significantly higher with policy=1 in 1 of 2 conditions; at load=0" in text
     assert "difference is significant" not in text
 
 

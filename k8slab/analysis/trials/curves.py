@@ -20,9 +20,12 @@ from k8slab.domain.directions import as_cost
 
 SIGNIFICANCE: Final = 0.05
 TREND_METHOD: Final = (
-    "A curve counts as rising or falling if its ends differ in the same test, and no part of it significantly reverses."
+    "A curve counts as rising or falling if its ends differ in a sign-flip test of their own, and no part of it "
+    "significantly reverses."
 )
 _MIN_POINTS: Final = 3
+# A level is near an end of a curve if it is within this share of the whole change.
+_NEAR_END: Final = 0.2
 # A larger rise is hard to read in percent.
 _MAX_FACTOR: Final = 10
 
@@ -78,10 +81,20 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
         sentences.append(sentence(*versions))
     elif where and len(lead.verbs) > 1:
         sentences.append(f"It turns in {alike:,} of {len(curves):,} conditions.")
-    elif len(curves) == 1 and (baseline := int(contrast.baselines[0])) not in lead.points:
-        mean = contrast.at_least(baseline) + level(contrast.record, contrast.means[baseline])
-        sentences.append(f"The baseline, {_value(contrast, baseline)}, gives {mean}.")
+    else:
+        sentences.append(_baseline_sentence(contrast, lead, has_conditions=len(curves) > 1))
     return Finding(sentences, [variant for shape in (lead, other) if shape for variant in _best(contrast, shape)])
+
+
+def _baseline_sentence(contrast: Contrast, shape: _Shape, *, has_conditions: bool) -> str:
+    """Give the level of a baseline within a curve. With conditions, only if most of the change is on one side of it."""
+    baseline = int(contrast.baselines[shape.points[0]])
+    means = contrast.means[list(shape.points)]
+    is_near_end = np.abs(means - contrast.means[baseline]).min() <= _NEAR_END * np.ptp(means)
+    if baseline in shape.points or (has_conditions and not is_near_end):
+        return ""
+    mean = contrast.at_least(baseline) + level(contrast.record, contrast.means[baseline])
+    return f"The baseline, {_value(contrast, baseline)}, gives {mean}{' there' if has_conditions else ''}."
 
 
 def _rank(contrast: Contrast, shape: _Shape) -> tuple[bool, float]:
@@ -161,7 +174,7 @@ def _shape(contrast: Contrast, curve: Ints, significance: float) -> _Shape | Non
         # A part may reverse over several small steps, so each point is compared with the most extreme one before it.
         peaks = {point: start + int((sign * means[start : point + 1]).argmax()) for point in range(start + 1, end + 1)}
         reversals = (differ(peak, point, corrected) for point, peak in peaks.items() if peak != point)
-        if not differ(start, end, limit) or any(reversals):
+        if not differ(start, end, limit) or any(reversals) or _is_unclear_in_table(contrast, curve[start], curve[end]):
             return ""
         return "rises" if sign > 0 else "falls"
 
@@ -170,6 +183,12 @@ def _shape(contrast: Contrast, curve: Ints, significance: float) -> _Shape | Non
             return _Shape(tuple(curve[[0, turn, last]].tolist()), verbs)
     whole = verb(0, last, significance)
     return _Shape(tuple(curve[[0, last]].tolist()), (whole,)) if whole else None
+
+
+def _is_unclear_in_table(contrast: Contrast, first: int, second: int) -> bool:
+    """Return whether one variant is the baseline of the other, and their corrected test found no difference."""
+    compared = [one for one, other in ((first, second), (second, first)) if contrast.baselines[one] == other]
+    return any(contrast.verdict(int(variant)) == "not distinguishable" for variant in compared)
 
 
 def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:

@@ -23,6 +23,7 @@ from k8slab.analysis.trials.text import seeds_note
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
+    from matplotlib.legend import Legend
 
 # In inches. With this width and `style.PANEL_FONT`, the figure has the proportions of one column of a paper.
 _WIDTH: Final = 4.3
@@ -31,6 +32,8 @@ _LINE_INCHES: Final = 0.17
 # The title and the tick labels of a panel.
 _MARGIN_INCHES: Final = 0.5
 _CURVE_INCHES: Final = (1.25, 0.95)
+# Of the width. The rest allows for the other proportions of an exported figure.
+_MAX_LEGEND_SHARE: Final = 0.94
 _MAX_COLUMNS: Final = 3
 # The name of a row wraps after this many characters.
 _MAX_NAME_LENGTH: Final = 22
@@ -249,7 +252,15 @@ def _add_legend(figure: Figure, series: dict[str, dict[str, Any]], width: float)
         return 0
     line = style.characters(width, style.PANEL_FONT)
     labels = [textwrap.fill(name, line - 6) for name in series]
-    columns = min(max(line // (max(map(len, labels)) + 4), 1), len(labels))
+    for columns in range(min(max(line // (max(map(len, labels)) + 4), 1), len(labels)), 0, -1):
+        legend = _legend(figure, series, labels, columns)
+        if columns == 1 or legend.get_window_extent().width <= _MAX_LEGEND_SHARE * width * figure.dpi:
+            break
+        legend.remove()
+    return math.ceil(len(labels) / columns)
+
+
+def _legend(figure: Figure, series: dict[str, dict[str, Any]], labels: Sequence[str], columns: int) -> Legend:
     # The labels are set afterwards, because matplotlib omits labels that start with an underscore.
     legend = figure.legend(
         [Line2D([], [], **look) for look in series.values()],
@@ -268,7 +279,7 @@ def _add_legend(figure: Figure, series: dict[str, dict[str, Any]], width: float)
     for text, label in zip(legend.get_texts(), labels, strict=True):
         text.set_text(label)
     style.show_literally(*legend.get_texts())
-    return math.ceil(len(labels) / columns)
+    return legend
 
 
 def _add_note(figure: Figure, contrasts: Sequence[Contrast], layout: Layout, width: float) -> int:

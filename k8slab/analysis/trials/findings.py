@@ -333,7 +333,8 @@ class _Writer:
             case _State.EQUAL:
                 return f"the same with {gap.name}"
             case _State.UNCLEAR:
-                return f"{_UNCLEAR} with {gap.name} ({self._possible(gap, in_percent=True)}{gap.where})"
+                kind = "CI" if gap.low < 0 < gap.high else "possibly"
+                return f"{_UNCLEAR} with {gap.name} ({kind} {self._possible(gap, in_percent=True)}{gap.where})"
         firm = [one for one in gap.group if one.state is _State.SIGNIFICANT]
         if len(firm) > 1 and not gap.contrary:
             return f"{self._range(firm)} {gap.side} with {gap.name} {_scope(gap.group)}"

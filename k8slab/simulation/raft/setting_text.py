@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import fields
+from itertools import pairwise
 
 from k8slab.domain.raft import Raft, RaftConfig
 from k8slab.simulation.raft import faults
@@ -61,7 +62,6 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
     # Stepping down on removal has no effect without a membership change.
     unused = () if faults.ChangeMembers in kinds else ("step_down_on_removal",)
     options = _other_options(config, unused)
-    requests = sum(isinstance(action, faults.Request) for action in schedule.actions)
     sentences = [
         f"We simulated {_time(schedule.faults_until_ns)}.",
         f"The Raft group had {members}, which ran {settings.get('protocol', 'standard Raft')}.",
@@ -74,9 +74,9 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
         f"The network had {settings['network']}.",
         f"The clocks had {settings['clocks']}.",
         *_disk_sentences(schedule),
-        f"Clients sent {counted(requests, 'request') if requests else 'no requests'}.",
+        _requests_sentence(schedule),
         *_fault_sentences(schedule),
-        "After the simulated time, we repaired all faults." if schedule.actions else "",
+        "After the simulated time, we repaired all faults." if kinds - {faults.Request} else "",
         "A leader counted only while it was in contact with a majority of the members.",
     ]
     return list(filter(None, sentences))
@@ -84,12 +84,26 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
 
 def _disk_sentences(schedule: Schedule) -> list[str]:
     disk = schedule.disk
-    if not disk.sync_ns[1] and not any(isinstance(action, faults.SlowDisk) for action in schedule.actions):
+    kinds = {type(action) for action in schedule.actions}
+    if not disk.sync_ns[1] and faults.SlowDisk not in kinds:
         return ["Disk writes took no time."]
     return [
-        f"A disk sync took {_range_text(disk.sync_ns)}, and a crash tore a write with probability {disk.torn:g}.",
+        f"A disk sync took {_range_text(disk.sync_ns)}{' (uniform)' if disk.sync_ns[0] < disk.sync_ns[1] else ''}.",
+        f"A crash tore a write with probability {disk.torn:g}." if faults.Crash in kinds else "",
         stall_sentence(schedule),
     ]
+
+
+def _requests_sentence(schedule: Schedule) -> str:
+    requests = [action for action in schedule.actions if isinstance(action, faults.Request)]
+    if not requests:
+        return "Clients sent no requests."
+    counts = Counter("read" if request.kind == "get" else "write" for request in requests)
+    times = sorted({request.at_ns for request in requests})
+    steps = {later - earlier for earlier, later in pairwise(times)}
+    when = f"between {_time(times[0])} and {_time(times[-1])}" if steps else f"at {_time(times[0])}"
+    regular = f", at intervals of {_time(steps.pop())}" if len(steps) == 1 else ""
+    return f"Clients sent {joined(counted(count, kind) for kind, count in sorted(counts.items()))} {when}{regular}."
 
 
 def _fault_sentences(schedule: Schedule) -> list[str]:

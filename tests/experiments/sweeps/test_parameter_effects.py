@@ -25,9 +25,7 @@ def test_planted_effects_come_by_size_and_the_idle_parameter_is_named():
     assert frame["effect"].tolist() == pytest.approx([10, -3, 0], abs=0.1)
     assert frame["distinguishable"].tolist() == [True, True, False]
     _, first, second = result.text.splitlines()
-    assert first.startswith(
-        "As b goes from 0 to 2, latency rises in every condition; at a=1, from 19.4 to 29.5 (+52 %)"
-    )
+    assert first.startswith("As b goes from 0 to 2, latency rises in every condition; at a=1, c=1, from 19.4 to 29.5")
     assert second.startswith("Against a=0, latency is 9.1 to 14 % lower with a=1 in every condition")
     assert second.endswith("Changing c has no clear effect on it.")
 
