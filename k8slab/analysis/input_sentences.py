@@ -30,7 +30,7 @@ _MAX_NAMED: Final = 6
 # Other sentences state these settings in full.
 _STATED_ELSEWHERE: Final = (
     *("cluster", "parts", "policy", "queue", "seed"),
-    *("faults", "health", "start_ready", "load_factor", "gpu_model"),
+    *("faults", "health", "start_ready", "load_factor", "gpu_model", "usage"),
 )
 # The entries of a manifest that do not determine the result, or that a paragraph states exactly.
 _NOT_SETTINGS: Final = ("versions", "notices", "result", "cautions")

@@ -181,6 +181,10 @@ class TrialResult(FrameResult, TextFromAnswer):
         """Return the table of a question in the layout for LaTeX and HTML."""
         return page_tables(self, self._focused_metrics(3), self._focused_order())
 
+    def __k8slab_page_note__(self) -> str:
+        """Return the note below that table."""
+        return page_note(self, self._focused_metrics(3))
+
     def _plot_metrics(self) -> list[str]:
         """Return `leading_metrics`, and then the other `main_metrics`."""
         return list(dict.fromkeys([*self.leading_metrics, *self.main_metrics]))
@@ -305,12 +309,12 @@ class TrialResult(FrameResult, TextFromAnswer):
         is_question = metrics is None and bool(question_of(self))
         if is_question:
             names = list(question_of(self).metrics or names)
-        cautions = [*omission_cautions(self, names), *self._cautions(names)]
+        omissions = omission_cautions(self, names)
         if is_question:
-            note = with_cautions(page_note(self), cautions)
+            note = with_cautions(" ".join([self.__k8slab_page_note__(), *omissions]), self._cautions(names))
             return grouped_latex(self.__k8slab_page_tables__(), path, caption, label, note)
         table, note = self._page_table(names)
-        note = with_cautions(note, cautions)
+        note = with_cautions(note, [*omissions, *self._cautions(names)])
         return latex_table(table, path, caption, label, text_columns=self.trials.keys.shape[1], note=note)
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
@@ -357,7 +361,7 @@ class TrialResult(FrameResult, TextFromAnswer):
     @without_math
     def _repr_html_(self) -> str:
         if question_of(self):
-            tables, note = self.__k8slab_page_tables__(), page_note(self)
+            tables, note = self.__k8slab_page_tables__(), self.__k8slab_page_note__()
         else:
             table, note = self._page_table(None)
             tables = [table]

@@ -59,7 +59,17 @@ def test_curve_claims_no_difference_from_the_baseline_that_the_table_lacks():
 
     result = k8slab.sweep(trial, {"x": [0, 1, 2, 3, 4], "load": [1, 2]}, 10, metric="value", **QUIET)
     assert result.differences().query("load == 2")["verdict"].eq("not distinguishable").all()
-    assert "rises in 1 of 2 conditions; at load=1" in result.text
+    assert "rises significantly in 1 of 2 conditions; at load=1" in result.text
+
+
+@pytest.mark.parametrize(("seeds_with_loss", "has_column"), [(1, False), (5, True)])
+def test_table_gives_a_rare_guardrail_in_its_note(seeds_with_loss, has_column):
+    def trial(x, seed):
+        return {"cost": (seed - x, ""), "jobs_unfinished": (3 * x * (seed < seeds_with_loss), "")}
+
+    latex = k8slab.sweep(trial, {"x": [0, 1]}, 8, metric="cost", **QUIET).to_latex()
+    assert ("unfinished" in latex.partition("parbox")[0]) is has_column
+    assert ("In 1 of 16 runs, the number of jobs unfinished was above zero (at most 3)." in latex) is not has_column
 
 
 def test_zigzag_is_no_trend():
@@ -119,7 +129,7 @@ def test_interval_without_zero_that_the_test_rejects_gives_only_its_far_end():
     grid = {"policy": ["old", "new", "rare"]}
     result = k8slab.sweep(measure, grid, seeds=10, metric="bill", workers=1, progress=False)
     high = result.differences().set_index("policy").loc["rare", "high"]
-    assert f"It is not clearly different with rare (up to +{10 * high:.0f} %)." in result.text
+    assert f"It is not clearly different with rare (possibly up to +{10 * high:.0f} %)." in result.text
 
 
 def test_second_variant_has_its_range_and_the_exception_is_named():

@@ -20,8 +20,8 @@ from k8slab.domain.directions import as_cost
 
 SIGNIFICANCE: Final = 0.05
 TREND_METHOD: Final = (
-    "A curve counts as rising or falling if its ends differ in a sign-flip test of their own, and no part of it "
-    "significantly reverses."
+    "A curve counts as rising or falling if its ends differ in a sign-flip test, and no part of it significantly "
+    "reverses. If one end is the baseline, the correction applies to that test, provided that the seeds suffice."
 )
 _MIN_POINTS: Final = 3
 # A level is near an end of a curve if it is within this share of the whole change.
@@ -71,6 +71,8 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
             curve[0] for curve, shape in zip(curves, shapes, strict=True) if not shape or shape.verbs != lead.verbs
         ]
         scope = scope_text(len(curves), [f" at {contrast.conditions[variant]}" for variant in unlike])
+        # In a condition without a trend, the means may still move in the same direction.
+        scope = scope if all(shapes) else f"significantly {scope}"
         course, short_course = (
             text.replace(" from ", f" {scope};{where}, from ", 1) for text in (course, short_course)
         )

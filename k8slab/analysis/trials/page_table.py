@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 Columns = dict[tuple[str, str], list[str]]
 
 _MAX_DIGITS: Final = 6
+# A guardrail needs no column if at most this share of the runs has a loss.
+_RARE_SHARE: Final = 0.1
 
 
 def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int]) -> list[pd.DataFrame]:
@@ -32,10 +34,7 @@ def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int
     """
     asked = asked_contrasts(result)
     first = asked[0]
-    stated = [contrast.metric for contrast in asked]
-    shown = dict.fromkeys(_preferred(first.trials, name) for name in metrics if name not in stated)
-    others = [contrast_of(result, name) for name in shown if name not in stated]
-    others = [one for one in others if not _is_idle(one) and not any(_is_copy(one, other) for other in asked)]
+    others = [one for one in _other_contrasts(result, metrics) if not _is_rare(one)]
     keys = _key_columns(first)
     conditions = {condition: number for number, condition in enumerate(dict.fromkeys(first.conditions))}
     rows = sorted(order, key=lambda variant: conditions[first.conditions[variant]])
@@ -57,6 +56,31 @@ def page_tables(result: TrialResult, metrics: Sequence[str], order: Sequence[int
             else:
                 blocks.append(group)
     return list(map(table, blocks))
+
+
+def _other_contrasts(result: TrialResult, metrics: Sequence[str]) -> list[Contrast]:
+    """Return the metrics that add something to those of the question."""
+    asked = asked_contrasts(result)
+    stated = [contrast.metric for contrast in asked]
+    shown = dict.fromkeys(_preferred(asked[0].trials, name) for name in metrics if name not in stated)
+    others = [contrast_of(result, name) for name in shown if name not in stated]
+    return [one for one in others if not _is_idle(one) and not any(_is_copy(one, other) for other in asked)]
+
+
+def _is_rare(contrast: Contrast) -> bool:
+    """Return whether a guardrail is zero in nearly all runs, and in most seeds of each variant."""
+    guardrail = contrast.trials.guardrails.get(contrast.metric)
+    if guardrail is None or guardrail.counts_delivered or contrast.has_difference:
+        return False
+    occurs = contrast.trials.used_values(contrast.metric) > 0
+    return bool(0 < occurs.mean() <= _RARE_SHARE and occurs.mean(axis=1).max() < 0.5)
+
+
+def _rare_sentence(contrast: Contrast) -> str:
+    values = contrast.trials.used_values(contrast.metric)
+    largest = amounts.level(contrast.record, float(np.nanmax(values)))
+    runs = f"{(values > 0).sum():,} of {np.isfinite(values).sum():,} runs"
+    return f"In {runs}, {contrast.record.subject} was above zero (at most {largest})."
 
 
 def _preferred(trials: Trials, metric: str) -> str:
@@ -81,9 +105,16 @@ def _is_copy(contrast: Contrast, other: Contrast) -> bool:
     return are_shares and np.allclose(contrast.means, other.means, atol=0, rtol=1e-3)
 
 
-def page_note(result: TrialResult) -> str:
-    """Say how to read `page_tables`."""
+def page_note(result: TrialResult, metrics: Sequence[str]) -> str:
+    """Say how to read `page_tables`, and give the rare guardrails that it omits."""
     contrasts = asked_contrasts(result)
+    # Another note counts the unfinished outages of a stated metric.
+    counted = [one.record.outages.unfinished for one in contrasts if one.record.outages]
+    rare = [one for one in _other_contrasts(result, metrics) if _is_rare(one) and one.record.name not in counted]
+    return " ".join([_legend(contrasts), *map(_rare_sentence, rare)])
+
+
+def _legend(contrasts: Sequence[Contrast]) -> str:
     first = contrasts[0]
     noun = "sample" if first.trials.blocks else "seed"
     seeds = len(first.trials.seeds)
@@ -102,8 +133,9 @@ def page_note(result: TrialResult) -> str:
     if seeds == 1 and not is_exact.any():
         return note
     if is_exact.all():
-        return f"{note} * Exact difference."
-    return f"{note} * Significant after Holm's correction within the metric{', or exact' if is_exact.any() else ''}."
+        return f"{note} *\u00a0Exact difference."
+    exact = ", or exact" if is_exact.any() else ""
+    return f"{note} *\u00a0Significant after Holm's correction within the metric{exact}."
 
 
 def _key_columns(contrast: Contrast) -> Columns:

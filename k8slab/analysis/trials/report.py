@@ -15,7 +15,6 @@ from k8slab.analysis.style import PaperFigure
 from k8slab.analysis.trials.contrast import Contrast, asked_contrasts, compares_variants, contrast_of
 from k8slab.analysis.trials.effects import other_outcomes_text
 from k8slab.analysis.trials.figure import draw_question
-from k8slab.analysis.trials.page_table import page_note
 from k8slab.analysis.trials.plots import differences_height
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.table import pairing_note
@@ -73,7 +72,7 @@ def question_sections(
     if not question_of(result):
         return lead, [], [section(title, figures=[_differences_figure(result, contrasts[0])]), *further]
     blocks = [grouped_block(table) for table in result.__k8slab_page_tables__()]
-    first = [section(title, page_note(result)) | {"blocks": blocks}]
+    first = [section(title, result.__k8slab_page_note__()) | {"blocks": blocks}]
     first += [section("Overview", figures=[lead])] if lead else []
     return _question_figure(contrasts), first, further
 

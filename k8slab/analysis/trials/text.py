@@ -105,7 +105,7 @@ def _elapsed_sentence(counts: Ints, nouns: tuple[str, str], describe: Callable[[
     elif len(affected) == 2:
         where = f" ({joined(f'{counts[variant]:,} with {describe(variant)}' for variant in affected)})"
     elif (counts == counts.max()).sum() < len(affected):
-        where = f" (up to {counts.max():,}, with {describe(int(counts.argmax()))})"
+        where = f" in all runs ({counts.max():,} of them with {describe(int(counts.argmax()))})"
     if total == 1:
         return f"1 {nouns[0]}{where} was unfinished at the end, and counts with its elapsed time."
     return f"{total:,} {nouns[1]}{where} were unfinished at the end, and count with their elapsed time."
