@@ -15,7 +15,6 @@ from k8slab.analysis.input_sentences import (
     merged_sentences,
     placement_sentences,
 )
-from k8slab.analysis.overcommit.reporter import METHODS as OVERCOMMIT_METHODS
 from k8slab.analysis.policy_text import SCHEDULER, estimate_sentences, policy_clauses
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
@@ -233,7 +232,11 @@ def study_clauses(run: RunRecord) -> list[Clause]:
     clauses = [named[one.name] if one.opening == SCHEDULER else one for one in run._input_clauses]
     sentences = [f"We used {phrase}." for phrase in _phrases([manifest], ("queue", "load_factor", "gpu_model"))]
     sentences += [f"Pods had {phrase}." for phrase in _phrases([manifest], ("usage",))]
-    sentences += [text for text in run.usage_sentences if text == OVERCOMMIT_METHODS]
+    if "usage" in manifest:
+        from k8slab.analysis.overcommit.reporter import METHODS
+
+        # The other sentences on usage count the pods of one run.
+        sentences += [text for text in run.usage_sentences if text == METHODS]
     if "start_ready" in manifest:
         sentences.append("The initial replicas were ready from the start.")
     return [*statements([length]), *clauses, *statements(sentences)]
