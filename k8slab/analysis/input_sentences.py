@@ -13,6 +13,7 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
 from k8slab.datasets.traces.card import changes_in
 from k8slab.domain.health.node_lifecycle.taint_eviction import DEFAULT_TOLERATION_SECONDS
+from k8slab.domain.resources import MEMORY
 from k8slab.simulation.health.detection import all_detectors
 from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs
 from k8slab.simulation.health.specs import Health
@@ -91,7 +92,7 @@ def run_clauses(run: RunRecord) -> list[Clause]:
             rows = setting.other_rows(simulation)
             clauses += statements(f"For the {row.kind}, we used {row.text.replace(': ', ' = ')}." for row in rows)
             clauses += object_clauses(setting.objects_in(simulation))
-    return [*clauses, *_failure_clauses(run)]
+    return [*clauses, *statements(_usage_sentences(simulation)), *_failure_clauses(run)]
 
 
 def _workload_clauses(simulation: Simulation) -> list[Clause]:
@@ -106,6 +107,28 @@ def _workload_clauses(simulation: Simulation) -> list[Clause]:
             sentences.append(change_sentence(subject, pods.changes))
     others = [part for part in simulation.parts if not isinstance(part, Workload)]
     return [*statements(sentences), *object_clauses(others)]
+
+
+def _usage_sentences(simulation: Simulation) -> list[str]:
+    """Say what the pods of a run that enforces usage used."""
+    if simulation.usage is None:
+        return []
+    if not isinstance(simulation.usage, str):
+        from k8slab.simulation.workloads.usage_input import usage_summary
+
+        return [f"Pods had {usage_summary(simulation.usage)}."]
+    sentences = []
+    for part in [part for part in simulation.parts if not isinstance(part, Workload)][:_MAX_NAMED]:
+        usage = getattr(part, "usage", None)
+        if usage is None:
+            continue
+        if getattr(part, "load", None) is not None or part.name in simulation.loads:
+            sentences.append(f"The ready pods of {part.name} shared its CPU load equally.")
+        else:
+            sentences.append(f"The pods of {part.name} used {100 * usage.cpu:g} % of their CPU requests.")
+        if MEMORY in getattr(part, "requests", (MEMORY,)):
+            sentences.append(f"The pods of {part.name} used {100 * usage.memory:g} % of their memory requests.")
+    return sentences
 
 
 def _queue_sentences(run: RunRecord) -> list[str]:

@@ -231,7 +231,6 @@ def study_clauses(run: RunRecord) -> list[Clause]:
     named = {one.name: one for one in policy_clauses(manifest["policy"]) if one.opening}
     clauses = [named[one.name] if one.opening == SCHEDULER else one for one in run._input_clauses]
     sentences = [f"We used {phrase}." for phrase in _phrases([manifest], ("queue", "load_factor", "gpu_model"))]
-    sentences += [f"Pods had {phrase}." for phrase in _phrases([manifest], ("usage",))]
     if "usage" in manifest:
         from k8slab.analysis.overcommit.reporter import METHODS
 

@@ -119,6 +119,7 @@ _LABS: Final = (
         "outages_unfinished",
         "unfinished outages",
         "count",
+        noun="number of outages without a leader that lasted until the end of the run",
         guardrail=Guardrail("leadership", "leaves {amount} more outage{s} without a leader unfinished"),
     ),
 )

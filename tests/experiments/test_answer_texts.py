@@ -69,7 +69,7 @@ def test_table_gives_a_rare_guardrail_in_its_note(seeds_with_loss, has_column):
 
     latex = k8slab.sweep(trial, {"x": [0, 1]}, 8, metric="cost", **QUIET).to_latex()
     assert ("unfinished" in latex.partition("parbox")[0]) is has_column
-    assert ("In 1 of 16 runs, the number of jobs unfinished was above zero (at most 3)." in latex) is not has_column
+    assert ("In 1 of 16 runs, the number of jobs unfinished was 3, and in the others" in latex) is not has_column
 
 
 def test_zigzag_is_no_trend():

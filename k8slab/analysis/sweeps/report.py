@@ -52,7 +52,7 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     title = _title(sweep, shown[0]) if shown else sweep.name
     stated = question_of(sweep).metrics if metrics is None else ()
     title = joined([title, *map(sweep.heading, stated[1:])])
-    title += f" by {joined(sweep.grid)}" if sweep.grid else ""
+    title += f"{',' if stated[1:] else ''} by {joined(sweep.grid)}" if sweep.grid else ""
     answer = sweep.answer(None if metrics is None else next(iter(shown), None))
     return page(sweep, title, lead, facts, sections, answer=answer, metric=next(iter(shown), None))
 

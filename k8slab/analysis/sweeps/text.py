@@ -19,8 +19,8 @@ from k8slab.analysis.methods import (
 from k8slab.analysis.outcomes import NO_EFFECT, leads_with_tradeoff, shortened
 from k8slab.analysis.sweeps.effect_text import EFFECTS_METHOD, grid_answer
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
-from k8slab.analysis.trials.contrast import Contrast, contrast_of
-from k8slab.analysis.trials.curves import TREND_METHOD, has_scale
+from k8slab.analysis.trials.contrast import Contrast, asked_contrasts, contrast_of
+from k8slab.analysis.trials.curves import has_scale, trend_method
 from k8slab.analysis.trials.effects import NO_CLEAR_EFFECT, are_doubtful, chance_sentence, ranges_sentence, subject_of
 from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.guardrails import guardrail_sentence
@@ -200,7 +200,7 @@ def methods(sweep: Sweep) -> str:
     count = counted(combinations, "combination" if len(parameters) > 1 else "value")
     design = f"{count} of {joined(parameters)}" if parameters else "one setting"
     is_grid = len(sweep._grid_effects.grid) > 1
-    has_curve = any(has_scale(sweep._pairing("", None), name) for name in sweep.grid)
+    has_curve = bool(sweep.trials.metrics) and any(has_scale(sweep._pairing("", None), name) for name in sweep.grid)
     failed = f"The statistics omit {counted(len(sweep.failures), 'failed run')}." if len(sweep.failures) else ""
     return paragraph(
         f"We used {software(sweep.versions)} to run {design}, with {seeds_text(sweep.seeds)} each.",
@@ -211,7 +211,7 @@ def methods(sweep: Sweep) -> str:
         outage_sentence(sweep.trials, question_of(sweep).metrics),
         statistics_sentences(len(sweep.seeds), compared="combinations" if combinations > 1 else ""),
         EFFECTS_METHOD if is_grid and not question_of(sweep) else "",
-        TREND_METHOD if has_curve and (is_grid or question_of(sweep)) else "",
+        trend_method(asked_contrasts(sweep)[0]) if has_curve and (is_grid or question_of(sweep)) else "",
         checksum_sentence({"code and inputs": sweep.fingerprint, "seeds": sweep.seeds}),
         data_sentences(sweep.sources),
     )

@@ -19,10 +19,6 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.directions import as_cost
 
 SIGNIFICANCE: Final = 0.05
-TREND_METHOD: Final = (
-    "A curve counts as rising or falling if its ends differ in a sign-flip test, and no part of it significantly "
-    "reverses. If one end is the baseline, the correction applies to that test, provided that the seeds suffice."
-)
 _MIN_POINTS: Final = 3
 # A level is near an end of a curve if it is within this share of the whole change.
 _NEAR_END: Final = 0.2
@@ -132,6 +128,14 @@ def condition_sentence(contrast: Contrast, significance: float) -> str:
         f"With {'both' if len(curves) == 2 else 'all'}, it {shapes[0].verbs[0]} as {pairing.given[0]} grows, from "
         f"{number(start)} to {level(contrast.record, end)} with {contrast.short_baseline}"
     )
+
+
+def trend_method(contrast: Contrast) -> str:
+    """Say which test a trend must pass. The table's corrected test applies if it compares the ends, and can succeed."""
+    curves = _ordered(contrast, contrast.pairing.compared, contrast.pairing.by_condition().T)
+    ends_at_baseline = curves is not None and contrast.baselines[curves[0, 0]] in curves[0, [0, -1]]
+    test = "by this rule" if ends_at_baseline and not contrast.lacks_seeds else "in a sign-flip test of their own"
+    return f"A curve counts as rising or falling if its ends differ {test}, and no part of it significantly reverses."
 
 
 def has_scale(pairing: Pairing, parameter: str) -> bool:

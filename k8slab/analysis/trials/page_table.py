@@ -80,7 +80,8 @@ def _rare_sentence(contrast: Contrast) -> str:
     values = contrast.trials.used_values(contrast.metric)
     largest = amounts.level(contrast.record, float(np.nanmax(values)))
     runs = f"{(values > 0).sum():,} of {np.isfinite(values).sum():,} runs"
-    return f"In {runs}, {contrast.record.subject} was above zero (at most {largest})."
+    limit = "up to " if np.ptp(values[values > 0]) else ""
+    return f"In {runs}, {contrast.record.subject} was {limit}{largest}, and in the others it was zero."
 
 
 def _preferred(trials: Trials, metric: str) -> str:

@@ -139,7 +139,7 @@ def usage_summary(usage: GivenUsage) -> str:
     if isinstance(usage, dict):
         return f"an assumed constant usage for {counted(len(usage), 'workload')}"
     if isinstance(usage, str):
-        return "a usage that follows the load of each workload, or else is a fixed share of the requests"
+        return "the usage that each workload assumes"
     gpu = f", {usage.gpu:.0%} of GPU" if usage.gpu != 1 else ""
     details = f"{usage.cpu:.0%} of CPU{gpu} and {usage.memory:.0%} of memory requests"
     if usage.spread:
