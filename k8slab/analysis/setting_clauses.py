@@ -97,7 +97,7 @@ class _Described:
         clauses = []
         for phrase in dict.fromkeys([*self._wording.main, *self._wording.other]):
             names = _names_in(phrase)
-            if all(name in self._fields and getattr(self._item, name) is not None for name in names):
+            if all(name in self._fields and _has_amount(getattr(self._item, name)) for name in names):
                 fields = [self._fields.pop(name) for name in names]
                 clauses += self._filled(phrase, fields, is_main=phrase in self._wording.main)
         for field in self._fields.values():
@@ -118,7 +118,7 @@ class _Described:
             texts = [one._replace(name=f"{name}.{one.name}", text=phrase.format(**{name: one.text})) for one in inner]
             return [one._replace(is_default=one.is_default or is_default) for one in texts]
         values = {field.name: self._text(field) for field in fields}
-        text = phrase.format(**values, s="" if values[name] == "1" else "s")
+        text = phrase.format_map({"s": "" if values[name] == "1" else "s"} | values)
         if len(text) > _MAX_VALUE_LENGTH:
             text = f"the {field_label(name)} that the manifest gives"
         return [clause("", name, text, is_default=is_default)]
@@ -146,6 +146,11 @@ def _names_in(phrase: str) -> list[str]:
     return [name for _, name, _, _ in Formatter().parse(phrase) if name and name != "s"]
 
 
+def _has_amount(value: object) -> bool:
+    """Return whether a value can stand in a phrase such as "a mean repair time of"."""
+    return value is not None and not (isinstance(value, str) and value in ("never", "forever"))
+
+
 def _lists_objects(value: object) -> bool:
     return isinstance(value, list | tuple) and bool(value) and all(map(is_settings_object, value))
 
@@ -169,7 +174,7 @@ def _plain_phrase(field: Field[Any], value: object) -> str:
     """Return a phrase that states a field by its name."""
     label = field_label(field.name)
     if value is None:
-        return f"no {label}"
+        return "an unlimited duration" if field.name == "duration" else f"no {label}"
     if isinstance(value, bool):
         return f"{label} turned {{{field.name}}}"
     return f"{label} set to {{{field.name}}}"

@@ -150,7 +150,8 @@ class _Merger:
         for labels, value in by_labels.items():
             labels_of.setdefault(value, []).append(labels)
         # The paragraph has already listed the values of each parameter, in this order.
-        is_in_order = len(kept) == 1 and len(labels_of) == len({variant[kept[0]] for variant in self._variants})
+        listed = dict.fromkeys(_labels(variant, kept) for variant in self._variants)
+        is_in_order = len(kept) == 1 and list(by_labels) == list(listed) and len(labels_of) == len(listed)
         is_plain = all(labels[0] in value or labels[0] not in self._names for labels, value in by_labels.items())
         are_labels = all(labels == (value,) and value in self._names for labels, value in by_labels.items())
         if (is_in_order and is_plain) or are_labels or len(labels_of) > _MAX_VALUES:

@@ -71,6 +71,15 @@ def test_phrases_name_the_fields_of_their_classes():
             "Container hangs had a mean time between failures of 1 h per pod (exponential) and a fixed duration of "
             "45 s.",
         ),
+        (
+            sim.PodHangs(mtbf="1h", duration=None),
+            "Container hangs had a mean time between failures of 1 h per pod (exponential) and an unlimited duration.",
+        ),
+        (
+            sim.NodeFailures(mtbf="8h", repair="never"),
+            "Independent node failures had a mean time between failures of 8 h per node (exponential) and repair set "
+            "to never.",
+        ),
         (sim.Descheduler(), "The Descheduler descheduler had the default settings."),
         (
             sim.Descheduler(period="1m", evict_bare_pods=True),

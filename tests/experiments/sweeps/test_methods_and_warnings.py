@@ -63,6 +63,14 @@ def test_named_variants_that_differ_in_several_values_of_a_setting_get_their_own
     ]
 
 
+def test_values_in_another_order_than_their_parameter_name_their_variants():
+    values = {("1", "off"): 5, ("2", "on"): 7, ("2", "off"): 5}
+    (_, sentence) = merged(
+        lambda a, b: had("p 1", f"q {values[a, b]}" if (a, b) in values else ""), a="12", b=["on", "off"]
+    )
+    assert sentence.endswith("x had q 5 (b=off) or 7 (b=on).")
+
+
 def test_values_of_some_numeric_variants_name_them():
     assert merged(lambda a, b: had("p 1", f"q {a}0" * (a != "1")), a="123", b=["on"]) == [
         "X had p 1.",
