@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.clauses import Clause, clause_sentences, continued, statements
 from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_clauses, policy_sentence, queue_sentence
-from k8slab.analysis.setting_clauses import object_clauses, with_si_units
+from k8slab.analysis.setting_clauses import all_clauses, object_clauses, with_si_units
 from k8slab.analysis.size_text import cluster_clauses, demand_sentence, requests_text
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
@@ -147,7 +147,7 @@ def _failure_clauses(run: RunRecord) -> list[Clause]:
     """Describe all faults, and the rules that decide how soon pods leave a failed node."""
     simulation = run.simulation
     faults = [fault for fault in simulation.faults if fault.enabled]
-    clauses = object_clauses(faults, limit=len(faults))
+    clauses = all_clauses(faults)
     if simulation.health is None and run.world.parts.lives is None:
         return clauses
     health = simulation.health or Health()

@@ -18,6 +18,7 @@ from k8slab.datasets import Workload
 from k8slab.simulation.health.faults import DEFAULT_EFFECT, ListedFailures
 from k8slab.simulation.runtime.setting_text import (
     field_label,
+    first_by_type,
     has_default,
     is_duration,
     is_settings_object,
@@ -27,8 +28,7 @@ from k8slab.simulation.runtime.setting_text import (
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.units import counted, joined, shortened
 
-# A dump has hundreds of workloads with long settings, and a log of failures has thousands of events.
-_MAX_OBJECTS: Final = 12
+# A log of failures can have thousands of events.
 _MAX_EVENTS: Final = 50
 _MAX_ITEMS: Final = 6
 _MAX_VALUE_LENGTH: Final = 300
@@ -53,11 +53,21 @@ def with_si_units(text: str) -> str:
     return _DURATION_PART.sub(written, text)
 
 
-def object_clauses(items: Sequence[object], limit: int = _MAX_OBJECTS) -> list[Clause]:
-    """Describe the first settings objects, each followed by the objects that it lists, such as node groups."""
+def object_clauses(items: Sequence[object]) -> list[Clause]:
+    """Describe the first few settings objects of each type. A dump has hundreds of workloads."""
+    clauses = []
+    for kind, (listed, others) in first_by_type(items).items():
+        clauses += all_clauses(listed)
+        if others:
+            clauses += statements([f"The manifest has the settings of {counted(others, f'further {kind} object')}."])
+    return clauses
+
+
+def all_clauses(items: Sequence[object]) -> list[Clause]:
+    """Describe every settings object, each followed by the objects that it lists, such as node groups."""
     clauses = []
     subjects: Counter[str] = Counter()
-    for item in items[:limit]:
+    for item in items:
         if isinstance(item, ListedFailures):
             clauses += _event_clauses(item.events)
         elif is_settings_object(item):
@@ -71,8 +81,6 @@ def object_clauses(items: Sequence[object], limit: int = _MAX_OBJECTS) -> list[C
             clauses += [*own, *object_clauses(described.listed)]
         else:
             clauses += statements([f"We used {value_text(item)}."])
-    if len(items) > limit:
-        clauses += statements([f"The manifest has the settings of {counted(len(items) - limit, 'further input')}."])
     return clauses
 
 

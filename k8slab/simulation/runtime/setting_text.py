@@ -58,16 +58,24 @@ class Row(NamedTuple):
     defaults: str = ""
 
 
-def object_rows(items: Sequence[object]) -> list[Row]:
-    """Describe settings objects. Only the first few of each type are shown, so that no type hides the rest."""
-    rows = []
+def first_by_type(items: Sequence[object]) -> dict[str, tuple[list[object], int]]:
+    """Return the first few objects of each type and the number of the others, so that no type hides the rest."""
+    by_type = {}
     for kind in dict.fromkeys(type(item).__name__ for item in items):
         same_type = [item for item in items if type(item).__name__ == kind]
         listed = same_type if len(same_type) <= _MAX_ITEMS else same_type[: _MAX_ITEMS - 1]
+        by_type[kind] = listed, len(same_type) - len(listed)
+    return by_type
+
+
+def object_rows(items: Sequence[object]) -> list[Row]:
+    """Describe the first few settings objects of each type."""
+    rows = []
+    for kind, (listed, others) in first_by_type(items).items():
         for item in listed:
             rows += _rows(item)
-        if len(same_type) > len(listed):
-            rows.append(Row(kind, f"... and {len(same_type) - len(listed):,} more, listed in the manifest"))
+        if others:
+            rows.append(Row(kind, f"... and {others:,} more, listed in the manifest"))
     return rows
 
 

@@ -336,13 +336,16 @@ def test_published_values_beside_the_traces_are_found(folder, tmp_path):
 
 
 KILLED_SCRIPT = """
-import sys
+import itertools, os, signal, sys, time
 from pathlib import Path
 from k8slab.experiments.fgd import reproduce
 real = reproduce.run_fgd
+calls = itertools.count()
 def run_fgd(*arguments):
-    if len(list(open(Path(sys.argv[2]) / reproduce.JOURNAL))) >= 5:
-        import os, signal
+    if next(calls) >= 8:
+        # The runs can be far ahead of the journal.
+        while len(list(open(Path(sys.argv[2]) / reproduce.JOURNAL))) < 5:
+            time.sleep(0.01)
         os.kill(os.getpid(), signal.SIGKILL)
     return real(*arguments)
 reproduce.run_fgd = run_fgd
