@@ -80,9 +80,13 @@ def test_lost_time_is_named_unless_the_stated_outages_explain_it(available, is_n
 
 @pytest.mark.parametrize(
     ("unfinished", "expected"),
-    [([1] + [0] * 7, ""), (5, "Side effect: against new, old leaves 5 more jobs unfinished.")],
+    [
+        ([1] + [0] * 7, ""),
+        (5, "Side effect: against new, old leaves 5 more jobs unfinished."),
+        ([500] * 3 + [0] * 5, "Side effect: against new, old leaves 500 more jobs unfinished (in 3 of 8 seeds)."),
+    ],
 )
-def test_baseline_that_loses_in_the_first_metric_is_named_only_with_a_common_loss(unfinished, expected):
+def test_baseline_that_loses_in_the_first_metric_is_named_unless_it_rarely_loses_one_item(unfinished, expected):
     metrics = {"cost": [2, 1], "pending_mean": [1, 2], "jobs_unfinished": [unfinished, 0]}
     assert trade_off(metrics, metric=["cost", "pending_mean"]) == expected
 

@@ -88,7 +88,7 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
         if len(statements) < _MAX_NAMED and name not in statements:
             losses = _losses(pairing, name, claims, claims if are_stated else ())
             if are_stated and _is_beaten_baseline(pairing, variant, claims[0]):
-                losses = [loss for loss in losses if not _is_rare(pairing.trials, loss)]
+                losses = [loss for loss in losses if not _is_rare_single_item(pairing.trials, loss)]
                 all_gain &= not losses
             statements |= {name: _statement(pairing, losses)} if losses else {}
             all_gain &= not losses or any(_gains(pairing, name, claim, is_stated=are_stated) for claim in claims)
@@ -228,6 +228,11 @@ def _is_rare(trials: Trials, loss: _Loss) -> bool:
     """Return whether most seeds do not have a loss."""
     is_relative = trials.guardrails[loss.column].is_relative
     return is_relative and bool(2 * (loss.gaps > _TOLERANCE).sum() < np.isfinite(loss.gaps).sum())
+
+
+def _is_rare_single_item(trials: Trials, loss: _Loss) -> bool:
+    """Return whether a loss is at most one item in any seed, and most seeds do not have it."""
+    return trials.record(loss.column).is_count and _is_rare(trials, loss) and bool(np.nanmax(loss.gaps) <= 1)
 
 
 def _clause(trials: Trials, loss: _Loss) -> str:
