@@ -1,8 +1,8 @@
 """A fast estimate of where the scheduler puts the pods of a drain, and a search over drains. See `packing` for shapes.
 
-The estimate has kube-scheduler's integer scores for CPU, memory and the default topology spread, and breaks ties as a
-simulation does. Where nothing else matters, it chooses the same nodes. It leaves out preferred affinity, soft taints
-and images, so it only selects the drains that are worth simulating.
+The estimate has kube-scheduler's integer scores for CPU, memory and the spread of a workload by hostname and zone, and
+breaks ties as a simulation does. Where nothing else matters, it chooses the same nodes. It leaves out preferred
+affinity, soft taints and images, so it only selects the drains that are worth simulating.
 
 A drain is a sequence of nodes to remove. A pod's home is the node on which it runs before the drain. A pod fails if no
 remaining node admits it, or if it takes a node's headroom. The blame of a drain is the total size of the failing pods,
@@ -26,8 +26,8 @@ from k8slab.kernels.plans.packing import EFFORT, Model, Packing, admits, move, u
 LEAST_ALLOCATED, MOST_ALLOCATED, BALANCE, BALANCE_IMPROVEMENT, SPREAD = range(5)
 # The entries of `Scoring.resources`, and the columns of `Scoring.capacity`.
 CPU, MEMORY = range(2)
-# The sum of maxSkew - 1 over the default constraints, by hostname and by zone.
-_SPREAD_OFFSET: Final = 6
+# The columns of `Scoring.max_skew`.
+BY_HOST, BY_ZONE = range(2)
 # The feasible nodes that are scored. Like kube-scheduler, the estimate looks at only a part of a large cluster.
 _CANDIDATES: Final = 200
 # A change is kept if it makes the failing pods larger by at most this share, times a random number below 1.
@@ -46,7 +46,9 @@ class Scoring(NamedTuple):
     resources: Ints  # [2]  CPU and memory among the model's resources
     capacity: Floats  # [N, 2]
     headroom: Ints  # [N, 2]  what must stay free. The scheduler does not know it, so a pod that takes it fails
-    zone_of: Ints  # [N]
+    zone_of: Ints  # [N]  the nodes without a zone share one number
+    has_zone: Mask  # [N]
+    max_skew: Ints  # [C, 2]  of a class's ScheduleAnyway constraints by hostname and by zone, or 0 without one
     workload_of: Ints  # [P]
     workload_start: Ints  # [W + 1]  offsets into `replicas`
     replicas: Ints  # by workload: a pod of the model, or ~node for a replica that stays on its node
@@ -340,12 +342,18 @@ def _best(model: Model, packing: Packing, scoring: Scoring, pod_class: int, coun
         scoring.seen_zones[zone] = True
     host_weight = math.log(count + 2)
     zone_weight = math.log(zones + 2)
+    host_skew = scoring.max_skew[pod_class, BY_HOST]
+    zone_skew = scoring.max_skew[pod_class, BY_ZONE]
     least = np.inf
     most = 0.0
     for index in range(count):
         node = scoring.feasible[index]
-        raw = scoring.on_node[node] * host_weight + scoring.in_zone[scoring.zone_of[node]] * zone_weight
-        scoring.crowding[index] = int(raw + 0.5) + _SPREAD_OFFSET
+        raw = 0.0
+        if host_skew:
+            raw += scoring.on_node[node] * host_weight + host_skew - 1
+        if zone_skew and scoring.has_zone[node]:
+            raw += scoring.in_zone[scoring.zone_of[node]] * zone_weight + zone_skew - 1
+        scoring.crowding[index] = int(raw + 0.5)
         least = min(least, scoring.crowding[index])
         most = max(most, scoring.crowding[index])
 
@@ -355,7 +363,8 @@ def _best(model: Model, packing: Packing, scoring: Scoring, pod_class: int, coun
     ties = 0
     for index in range(count):
         node = scoring.feasible[index]
-        score = scoring.weights[SPREAD] * int(100 * (most + least - scoring.crowding[index]) / most)
+        spread = int(100 * (most + least - scoring.crowding[index]) / most) if most else 100
+        score = scoring.weights[SPREAD] * spread
         score += _resource_score(model, packing, scoring, pod_class, node)
         if score > best_score:
             best_score = score

@@ -12,8 +12,10 @@ import numpy as np
 
 from k8slab.application.disruption.evictor import RETRY_NS
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.scheduling.queueing.events import pod_info
+from k8slab.domain.selectors import NAMESPACE
 from k8slab.kernels.plans import drains as kernels
 from k8slab.kernels.plans.drains import Drain, Orders, Scoring
 from k8slab.kernels.plans.packing import EFFORT
@@ -30,6 +32,8 @@ _WEIGHTS: Final[dict[type, int]] = {
     plugins.BalanceImprovement: kernels.BALANCE_IMPROVEMENT,
     plugins.PodTopologySpread: kernels.SPREAD,
 }
+# By topology key, the column of `Scoring.max_skew`.
+_SKEW_COLUMNS: Final = {HOSTNAME: kernels.BY_HOST, ZONE: kernels.BY_ZONE}
 # The numbers of shuffled orders that a drain must pass in turn, as far as the cluster's size allows.
 _SHUFFLES: Final = (1, 4, 16, 64, 256)
 _PODS_IN_ALL_SHUFFLES: Final = 100_000
@@ -167,6 +171,8 @@ def _scoring(cluster: Settled, problem: Problem, rows: Ints, headroom: Ints) -> 
         capacity=np.ascontiguousarray(np.maximum(capacity, 1), dtype=np.float64),
         headroom=np.ascontiguousarray(headroom.T),
         zone_of=zone_of,
+        has_zone=(zones != "")[zone_of],
+        max_skew=_max_skews(cluster, problem, rows),
         workload_of=workload_of[: len(rows)],
         workload_start=np.append(0, np.cumsum(np.bincount(workload_of))),
         replicas=replicas[np.argsort(workload_of, kind="stable")],
@@ -176,6 +182,22 @@ def _scoring(cluster: Settled, problem: Problem, rows: Ints, headroom: Ints) -> 
         feasible=np.zeros(len(nodes), dtype=np.int64),
         crowding=np.zeros(len(nodes)),
     )
+
+
+def _max_skews(cluster: Settled, problem: Problem, rows: Ints) -> Ints:
+    """Return `Scoring.max_skew`. The default constraints apply neither to Jobs nor to pods that have their own."""
+    max_skew = np.zeros((len(problem.model.request), len(_SKEW_COLUMNS)), dtype=np.int64)
+    scores = [score for score, _ in score_strategies(cluster.scheduler) if isinstance(score, plugins.PodTopologySpread)]
+    classes, examples = np.unique(problem.model.class_of, return_index=True)
+    pods = cluster.state.pod_columns(rows[examples])
+    for index, pod_class in enumerate(classes.tolist()):
+        pod = pod_info(pods, index)
+        labels = {**pod.labels, NAMESPACE: pod.namespace}
+        for score in scores:
+            for constraint in score.constraints_of(pod.spec, labels, cluster.nodes.objects):
+                if not constraint.hard and constraint.topology_key in _SKEW_COLUMNS:
+                    max_skew[pod_class, _SKEW_COLUMNS[constraint.topology_key]] = constraint.max_skew
+    return max_skew
 
 
 def _weights(policy: Policy) -> Floats:

@@ -23,6 +23,8 @@ def scoring_of(problem, **fields):
         capacity=np.full((nodes, 2), 16.0),
         headroom=np.zeros((nodes, 2), dtype=np.int64),
         zone_of=np.zeros(nodes, dtype=np.int64),
+        has_zone=np.ones(nodes, dtype=np.bool_),
+        max_skew=ints(*[(3, 5)] * len(problem.model.request)),
         workload_of=np.zeros(pods, dtype=np.int64),
         workload_start=ints(0, pods),
         replicas=np.arange(pods),
@@ -93,6 +95,23 @@ def test_spread_score_counts_replicas_by_node_and_zone(draw, expected, monkeypat
     assert kernels._best(problem.model, packing_of(problem), scoring, 0, 3, draw) == expected
     # Each is 6 more than the rounded sum of ln 5 for each replica on the node and ln 4 for each in the zone.
     assert scoring.crowding.tolist() == [66, 34, 33]
+
+
+@pytest.mark.parametrize(
+    ("max_skew", "has_zone", "crowding"),
+    [
+        ((0, 0), "111", [0, 0, 0]),
+        ((1, 0), "111", [32, 0, 14]),
+        ((0, 2), "111", [29, 29, 13]),
+        ((3, 5), "110", [66, 34, 16]),
+    ],
+)
+def test_spread_score_counts_only_the_constraints_of_the_pod_and_the_keys_of_the_node(max_skew, has_zone, crowding):
+    problem = problem_of([9] * 3, [1])
+    fields = {"zone_of": ints(0, 0, 1), "on_node": ints(20, 0, 9), "in_zone": ints(20, 9), "has_zone": mask(has_zone)}
+    scoring = scoring_of(problem, weights=np.array([0, 0, 0, 0, 2.0]), max_skew=ints(max_skew), **fields)
+    assert kernels._best(problem.model, packing_of(problem), scoring, 0, 3, 0.0) == np.argmin(crowding)
+    assert scoring.crowding.tolist() == crowding
 
 
 @pytest.mark.parametrize(
