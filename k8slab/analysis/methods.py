@@ -15,7 +15,7 @@ from k8slab.analysis.input_sentences import (
     merged_sentences,
     placement_sentences,
 )
-from k8slab.analysis.policy_text import SCHEDULER, estimate_sentences, policy_clauses
+from k8slab.analysis.policy_text import SCHEDULER, estimate_sentences, is_built_in, policy_clauses
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE
@@ -230,6 +230,9 @@ def study_clauses(run: RunRecord) -> list[Clause]:
     # The clauses of the run omit the name of a built-in policy.
     named = {one.name: one for one in policy_clauses(manifest["policy"]) if one.opening}
     clauses = [named[one.name] if one.opening == SCHEDULER else one for one in run._input_clauses]
+    if is_built_in(manifest["policy"]) and not any(one.opening == SCHEDULER for one in clauses):
+        # A saved run has only sentences, in which no name can be replaced.
+        clauses += named.values()
     sentences = [f"We used {phrase}." for phrase in _phrases([manifest], ("queue", "load_factor", "gpu_model"))]
     if "usage" in manifest:
         from k8slab.analysis.overcommit.reporter import METHODS

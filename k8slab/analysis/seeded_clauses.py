@@ -47,7 +47,8 @@ class _Range:
         self._seen = first
         self._varies = False
         # For each amount and for the words between them. Empty once the texts differ in another way.
-        self._ends = [(piece, piece) for piece in AMOUNT.split(first.text)]
+        # A list of alternatives, such as "1, 2 or 4 cores", cannot be read with a range in each place.
+        self._ends = [] if " or " in first.text else [(piece, piece) for piece in AMOUNT.split(first.text)]
 
     def widen(self, other: Clause) -> None:
         """Include the clause of a further run."""

@@ -156,7 +156,11 @@ def _names_in(phrase: str) -> list[str]:
 
 def _has_amount(value: object) -> bool:
     """Return whether a value can stand in a phrase such as "a mean repair time of"."""
-    return value is not None and not (isinstance(value, str) and value in ("never", "forever"))
+    return not _is_absent(value) and not (isinstance(value, str) and value in ("never", "forever"))
+
+
+def _is_absent(value: object) -> bool:
+    return value is None or (isinstance(value, Mapping) and not value)
 
 
 def _lists_objects(value: object) -> bool:
@@ -181,7 +185,7 @@ def _inner_clauses(value: Any) -> list[Clause]:
 def _plain_phrase(field: Field[Any], value: object) -> str:
     """Return a phrase that states a field by its name."""
     label = field_label(field.name)
-    if value is None:
+    if _is_absent(value):
         return "an unlimited duration" if field.name == "duration" else f"no {label}"
     if isinstance(value, bool):
         return f"{label} turned {{{field.name}}}"

@@ -159,7 +159,9 @@ _HEALTH: Final = {
     "Probe": Wording(
         main=("a period of {period_seconds} with a failure threshold of {failure_threshold}",), omitted=("kind",)
     ),
-    "Drain": Wording("the drain of node {node}", ("its start at {at}",), ("a duration of {uncordon}",), ("reason",)),
+    "Drain": Wording(
+        "the drain of node {node}", ("its start at {at}",), ("an uncordon {uncordon} after its start",), ("reason",)
+    ),
     "Fault": Wording(omitted=("name",)),
     "NodeFailures": Wording(
         "independent node failures",

@@ -80,6 +80,11 @@ def test_phrases_name_the_fields_of_their_classes():
             "Independent node failures had a mean time between failures of 8 h per node (exponential) and repair set "
             "to never.",
         ),
+        (sim.Deployment("web", {}), "The Deployment web had 1 replica and no requests."),
+        (
+            sim.Drain(node="a", at="5m", uncordon="30m"),
+            "The drain of node a had its start at 5 min and an uncordon 30 min after its start.",
+        ),
         (sim.Descheduler(), "The Descheduler descheduler had the default settings."),
         (
             sim.Descheduler(period="1m", evict_bare_pods=True),

@@ -93,7 +93,7 @@ def measured_row(placement: Placement, metrics: Metrics, requested: Ints | None 
         "seed": placement.seed,
         "pods": pods,
         "placed": placed,
-        "placed_percent": round(100.0 * placed / pods, 6),
+        "placed_percent": round(100.0 * placed / pods, 6) if pods else np.nan,
         **_shares("{}_allocated_percent", names, requested[rows].sum(axis=1), capacity),
         "nodes_used": _nodes_used(placement),
         **{name: value for name, value in _consolidation(placement).items() if name not in metrics},

@@ -4,6 +4,7 @@ import threading
 import warnings
 from itertools import permutations
 
+import numpy as np
 import pytest
 
 import k8slab
@@ -85,6 +86,7 @@ def test_values_of_some_numeric_variants_name_them():
         (["p 9 s of 2", "p 1,200 s of 2", "p 10 s of 2"], "X had p 9 to 1,200 s of 2 (varied by seed)."),
         (["p 4, sha256 0a", "p 4, sha256 1b"], "X had p 4 (varied by seed)."),
         (["p 9 s", "p 1 min", "p 8 s"], "X had p 9 s (varied by seed, and shown for the first seed)."),
+        (["p 1 or 2", "p 3 or 4"], "X had p 1 or 2 (varied by seed, and shown for the first seed)."),
         (["p of a", "p of b"], "X had p of a (varied by seed, and shown for the first seed)."),
     ],
 )
@@ -191,6 +193,27 @@ def test_methods_of_a_healer_give_node_sizes_the_default_detector_and_what_depen
     assert "a node monitor grace period of 20 or 50 s (set by grace) and a check every 5 s." in methods
     assert "tolerated a failed node for 300 s." in methods
     assert "The Deployment web had 2 to 3 replicas (varied by seed) and requests of 1 core" in methods
+
+
+@pytest.mark.long
+def test_sweep_names_the_built_in_policy_of_loaded_runs(tmp_path):
+    def trial(policy, seed):
+        web = sim.Deployment("web", {"cpu": 1})
+        run = k8slab.Simulation(k8slab.Cluster.synthetic(2), web, policy=policy, seed=seed).run("1m")
+        run.save(tmp_path / policy)
+        return k8slab.load(tmp_path / policy)
+
+    result = k8slab.sweep(trial, {"policy": ["best-fit", "first-fit"]}, seeds=1, **QUIET)
+    assert "The scheduler used the policy best-fit or first-fit (set by policy)." in result.methods()
+
+
+def test_run_without_pods_has_no_placed_share_and_does_not_fail():
+    def trial(pods, seed):
+        return k8slab.schedule(k8slab.Cluster.synthetic(2), k8slab.Workload.synthetic(2).take(np.arange(pods)))
+
+    result = k8slab.sweep(trial, {"pods": [0, 2]}, seeds=1, **QUIET)
+    assert result.failures.empty
+    np.testing.assert_equal(result.to_frame()["placed_percent"].tolist(), [np.nan, 100.0])
 
 
 def test_many_values_and_many_wordings_are_shortened():
