@@ -13,6 +13,7 @@ import textwrap
 import tokenize
 import types
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -105,6 +106,61 @@ def loaded_values(function: types.FunctionType) -> dict[str, Any]:
     names = {step.argval for code in codes for step in dis.get_instructions(code) if step.opname in _LOADS}
     names.update(function.__code__.co_freevars)
     return {name: value for name, value in referenced_values(function).items() if name in names}
+
+
+def values_read(function: types.FunctionType) -> dict[str, Any]:
+    """Return the globals and closure variables that a function reads, and what it reads from the user's modules."""
+    names = sorted({name for code in code_objects(function.__code__) for name in code.co_names})
+    references = loaded_values(function)
+    modules = [(name, value) for name, value in references.items() if isinstance(value, types.ModuleType)]
+    visited = set()
+    while modules:
+        prefix, module = modules.pop()
+        if module not in visited and is_user_module(module.__name__):
+            visited.add(module)
+            members = {f"{prefix}.{name}": vars(module)[name] for name in names if name in vars(module)}
+            modules += [(name, value) for name, value in members.items() if isinstance(value, types.ModuleType)]
+            references |= members
+    return references
+
+
+def called_functions(function: Any) -> list[types.FunctionType]:
+    """Return a function and the helpers that it can call: the user's functions, and those that Numba compiles."""
+    found: list[types.FunctionType] = []
+    pending = [function]
+    while pending:
+        value = pending.pop()
+        plain = value if isinstance(value, types.FunctionType) else _unwrapped(value)
+        if not isinstance(plain, types.FunctionType) or plain in found:
+            continue
+        if value is function or hasattr(value, "py_func") or is_user_module(plain.__module__):
+            found.append(plain)
+            pending += filter(callable, values_read(plain).values())
+    return found
+
+
+def draws_random_numbers(function: Any) -> bool:
+    """Return whether a function or one of its helpers uses the module `random` or `numpy.random`."""
+    for called in called_functions(function):
+        values = values_read(called)
+        if any(map(_is_random_source, [*values.values(), *(called.__defaults__ or ())])):
+            return True
+        for code in code_objects(called.__code__):
+            for first, second in pairwise(dis.get_instructions(code) if "random" in code.co_names else ()):
+                if second.argval == "random" and (second.opname == "IMPORT_NAME" or values.get(first.argval) is np):
+                    return True
+    return False
+
+
+def _is_random_source(value: Any) -> bool:
+    """Return whether a value is a module of random numbers, a generator, or a function of either."""
+    if isinstance(value, types.ModuleType):
+        module = value.__name__
+    elif inspect.isroutine(value):
+        module = getattr(value, "__module__", None) or type(getattr(value, "__self__", None)).__module__
+    else:
+        module = type(value).__module__
+    return module == "random" or module.startswith("numpy.random")
 
 
 def with_variables(function: types.FunctionType, values: Mapping[str, Any]) -> types.FunctionType:

@@ -22,7 +22,7 @@ import k8slab
 from k8slab.datasets import Cluster, Workload
 from k8slab.experiments.runtime.run import Run
 from k8slab.policies.node_plugins.function import NodeFunction
-from k8slab.policies.source_code import code_objects, is_user_module, loaded_values
+from k8slab.policies.source_code import is_user_module, values_read
 
 _SCALARS = (type(None), bool, int, float, complex, str, bytes, range, PurePath, np.generic, np.dtype)
 
@@ -52,7 +52,7 @@ class Fingerprinter:
         """Return the hashes of a function and of each value that it reads, under names that suit a message."""
         if not isinstance(function, types.FunctionType):
             return {"the function or its arguments": self.digest(function)}
-        values = {f"{name!r}": self.digest(value) for name, value in sorted(_references(function).items())}
+        values = {f"{name!r}": self.digest(value) for name, value in sorted(values_read(function).items())}
         defaults = self.digest((function.__defaults__, function.__kwdefaults__))
         return {"the function's code": self.digest(function.__code__), "a default argument": defaults, **values}
 
@@ -128,22 +128,6 @@ def _file_digest(path: Path, *_version: int) -> str:
 
 def _hash(parts: Iterable[str]) -> str:
     return hashlib.sha256("\0".join(parts).encode(errors="backslashreplace")).hexdigest()[:32]
-
-
-def _references(function: types.FunctionType) -> dict[str, Any]:
-    """Return the globals and closure variables that a function reads, and what it reads from the user's modules."""
-    names = sorted({name for code in code_objects(function.__code__) for name in code.co_names})
-    references = loaded_values(function)
-    modules = [(name, value) for name, value in references.items() if isinstance(value, types.ModuleType)]
-    visited = set()
-    while modules:
-        prefix, module = modules.pop()
-        if module not in visited and is_user_module(module.__name__):
-            visited.add(module)
-            members = {f"{prefix}.{name}": vars(module)[name] for name in names if name in vars(module)}
-            modules += [(name, value) for name, value in members.items() if isinstance(value, types.ModuleType)]
-            references |= members
-    return references
 
 
 def _class_members(kind: type) -> dict[str, Any]:

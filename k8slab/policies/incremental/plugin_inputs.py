@@ -46,6 +46,7 @@ class PluginInputs:
         self._layout = layout = encoder.layout
         varying = [f"pod.{getattr(name, '__name__', name)}" for name in layout.pod_attributes if name != PRIORITY]
         varying += [f"node.{TIME}" for fields in layout.node_fields if TIME in fields]
+        varying += ["random numbers" for item in node_plugins_of(self._policy) if item.source.draws_random_numbers]
         self.scan_reason = "measured usage" if self.reads_usage else next(iter(varying), "")
         plugins = encoder.encode(problem, pods)
         values = np.zeros((len(plugins.nodes), capacity))

@@ -19,7 +19,7 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
 from k8slab.policies.node_plugins.pod_counts import PodCounts
-from k8slab.policies.source_code import code_objects, referenced_values
+from k8slab.policies.source_code import called_functions, code_objects, draws_random_numbers
 from k8slab.policies.user import NodeInput
 
 Parameter = float | Floats
@@ -48,6 +48,7 @@ class NodeFunction:
     arguments : the names of the function's parameters after the node and the pod, in order
     defaults  : the default of each parameter that has one, including the parameters of `prepare`
     node, pod : the attributes that it reads
+    draws_random_numbers : whether equal inputs can give different results, so that no result may be reused
     prepare, chooses_gpu : see `node_score`
     """
 
@@ -79,6 +80,7 @@ class NodeFunction:
             argument.name: self._default(argument) for argument in (*self.prepare_parameters, *with_defaults)
         }
         self.node, self.pod = (_reads(function, argument.name) for argument in arguments[:2])
+        self.draws_random_numbers = draws_random_numbers(function)
         for key, value in self.declared.items():
             if not isinstance(value, NodeInput | PodCounts):
                 raise PluginError(
@@ -173,21 +175,14 @@ def _reads(function: types.FunctionType, argument: str) -> Reads:
             elif last == argument:
                 escapes = True
             escapes |= argument in others
-    return Reads(lines, frozenset(_attribute_names(function, set()) if escapes else ()))
+    return Reads(lines, frozenset(_attribute_names(function) if escapes else ()))
 
 
-def _attribute_names(function: types.FunctionType, seen: set[types.FunctionType]) -> Iterator[str]:
-    """Yield the attribute names in a function and in the compiled functions that it calls."""
-    seen.add(function)
-    names = [name for code in code_objects(function.__code__) for name in code.co_names]
-    yield from names
-    # A helper is a global of the function, or an attribute of a module that it uses. Numba gives it `py_func`.
-    values = list(referenced_values(function).values())
-    modules = [vars(value) for value in values if isinstance(value, types.ModuleType)]
-    for value in (*values, *(module[name] for module in modules for name in names if name in module)):
-        helper = getattr(value, "py_func", None)
-        if isinstance(helper, types.FunctionType) and helper not in seen:
-            yield from _attribute_names(helper, seen)
+def _attribute_names(function: types.FunctionType) -> Iterator[str]:
+    """Yield the attribute names in a function and in its helpers."""
+    for called in called_functions(function):
+        for code in code_objects(called.__code__):
+            yield from code.co_names
 
 
 def _definition_line(code: types.CodeType) -> int:
