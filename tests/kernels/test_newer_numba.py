@@ -12,7 +12,7 @@ from tests.support.paths import ROOT
 NEWER_NUMBA = """
 import sys, numba
 numba.__version__ = "99.0.0"
-for name in ("cache", "dispatcher", "pipeline", "struct_passing", "typing_cache"):
+for name in ("cache", "dispatcher", "none_branches", "pipeline", "struct_passing", "typing_cache"):
     sys.modules[f"k8slab.kernels._numba.{name}"] = None
 standard_njit = numba.njit
 
