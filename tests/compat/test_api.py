@@ -16,6 +16,7 @@ FILES = {
     "f4086616": surface.FILE.with_name("f4086616") / "surface.json",
     "21f6301c": surface.FILE.with_name("21f6301c") / "surface.json",
     "db4cbea2": surface.FILE.with_name("db4cbea2") / "surface.json",
+    "c1176f4a": surface.FILE.with_name("c1176f4a") / "surface.json",
 }
 
 

@@ -26,7 +26,7 @@ def stored(release):
     return pickle.loads(lzma.decompress(pickled_results.file_of(release).read_bytes()))
 
 
-RELEASES = ("8833b5fc", "172458c9", "f4086616", "21f6301c", "db4cbea2")
+RELEASES = ("8833b5fc", "172458c9", "f4086616", "21f6301c", "db4cbea2", "c1176f4a")
 CASES = [(release, kind) for release in RELEASES for kind in stored(release)]
 
 
