@@ -27,6 +27,7 @@ from k8slab.simulation.raft.faults import LEADER as LEADER
 from k8slab.simulation.raft.faults import MS as MS
 from k8slab.simulation.raft.faults import SECOND as SECOND
 from k8slab.simulation.raft.faults import ChangeMembers as ChangeMembers
+from k8slab.simulation.raft.faults import ClientModel as ClientModel
 from k8slab.simulation.raft.faults import ClockModel as ClockModel
 from k8slab.simulation.raft.faults import Compact as Compact
 from k8slab.simulation.raft.faults import Crash as Crash

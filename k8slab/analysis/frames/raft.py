@@ -71,7 +71,8 @@ CONSENSUS: Final[dict[str, tuple[Column, ...]]] = {
         Column("kind", "string", "", "put or append"),
         Column("key", "string", "", "key in the key-value store"),
         Column("invoked_ns", "int64", "ns", "time of the first attempt"),
-        Column("latency_ns", "int64", "ns", "time from the first attempt to the response"),
+        Column("latency_ns", "int64", "ns", "time from `due_ns` to the response"),
+        Column("due_ns", "int64", "ns", "time of the request, which may then wait in the client's queue"),
     ),
     # Elections.to_frame(): one row per trial.
     "raft.trials": (

@@ -1,4 +1,4 @@
-"""Fault schedules for `RaftLab`: network, disk and clock models, and timed actions.
+"""Fault schedules for `RaftLab`: network, disk, clock and client models, and timed actions.
 
 A time is a duration such as "900ms", or integer nanoseconds, and is stored as nanoseconds. All classes are immutable
 values, so a schedule can be printed, stored, minimized and replayed.
@@ -6,6 +6,7 @@ values, so a schedule can be printed, stored, minimized and replayed.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -17,7 +18,7 @@ from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
 from k8slab.simulation.raft.rng import RandomStream
 from k8slab.simulation.reprs import repr_without_default
-from k8slab.validation import check_integer
+from k8slab.validation import check_integer, is_number
 
 MS: Final = 1_000_000
 SECOND: Final = 1_000 * MS
@@ -121,6 +122,39 @@ class ClockModel:
     def __post_init__(self) -> None:
         if self.tick_ns < 1 or not 0.0 <= self.drift < 1.0:
             raise InputError(f"{self}: expected tick_ns >= 1 and 0 <= drift < 1")
+
+
+@accepts_durations("retry_ns")
+@dataclass(frozen=True)
+class ClientModel:
+    """How clients choose a member, and when they retry. Under faults, this can decide the latency of writes.
+
+    A client has one request in progress, and queues the others. It first tries the member that answered it last.
+
+    Parameters
+    ----------
+    retry_ns : str or int, default "400ms"
+        The time after which a client sends an unanswered request again, at least 1 ms. A number is in ns. The keyword
+        `retry` takes a duration with a unit.
+    finds_leader : float, default 0.7
+        Probability that a client's first request, or a retry, goes to the current leader. Otherwise it goes to a random
+        member, which may be down.
+
+    Raises
+    ------
+    InputError
+        If a value is out of range.
+    """
+
+    retry_ns: int = 400 * MS
+    finds_leader: float = 0.7
+
+    def __post_init__(self) -> None:
+        # Each retry is an event, so a much shorter time would make the run take very long.
+        if not is_number(self.retry_ns) or not MS <= self.retry_ns < math.inf:
+            raise InputError(f'retry_ns={self.retry_ns!r}: expected at least 1 ms, as in retry="400ms"')
+        if not is_number(self.finds_leader) or not 0.0 <= self.finds_leader <= 1.0:
+            raise InputError(f"finds_leader={self.finds_leader!r}: expected a probability from 0 to 1")
 
 
 # -- actions ---------------------------------------------------------------------
@@ -320,7 +354,7 @@ class Request:
     ----------
     at_ns : str or int
         Time of the request, such as "900ms", or in ns. The keyword `at` takes the first form. The request is queued if
-        the client still has one in progress.
+        the client still has one in progress, and its latency includes that wait.
     client : int
         The client ID.
     kind : {"put", "append", "get"}
@@ -377,6 +411,8 @@ class Schedule:
         Names of additional servers that `ChangeMembers` can add.
     is_random : bool, default False
         Whether the actions were drawn at random. Some then hit no member by design, so the lab does not warn.
+    clients : ClientModel, default ClientModel()
+        The clients' choice of a member, and their retries.
 
     Raises
     ------
@@ -393,6 +429,10 @@ class Schedule:
     faults_until_ns: int = 4 * SECOND
     spares: tuple[str, ...] = ()
     is_random: bool = field(default=False, repr=False, compare=False)
+    clients: ClientModel = ClientModel()  # Pickles of earlier releases read this default from the class.
+
+    def __repr__(self) -> str:
+        return repr_without_default(self, "clients")
 
     def __post_init__(self) -> None:
         names = (*self.members, *self.spares)
@@ -405,7 +445,8 @@ class Schedule:
         # The random streams cannot compute with a NumPy integer.
         seed = int(self.seed) if isinstance(self.seed, bool) else self.seed
         object.__setattr__(self, "seed", check_integer(seed, "seed", 0))
-        for name, kind in (("network", NetworkModel), ("disk", DiskModel), ("clocks", ClockModel)):
+        models = {"network": NetworkModel, "disk": DiskModel, "clocks": ClockModel, "clients": ClientModel}
+        for name, kind in models.items():
             check_component(getattr(self, name), kind, name)
 
 

@@ -23,6 +23,7 @@ from k8slab.simulation.raft.faults import (
     MS,
     SECOND,
     Action,
+    ClientModel,
     ClockModel,
     Crash,
     DiskModel,
@@ -43,7 +44,7 @@ from k8slab.units import format_duration
 
 # Long enough for several elections, even with the slowest clocks and repeated split votes.
 _RECOVERY_NS: Final = 30 * SECOND
-# With a long election timeout, the cluster has this many timeouts to recover instead.
+# With a long election timeout or retry time, the cluster has this many timeouts to recover instead.
 _RECOVERY_TIMEOUTS: Final = 15
 _STEP_NS: Final = 250 * MS
 # The client number of the writes that check recovery.
@@ -76,6 +77,8 @@ class RaftLab:
         The disks for `run`. Defaults to `DiskModel()`.
     clocks : ClockModel, optional
         The clocks for `run`. Defaults to `ClockModel()`.
+    clients : ClientModel, optional
+        The clients for `run`. Defaults to `ClientModel()`.
     sessions : bool, default True
         Whether client sessions deduplicate retried requests, so that each is applied exactly once.
     protocol : type, default Raft
@@ -115,6 +118,7 @@ class RaftLab:
         network: NetworkModel | None = None,
         disk: DiskModel | None = None,
         clocks: ClockModel | None = None,
+        clients: ClientModel | None = None,
         sessions: bool = True,
         protocol: type[Raft] = Raft,
     ) -> None:
@@ -133,6 +137,7 @@ class RaftLab:
             disk or DiskModel(),
             clocks or ClockModel(),
             faults_until_ns=0,
+            clients=ClientModel() if clients is None else clients,
         )
         if election_timeout is not None or heartbeat is not None:
             self.config = _with_timers(self.config, election_timeout=election_timeout, heartbeat=heartbeat)
@@ -290,7 +295,8 @@ def run_schedule(
     try:
         world.run_until(schedule.faults_until_ns)
         timeout_ns, _ = timers_ns(config, schedule.clocks.tick_ns)
-        violation = _check_recovery(world, max(_RECOVERY_NS, _RECOVERY_TIMEOUTS * timeout_ns))
+        slowest_ns = max(timeout_ns, schedule.clients.retry_ns)
+        violation = _check_recovery(world, max(_RECOVERY_NS, _RECOVERY_TIMEOUTS * slowest_ns))
     except InvariantViolated as violated:
         violation = Violation(violated.rule, str(violated), world.now)
     except (LogConflict, AssertionError) as error:
@@ -356,7 +362,7 @@ def _check_recovery(world: SimulatedCluster, limit_ns: int) -> Violation | None:
         world.perform(Request(world.now, _PROBE_CLIENT, "put", "last", 1))
         world.run_until(world.now + _STEP_NS)
         _stop_removed(world)
-        if all(client.current is None for client in world.clients.values()):
+        if all(client.current is None and not client.todo for client in world.clients.values()):
             return None
         if world.now >= repair_ns and not world.leader and not world.record.helped:
             _repair_with_snapshots(world)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
@@ -20,6 +19,7 @@ from k8slab.simulation.raft.missed_actions import MissedAction, describe_missed
 from k8slab.simulation.raft.reported import Reported
 from k8slab.simulation.raft.setting_text import describe_lab
 from k8slab.simulation.raft.world import Record, SimulatedCluster
+from k8slab.simulation.raft.writes import Write, find_writes, write_times
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -144,11 +144,12 @@ class LabRun(Reported, DropsCachedValues):
         - `without_leader_max_ms`: the longest time without one after the first election. If no leader was ever usable,
           it is the whole time.
         - `leaders_elected`: the elections that a member won.
-        - `write_latency_median_ms`: an unfinished write counts with its wait so far. NaN if no write completed.
+        - `write_latency_median_ms`: from the time of a `Request` to its response, including the wait in the client's
+          queue. An unfinished write counts with its wait so far. NaN if no write completed.
         - `messages` and `violations` (0 or 1).
         - `availability_after_start_percent`: like `availability_percent`, but from the first election on.
         - `writes_unfinished`: the writes of the schedule without a response, including those that their client has not
-          sent yet. One that was due within the last median latency is merely in progress.
+          sent yet. One that was sent, and has not waited longer than a response usually takes, is merely in progress.
         - `outages_unfinished`: 1 if no leader was usable just before `until`, and otherwise 0. That outage counts in
           `without_leader_max_ms` with its elapsed time.
         - `write_latency_p99_ms`: like the median, with linear interpolation between the writes.
@@ -161,8 +162,8 @@ class LabRun(Reported, DropsCachedValues):
         gaps_ns = [lengths_ns[outage] for outage in outages if outage.from_ns]
         longest_gap_ns = max(gaps_ns, default=0) if with_leader_ns else end_ns
         elections = [change for change in self.record.roles if change.role == "leader" and change.at_ns < end_ns]
-        finished_ns, overdue_ns = self._write_times_ns()
-        median_ns, p99_ns = np.percentile(finished_ns + overdue_ns if finished_ns else [np.nan], [50, 99]).tolist()
+        finished_ns, unfinished_ns = write_times(self._writes, end_ns)
+        median_ns, p99_ns = np.percentile(finished_ns + unfinished_ns if finished_ns else [np.nan], [50, 99]).tolist()
         return {
             "availability_percent": 100 * with_leader_ns / end_ns if end_ns else np.nan,
             "without_leader_max_ms": longest_gap_ns / MS,
@@ -171,38 +172,14 @@ class LabRun(Reported, DropsCachedValues):
             "messages": len(self.record.messages),
             "violations": int(self.violation is not None),
             "availability_after_start_percent": 100 * with_leader_ns / max(with_leader_ns + sum(gaps_ns), 1),
-            "writes_unfinished": self._unfinished_writes(finished_ns),
+            "writes_unfinished": len(unfinished_ns),
             "outages_unfinished": int(any(outage.until_ns >= end_ns for outage in outages)),
             "write_latency_p99_ms": p99_ns / MS,
         }
 
-    def _unfinished_writes(self, finished_ns: list[int]) -> int:
-        """Count the overdue writes of the schedule, given the latencies of those that finished before the repair."""
-        end_ns = self._fault_phase_ns
-        due_before_ns = end_ns - (np.median(finished_ns) if finished_ns else 0)
-        requests = [action for action in self.schedule.actions if isinstance(action, Request)]
-        due = Counter(write.client for write in requests if write.kind != "get" and write.at_ns < due_before_ns)
-        answered = [
-            operation for operation in self.history if operation.returned is not None and operation.returned < end_ns
-        ]
-        # A client sends its requests in order, so those that it has finished are its earliest.
-        return (due - Counter(write.client for write in answered if write.kind != "get")).total()
-
-    def _write_times_ns(self) -> tuple[list[int], list[int]]:
-        """Return the latencies of the writes that finished before the repair, and the waits of the overdue ones.
-
-        A write is overdue if it has waited for longer than the median latency. Any other was merely in progress.
-        """
-        end_ns = self._fault_phase_ns
-        finished_ns = []
-        waits_ns = []
-        for write in (operation for operation in self.history if operation.kind != "get"):
-            if write.returned is not None and write.returned < end_ns:
-                finished_ns.append(write.returned - write.invoked)
-            else:
-                waits_ns.append(end_ns - write.invoked)
-        usual_ns = np.median(finished_ns) if finished_ns else 0
-        return finished_ns, [wait_ns for wait_ns in waits_ns if wait_ns > usual_ns]
+    @cached_property
+    def _writes(self) -> list[Write]:
+        return find_writes(self.schedule, self.history)
 
     @property
     def _fault_phase_ns(self) -> int:
@@ -378,14 +355,15 @@ class LabRun(Reported, DropsCachedValues):
         Returns
         -------
         pandas.DataFrame
-            Columns client, kind, key, invoked_ns and latency_ns.
+            Columns client, kind, key, invoked_ns (when it was sent), latency_ns and due_ns. The latency counts from
+            `due_ns`, the time of the `Request`, so it includes the wait in the client's queue.
         """
         rows = [
-            (op.client, op.kind, op.key, op.invoked, op.returned - op.invoked)
-            for op in self.history
-            if op.returned is not None and op.kind != "get"
+            (op.client, op.kind, op.key, op.invoked, op.returned - due_ns, due_ns)
+            for due_ns, op in self._writes
+            if op is not None and op.returned is not None
         ]
-        return _frame(rows, ("client", "kind", "key", "invoked_ns", "latency_ns"))
+        return _frame(rows, ("client", "kind", "key", "invoked_ns", "latency_ns", "due_ns"))
 
     def commit_latency_ns(self) -> np.ndarray[Any, np.dtype[np.int64]]:
         """Return the request-to-response latency of each completed write, in ns, as an array."""
@@ -412,9 +390,17 @@ class LabRun(Reported, DropsCachedValues):
         elected = counted(int(metrics["leaders_elected"]), "leader")
         share = f"{metrics['availability_after_start_percent']:.1f} % of the time after the first election"
         text = f"{verdict} {period} elected {elected}, and had one with a majority {share}."
-        if gap_ms := metrics["without_leader_max_ms"]:
-            text += f" They were without one for up to {gap_ms:,.0f} ms."
-        return text + unfinished
+        return text + self._outage_sentences(metrics["without_leader_max_ms"]) + unfinished
+
+    def _outage_sentences(self, longest_ms: float) -> str:
+        """Give the longest outage, and one that was unfinished at the repair. Each sentence follows a space."""
+        unfinished_ms = self._outage_before(self._fault_phase_ns) / MS
+        text = ""
+        if longest_ms > unfinished_ms:
+            text += f" They were without one for up to {longest_ms:,.0f} ms."
+        if unfinished_ms:
+            text += f" An outage of at least {unfinished_ms:,.0f} ms was unfinished at the end."
+        return text
 
     def __repr__(self) -> str:
         verdict = "no violation" if self.violation is None else f"violated {self.violation.rule}"
@@ -434,19 +420,25 @@ class LabRun(Reported, DropsCachedValues):
 
     def _facts(self) -> dict[str, str]:
         lost = sum(message.arrived_ns < 0 for message in self.record.messages)
-        latencies_ns = self.commit_latency_ns()
         metrics = self.metrics
         violation = self.violation
         violation_text = (
             f"{violation.rule} at {violation.at_ns / MS:,.1f} ms: {violation.text}" if violation else "none"
         )
-        latency_text = f"{np.median(latencies_ns) / MS:,.1f} ms" if len(latencies_ns) else "no completed writes"
+        latency_ms = metrics["write_latency_median_ms"]
+        latency_text = "no completed writes" if np.isnan(latency_ms) else f"{latency_ms:,.1f} ms"
         facts = {
             "violation": violation_text,
             "members": ", ".join(self.members),
-            "simulated time": f"{self.ended_ns / MS:,.0f} ms, {self.record.events:,} events",
+            "simulated time": (
+                f"{self._fault_phase_ns / MS:,.0f} ms, and {(self.ended_ns - self._fault_phase_ns) / MS:,.0f} ms "
+                f"to check the recovery; {self.record.events:,} events"
+            ),
             "leaders elected": f"{metrics['leaders_elected']:,} before the repair of all faults",
-            "time with a usable leader": f"{metrics['availability_percent']:.1f} % before the repair",
+            "time with a usable leader": (
+                f"{metrics['availability_percent']:.1f} % before the repair, or "
+                f"{metrics['availability_after_start_percent']:.1f} % without the time until the first election"
+            ),
             "messages": f"{len(self.record.messages):,}, {lost:,} of them lost",
             "requests": f"{len(self.history):,}, {'' if self.linearizable else 'not '}linearizable",
             "median write latency": latency_text,

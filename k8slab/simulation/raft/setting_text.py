@@ -42,6 +42,10 @@ def describe_lab(schedule: Schedule, config: RaftConfig, protocol: type[Raft] = 
         "disk": f"a sync takes {_range_text(disk.sync_ns)}, and a crash tears a write with probability {disk.torn:g}",
         "clocks": f"a tick every {_ms(clocks.tick_ns)}"
         + (f", with a drift of up to {100 * clocks.drift:g} %" if clocks.drift else ""),
+        "clients": (
+            f"a retry after {_ms(schedule.clients.retry_ns)}, and a {100 * schedule.clients.finds_leader:g} % chance "
+            "of choosing the leader instead of a random member"
+        ),
     }
     if disk.stall_ns != faults.DiskModel.stall_ns:
         settings["disk"] += f"; a sync of over {_ms(disk.stall_ns)} is an outage"
@@ -75,6 +79,7 @@ def lab_sentences(schedule: Schedule, config: RaftConfig, protocol: type[Raft]) 
         f"The clocks had {settings['clocks']}.",
         *_disk_sentences(schedule),
         _requests_sentence(schedule),
+        *(_client_sentences(schedule.clients) if faults.Request in kinds else []),
         *_fault_sentences(schedule),
         "After the simulated time, we repaired all faults." if kinds - {faults.Request} else "",
         "A leader counted only while it was in contact with a majority of the members.",
@@ -104,6 +109,15 @@ def _requests_sentence(schedule: Schedule) -> str:
     when = f"between {_time(times[0])} and {_time(times[-1])}" if steps else f"at {_time(times[0])}"
     regular = f", at intervals of {_time(steps.pop())}" if len(steps) == 1 else ""
     return f"Clients sent {joined(counted(count, kind) for kind, count in sorted(counts.items()))} {when}{regular}."
+
+
+def _client_sentences(clients: faults.ClientModel) -> list[str]:
+    return [
+        f"Each client sent one request at a time, and retried after {_ms(clients.retry_ns)}.",
+        f"Its first request and its retries went to the leader with probability {clients.finds_leader:g}, and "
+        "otherwise to a random member.",
+        "Latencies include the wait in the client's queue.",
+    ]
 
 
 def _fault_sentences(schedule: Schedule) -> list[str]:

@@ -52,8 +52,8 @@ from k8slab.simulation.raft.missed_actions import MissedAction, reason_to_miss
 from k8slab.simulation.raft.rng import RandomStream
 from k8slab.simulation.raft.state_machine import Command, KeyValueMachine, Values
 
-# The time after which a client repeats an unanswered request, and after which a sender learns the fate of a snapshot.
-_RETRY_NS: Final = 400 * MS
+# The time after which a sender learns the fate of a snapshot.
+_SNAPSHOT_REPORT_NS: Final = 400 * MS
 
 
 class RoleChange(NamedTuple):
@@ -247,7 +247,7 @@ class SimulatedCluster:
         self._roles = dict.fromkeys(self.members, ("", -1))
         # The last recorded membership of each member that has been leader.
         self._memberships: dict[str, Membership] = {}
-        # By member in a long disk sync, the time from which it counts as blocked.
+        # The members that count as blocked, because they are in a long disk sync.
         self._stalled: set[str] = set()
         self.clients: dict[int, LabClient] = {}
         for member in self.members.values():
@@ -405,7 +405,7 @@ class SimulatedCluster:
 
     def _schedule_snapshot_report(self, sender: LabMember, target: str, *, failed: bool) -> None:
         """Schedule a status report. A snapshot uses its own connection, so the sender sees the result."""
-        self._schedule_event(self.now + _RETRY_NS, self._report_snapshot, sender, sender.life, target, failed)
+        self._schedule_event(self.now + _SNAPSHOT_REPORT_NS, self._report_snapshot, sender, sender.life, target, failed)
 
     def _report_snapshot(self, sender: LabMember, incarnation: int, target: str, failed: bool) -> None:
         if sender.up and sender.life == incarnation:
@@ -599,11 +599,12 @@ class SimulatedCluster:
         command = client.current
         if command is None or command.serial != serial:
             return
-        self._schedule_event(self.now + _RETRY_NS, self._send_request, client, serial)
+        model = self.schedule.clients
+        self._schedule_event(self.now + model.retry_ns, self._send_request, client, serial)
         rng = self._streams["clients"]
         # A client without a known server usually finds the leader, and otherwise tries any member.
         if not client.server:
-            client.server = self.leader if rng.chance(0.7) else rng.pick(list(self.members))
+            client.server = self.leader if rng.chance(model.finds_leader) else rng.pick(list(self.members))
         member = self.members.get(client.server)
         client.server = ""
         if member is None or not member.up:
