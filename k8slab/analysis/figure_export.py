@@ -28,6 +28,8 @@ _MAX_INCHES: Final = 100
 # The part of a panel's width that the names on its y axis may take.
 _NAMES_SHARE: Final = 0.33
 _X_AXIS_INCHES: Final = 0.5
+# The ID of a legend that was moved between its panel and the title.
+_LEGEND_ABOVE: Final = "legend above"
 _NAME_BREAK: Final = re.compile(r"(?<=[ /_-])|(?=[+(])|(?<=[a-z])(?=[A-Z])")
 # Without a date, equal plots give identical files.
 _METADATA: Final[dict[str, dict[str, Any]]] = {".pdf": {"CreationDate": None}, ".svg": {"Date": None}, ".png": {}}
@@ -175,7 +177,11 @@ def _fit_titles(ax: Axes, width: float, font_size: float, *, keep: bool) -> None
 
 def _set_title(ax: Axes, lines: list[str], limit: int, font_size: float) -> None:
     wrapped = [textwrap.fill(line, limit) for line in lines if line]
-    heading = ax.set_title("\n".join(wrapped), loc="left", fontsize=font_size, fontweight="normal", pad=4)
+    pad = 4.0
+    legend = ax.get_legend()
+    if wrapped and legend is not None and legend.get_gid() == _LEGEND_ABOVE:
+        pad += legend.get_window_extent().height * style.POINTS_PER_INCH / ax.figure.dpi
+    heading = ax.set_title("\n".join(wrapped), loc="left", fontsize=font_size, fontweight="normal", pad=pad)
     style.show_literally(heading)
 
 
@@ -213,6 +219,8 @@ def _move_legend(figure: Figure, ax: Axes, width: float, font_size: float) -> fl
         borderaxespad=0.0,
         **place,
     )
+    if not below_figure:
+        moved.set_gid(_LEGEND_ABOVE)
     for text, label in zip(moved.get_texts(), labels, strict=True):
         text.set_text(label)
     style.show_literally(*moved.get_texts(), moved.get_title())

@@ -7,6 +7,8 @@ import pandas as pd
 import pytest
 
 import k8slab
+from k8slab import simulation as sim
+from k8slab.analysis.figure_export import WIDTHS, _fit
 from k8slab.analysis.latex import latex_table
 from k8slab.errors import InputError
 
@@ -82,3 +84,16 @@ def test_report_has_the_methods_and_cites_the_data(comparison, tmp_path, undrawn
     assert methods.count("GPU-Sharing Workloads with Fragmentation Gradient Descent. USENIX ATC 2023.") == 1
     page = comparison.to_html(tmp_path / "report.html").read_text(encoding="utf-8")
     assert re.search("<h2>Methods</h2></summary><div [^>]*>\\s*<p>We placed 60 pods.*Data citation: Weng", page)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("width", ["column", 5.5])
+def test_title_stays_above_the_legend_of_a_panel(width):
+    web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(cpu=3))
+    hpa = sim.HorizontalAutoscaler("web", 1, 10, target=60)
+    run = k8slab.Simulation(k8slab.Cluster.synthetic(2), web, autoscalers=[hpa]).run("10m", progress=False)
+    figure = run.plot.autoscaling().figure
+    _fit(figure, WIDTHS.get(width, width), None, 8, title=True)
+    figure.draw_without_rendering()
+    title = figure.axes[0]._left_title.get_window_extent()
+    assert figure.axes[0].get_legend().get_window_extent().y1 <= title.y0 < title.y1 <= figure.bbox.y1
