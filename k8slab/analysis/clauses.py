@@ -13,7 +13,8 @@ _UNIT: Final = r" (?:(?:[mun]?s|min|h|d|cores?|[KMGT]iB)\b|%)"
 _WORD_WITH_DIGIT: Final = rf"-?\w*\d(?:[.,]?\w)*(?:{_UNIT})?"
 # A word with a digit, or several of them, as in "1,700", "1 min 30 s" and "200 to 400 ms".
 AMOUNT_PATTERN: Final = rf"{_WORD_WITH_DIGIT}(?: (?:to )?{_WORD_WITH_DIGIT})*"
-AMOUNT: Final = re.compile(rf"({AMOUNT_PATTERN})")
+# The end of a name such as "node-7" is no amount.
+AMOUNT: Final = re.compile(rf"(?<![\w.-])({AMOUNT_PATTERN})")
 # One number, and its unit if it has one.
 SINGLE_AMOUNT: Final = re.compile(rf"(-?\d[\d,]*(?:\.\d+)?)((?:{_UNIT})?)")
 _PARENTHESES: Final = re.compile(r"\([^()]*\)")

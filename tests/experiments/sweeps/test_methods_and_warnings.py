@@ -303,3 +303,33 @@ def test_warning_of_any_class_is_issued_once_and_does_not_end_a_sweep(workers):
     assert result.frame["score"].tolist() == [0, 1, 1, 2, 2, 3]
     issued = sorted((str(warning.message), warning.category.__name__) for warning in caught)
     assert issued == [("version 0", "OldModel"), ("version 1", "OldModel"), ("version 2", "UserWarning")]
+
+
+def test_values_that_name_their_variants_are_not_merged_with_a_second_list():
+    def sentences(sizes):
+        texts = {(str(n),): f"We ran {n}0 s on {size} nodes" for n, size in enumerate(sizes, 1)}
+        return varied_sentences(["n"], {variant: [Clause("", "", text)] for variant, text in texts.items()})
+
+    assert sentences([4, 5, 6]) == ["We ran 10, 20 or 30 s on 4, 5 or 6 nodes (set by n)."]
+    assert sentences([4, 4, 6]) == [
+        "With n=1, we ran 10 s on 4 nodes.",
+        "With n=2, we ran 20 s on 4 nodes.",
+        "With n=3, we ran 30 s on 6 nodes.",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "merged"),
+    [
+        ("node node-{} failed", "node node-4 failed"),
+        ("zone eu-west-{}a failed", "zone eu-west-4a failed"),
+        ("node ip-10.0.{} failed", "node ip-10.0.4 failed"),
+        ("{} nodes failed", "1 to 7 nodes failed"),
+        ("priority -{}", "priority -7 to -1"),
+    ],
+)
+def test_amounts_that_vary_by_seed_get_a_range_and_names_do_not(text, merged):
+    seeded = SeededClauses(0, statements([text.format(4)]))
+    for run, number in enumerate([7, 1], 1):
+        seeded.add(run, statements([text.format(number)]))
+    assert [one.text for one in seeded.clauses()] == [merged]
