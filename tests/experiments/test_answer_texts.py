@@ -52,6 +52,23 @@ def test_curve_with_conditions_gives_the_baseline_if_that_has_most_of_the_change
     assert "baseline" not in answer(between, [1, 2], baseline={"x": 2})[1]
 
 
+@pytest.mark.parametrize(("seeds", "is_claimed"), [(8, False), (10, True)])
+def test_trend_in_one_of_two_conditions_needs_half_the_p_value(seeds, is_claimed):
+    def trial(x, load, seed):
+        # The baseline varies so much that the table has no difference. At load 1, the ends differ in every seed:
+        # p = 2 / 2**seeds is 0.008 or 0.002, against a limit of 0.01 / 2.
+        return 100 + seed + x * (load == 1) + (x == 2) * 20 * (-1) ** seed
+
+    result = k8slab.sweep(trial, {"x": [1, 2, 3], "load": [1, 2]}, seeds, metric="value", baseline={"x": 2}, **QUIET)
+    assert ("rises" in result.text) == is_claimed
+
+
+@pytest.mark.parametrize(("gap", "is_described"), [(0, True), (5, False)])
+def test_stated_baseline_gets_the_trend_of_the_condition_only_if_the_variants_are_alike(gap, is_described):
+    means = {"old": [10, 20, 30], "new": [10 + gap, 20 + gap, 30 + gap]}
+    assert ("it rises as load grows" in answer(means, [1, 2, 3], baseline={"x": "old"})[1]) == is_described
+
+
 def test_curve_claims_no_difference_from_the_baseline_that_the_table_lacks():
     def trial(x, load, seed):
         # At load 2, 7 of 10 seeds differ: p = 0.016 alone, but not significant among the four weak comparisons.
@@ -258,7 +275,8 @@ def test_sentences_of_a_random_study_are_short(seed):
 @pytest.mark.long
 @pytest.mark.skipif(not (SHARED / "data" / "studies").is_dir(), reason="the saved studies are not shipped")
 def test_answers_of_the_saved_studies_are_short():
-    words = [len(k8slab.load(folder).text.split()) for folder in (SHARED / "data" / "studies").iterdir()]
+    names = ("A3", "A4", "H1", "H2", "H3", "R1", "R4b", "S2", "S3")
+    words = [len(k8slab.load(SHARED / "data" / "studies" / name).text.split()) for name in names]
     assert np.median(words) <= 45
     assert max(words) <= 80
     assert k8slab.load(SHARED / "data" / "studies" / "A4").to_latex().count(r"\toprule") == 1

@@ -62,6 +62,19 @@ def assert_rounds(text, values):
         assert abs(float(number.replace(",", "")) - value) <= 0.51 / 10 ** len(number.partition(".")[2]) + 1e-6
 
 
+def assert_levels_belong_to_the_named_variants(finding, means_by_key, baseline):
+    """Check each "X against Y" against the variant that its sentence names, and the baseline in the same condition."""
+    names = "|".join(re.escape(key[0]) for key in sorted(means_by_key, key=lambda key: -len(key[0])))
+    for pair in re.finditer(rf"({NUMBER}) against ({NUMBER})(?: at load=(\d))?", finding):
+        before = finding[: pair.start()]
+        name = re.findall(rf"with (?:design=)?({names})(?![\w-])", before)[-1]
+        condition = [pair[3]] if pair[3] else re.findall(r"at load=(\d)", before)[-1:]
+        for variant, level in (name, pair[1]), (baseline, pair[2]):
+            assert float(level.replace(",", "")) == pytest.approx(means_by_key[variant, *condition], rel=0.0051)
+    for name, level in re.findall(rf"est with ({names}), at ({NUMBER})", finding):
+        assert float(level.replace(",", "")) == pytest.approx(means_by_key[name,], rel=0.0051)
+
+
 def plain(text):
     return text.replace("−", "-").replace("\u00a0", " ")
 
@@ -138,10 +151,7 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     assert re.match(rf"Against (design=)?{name}, ", opening)
     is_found = expected["distinguishable"].any() or "Averaged over" in finding
     assert is_found == bool(re.search(r"\b(high|low)(er|est) with", finding) and "may be chance" not in finding)
-    means = original.means(metric)[metric]
-    for pair in re.findall(rf"({NUMBER}) against ({NUMBER})", finding.partition("Averaged over")[0]):
-        for level in pair:
-            assert np.isclose(means, float(level.replace(",", "")), rtol=0.0051, atol=0).any()
+    assert_levels_belong_to_the_named_variants(finding.partition("Averaged over")[0], means_by_key, name)
     assert typeset(result.text) in html.unescape(report).replace("\u00a0", " ")
 
     assert original.text == before
