@@ -15,6 +15,10 @@ _SYMBOLS: Final = {
     "percentage points": "pp",
     **dict.fromkeys((*_COUNTED, *_NAMED_UNITS, "ratio", "index", "money"), ""),
 }
+# The `work` of the guardrails that measure how late work is done, and not how much is left undone.
+LATE_JOBS: Final = "late pods and jobs"
+LATE_REQUESTS: Final = "late requests"
+LATE_WRITES: Final = "late writes"
 
 
 class Guardrail(NamedTuple):
@@ -40,6 +44,11 @@ class Guardrail(NamedTuple):
     least_share: float = 0.0
     is_always_shown: bool = False
     is_relative: bool = True
+
+
+def delay_guardrail(work: str, loss: str, unless: tuple[str, ...] = ()) -> Guardrail:
+    """Return the guardrail of a delay, which is a loss if it is at least a quarter longer."""
+    return Guardrail(work, loss, unless=unless, least_share=0.25)
 
 
 class Outages(NamedTuple):
@@ -128,10 +137,15 @@ class Metric(NamedTuple):
         return "the " + (self.noun or (f"number of {self.things}" if self.is_count else label))
 
     @property
+    def is_delay(self) -> bool:
+        """Whether it is a guardrail of late work. Every design has a delay, and a run without a value may have any."""
+        return self.guardrail is not None and self.guardrail.work in (LATE_JOBS, LATE_REQUESTS, LATE_WRITES)
+
+    @property
     def is_zero_if_absent(self) -> bool:
         """Whether a run that lacks the metric has left none of that work undone."""
         guardrail = None if self.is_users else self.guardrail
-        return guardrail is not None and not guardrail.counts_delivered and not guardrail.beside
+        return guardrail is not None and not (guardrail.counts_delivered or guardrail.beside or self.is_delay)
 
 
 def unit_symbol(unit: str) -> str:

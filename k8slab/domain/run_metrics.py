@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from k8slab.domain.directions import HIGHER, LOWER, ZERO
-from k8slab.domain.metric import Guardrail, Metric, Outages
+from k8slab.domain.metric import LATE_JOBS, LATE_REQUESTS, Guardrail, Metric, Outages, delay_guardrail
 
 
 class MetricGroup(NamedTuple):
@@ -35,6 +35,8 @@ _FEWER_REPLICAS: Final = Guardrail(
     unless=("unserved_load_percent",),
     least_share=0.2,
 )
+_POD_WAIT: Final = delay_guardrail(LATE_JOBS, "adds {amount} to the mean wait of pods")
+_JOB_WAIT: Final = delay_guardrail(LATE_JOBS, "adds {amount} to the mean wait of jobs")
 
 _STATISTICS: Final = {"mean": "mean", "p50": "median", "p95": "p95", "p99": "p99", "max": "maximum"}
 _JOB_STATISTICS: Final = ("mean", "p50", "p95", "max")
@@ -50,13 +52,17 @@ def _unfinished(noun: str) -> Guardrail:
     return Guardrail("unfinished work", f"leaves {{amount}} more {noun}{{s}} unfinished")
 
 
-def _statistics(metric: Metric, suffixes: tuple[str, ...]) -> list[Metric]:
-    """Return a metric for each statistic of a quantity. The first states the meaning, and the others refer to it."""
+def _statistics(metric: Metric, suffixes: tuple[str, ...], of_mean: Guardrail | None = None) -> list[Metric]:
+    """Return a metric for each statistic of a quantity. The first states the meaning, and the others refer to it.
+
+    of_mean : the guardrail of the mean
+    """
     definitions = []
     for suffix in suffixes:
         word = _STATISTICS[suffix]
         meaning = metric.meaning if suffix == suffixes[0] else f"The {word} of the same quantity"
-        definitions.append(Metric(f"{metric.name}_{suffix}", f"{word} {metric.label}", metric.unit, meaning))
+        statistic = Metric(f"{metric.name}_{suffix}", f"{word} {metric.label}", metric.unit, meaning)
+        definitions.append(statistic._replace(guardrail=of_mean) if suffix == "mean" else statistic)
     return definitions
 
 
@@ -98,6 +104,7 @@ _PODS: Final = (
     *_statistics(
         Metric("pending", "wait time", "s", "The total time that a pod was pending, over all pods"),
         tuple(_STATISTICS),
+        _POD_WAIT,
     ),
     Metric(
         "running_mean", "mean running pods", "pods", "The number of running pods, averaged over time", direction=None
@@ -367,6 +374,7 @@ _JOBS: Final = (
     *_statistics(
         Metric("wait", "first-start wait", "s", "First start minus submit time, of the jobs that started"),
         _JOB_STATISTICS,
+        _JOB_WAIT._replace(unless=("total_wait_mean",)),
     ),
     Metric(
         "unstarted_wait_max",
@@ -377,10 +385,17 @@ _JOBS: Final = (
             "starved jobs", "never starts a job that has waited {amount}", is_always_shown=True, is_relative=False
         ),
     ),
-    Metric("total_wait_mean", "mean total wait", "s", "All the time without nodes, over the jobs that started"),
+    Metric(
+        "total_wait_mean",
+        "mean total wait",
+        "s",
+        "All the time without nodes, over the jobs that started",
+        guardrail=_JOB_WAIT,
+    ),
     *_statistics(
         Metric("jct", "JCT", "s", "Job completion time: end minus submit time, over the completed jobs"),
         _JOB_STATISTICS,
+        delay_guardrail(LATE_JOBS, "adds {amount} to the mean job completion time"),
     ),
     *_statistics(
         Metric("bounded_slowdown", "bounded slowdown", "ratio", "max(1, JCT / max(run time, 10 s))"),
@@ -472,6 +487,7 @@ _MEASURES: Final = (
         "percent",
         "The share of requests that took longer than the goal",
         noun="share of requests that miss the <name>response time goal",
+        guardrail=delay_guardrail(LATE_REQUESTS, f"misses the response time goal for {POINTS} more of the requests"),
     ),
     Metric(
         "<name>response_time_unchecked_percent",

@@ -8,7 +8,7 @@ from functools import cache
 from typing import Final
 
 from k8slab.domain.directions import HIGHER
-from k8slab.domain.metric import Guardrail, Metric, Outages
+from k8slab.domain.metric import LATE_WRITES, Guardrail, Metric, Outages, delay_guardrail
 from k8slab.domain.run_metrics import DEFINITIONS, EVICTION, OVERFILLED, POINTS, UNSERVED_LOAD
 
 EVICTED: Final = "running_pods_evicted"
@@ -105,8 +105,18 @@ _LABS: Final = (
         reflects=_LEADERLESS.work,
     ),
     Metric("leaders_elected", "leaders elected", "count"),
-    Metric("write_latency_median_ms", "median write latency", "ms"),
-    Metric("write_latency_p99_ms", "p99 write latency", "ms"),
+    Metric(
+        "write_latency_median_ms",
+        "median write latency",
+        "ms",
+        guardrail=delay_guardrail(LATE_WRITES, "adds {amount} ms to the median write latency"),
+    ),
+    Metric(
+        "write_latency_p99_ms",
+        "p99 write latency",
+        "ms",
+        guardrail=delay_guardrail(LATE_WRITES, "adds {amount} ms to the p99 write latency"),
+    ),
     Metric("messages", "messages", "count"),
     Metric("violations", "violations", "count", noun="number of safety violations"),
     Metric(

@@ -78,6 +78,11 @@ class Omissions:
         return (self.unfinished > self.left_out) & self.used
 
     @property
+    def mostly_cut_off(self) -> Mask:
+        """bool[variants]: the means that are only lower limits, because most of their runs ended in an outage."""
+        return np.asarray(2 * self.cut_off.sum(axis=1) > self.used.sum(axis=1))
+
+    @property
     def bounded(self) -> Mask:
         """bool[variants]: the means that leave out nothing, but are lower limits because of such runs."""
         return np.asarray(self.cut_off.any(axis=1) & ~self.lost.any(axis=1))

@@ -68,6 +68,22 @@ def stream(scan_interval, seed):
     return run(tasks, seed, "30m", sim.cluster_of(scaler.groups), autoscalers=[scaler])
 
 
+def capped(max_size, seed, boot="1m"):
+    machine = sim.InstanceType(name="m", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=1, boot=boot)
+    scaler = sim.ClusterAutoscaler(groups=[{**GROUPS[0], "instance_type": machine, "max_size": max_size}])
+    job = sim.Job("batch", {"cpu": 2}, completions=40, parallelism=40, durations=sim.Exponential("10m"))
+    return run(job, seed, "4h", sim.cluster_of(scaler.groups), autoscalers=[scaler])
+
+
+def written(seed, *faults, **settings):
+    return raft.RaftLab(3, seed, **settings).run(*WRITES, *faults, until="4s")
+
+
+def failover(timeout_ms, seed):
+    clients = raft.ClientModel(retry="20ms", finds_leader=1)
+    return written(seed, raft.Crash("1700ms", raft.LEADER), election_timeout=f"{timeout_ms}ms", clients=clients)
+
+
 def packed(policy, seed):
     return k8slab.schedule(k8slab.Cluster.synthetic(30), k8slab.Workload.synthetic(120, seed=seed), policy, seed=seed)
 
@@ -83,8 +99,10 @@ def study(function, values, metric, seeds):
         (quota, [0, 5], "cpu_requested_mean", "75 percentage points more of the desired replicas .* admission"),
         (hanging, [3, 100], "restarts", r"\d\d percentage points more of the load unserved"),
         (parallel_job, [8, 1], "cost", "28 more Job completions unfinished"),
-        (members, [3, 1], "write_latency_median_ms", "without a leader and leaves 1[45] more writes unfinished"),
+        (members, [3, 1], "write_latency_median_ms", "without a leader, leaves 1[45] more writes unfinished and adds"),
         (election_timeout, [150, 1200], "leaders_elected", "more of the time without a leader"),
+        (capped, [10, 1], "cost", r"adds \d\dm.* to the mean wait of pods"),
+        (failover, [100, 600], "messages", r"adds [\d,]+ ms to the p99 write latency"),
     ],
 )
 def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
@@ -104,6 +122,10 @@ def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
         (stream, ["4m", "10s"], "pending_mean"),
         (election_timeout, [400, 150], "without_leader_max_ms"),
         (packed, ["kube-default", "best-fit"], "nodes_used"),
+        (lambda boot, seed: capped(10, seed, boot), ["5m", "30s"], "pending_p95"),
+        (failover, [600, 100], "without_leader_max_ms"),
+        (lambda heartbeat, seed: written(seed, heartbeat=heartbeat), ["20ms", "60ms"], "messages"),
+        (lambda sync, seed: written(seed, disk=raft.DiskModel(sync=sync)), ["9ms", "1ms"], "write_latency_median_ms"),
     ],
 )
 def test_honest_improvement_has_no_catch(function, values, metric):

@@ -56,11 +56,14 @@ def grid_answer(sweep: Sweep, metrics: Sequence[str], notes: Sequence[str]) -> s
         last_of_first = sum(contrast.metric == metric for contrast, _ in shown) - 1
         lines[last_of_first] = " ".join([lines[last_of_first], *remarks])
         favored = [one for contrast, finding in shown for one in contrast.pairing.favoring(finding.favored)]
-        # The table still shows the winners in the other metrics. To have less of a guardrail is no such win.
-        unsaid = [contrast for contrast, _ in findings[count:] if not contrast.record.guardrail]
+        # The table still shows the winners in the other metrics. To leave less work undone is no such win.
+        unsaid = [one for one, _ in findings[count:] if one.record.is_delay or not one.record.guardrail]
         favored += [one for contrast in unsaid for one in contrast.pairing.best([contrast.metric])]
         untested = [seeds_sentence(contrast) for contrast, finding in shown if finding.is_untested]
-        return answer_lines(first, [*lines, guardrail_sentence(favored, metrics)], [*untested[:1], *notes])
+        # A delay without a line of its own is left to the sentence on guardrails.
+        said = {contrast.metric for contrast, _ in shown}
+        claims = [name for name in metrics if name in said or not sweep.trials.record(name).is_delay]
+        return answer_lines(first, [*lines, guardrail_sentence(favored, claims)], [*untested[:1], *notes])
 
     return shortened(write, len(entries), 1 + required)
 

@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.runtime.metric_text import possible_range
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_marks
 from k8slab.domain.arrays import Floats
-from k8slab.domain.directions import as_cost
+from k8slab.domain.directions import ZERO, as_cost
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
@@ -68,6 +69,16 @@ class Contrast:
     def _gap_format(self) -> NumberFormat:
         return NumberFormat(self.gaps, least=self._mean_format.decimals)
 
+    @cached_property
+    def possible_range(self) -> tuple[float, float]:
+        """The lowest and the highest value that the metric can have. An end that a run exceeds is infinite."""
+        lowest, highest = possible_range(self.metric)
+        if not self.record.is_users:
+            lowest = -math.inf if self.direction == ZERO else 0.0
+            highest = 100.0 if self.record.is_share else math.inf
+        values = self.trials.used_values(self.metric)
+        return -math.inf if (values < lowest).any() else lowest, math.inf if (values > highest).any() else highest
+
     def describe(self, variant: int) -> str:
         """Return the name of a variant, with its condition."""
         return self.short_names[variant] + (f" at {self.conditions[variant]}" if self.conditions[variant] else "")
@@ -79,8 +90,7 @@ class Contrast:
 
     def at_least(self, variant: int) -> str:
         """Return the words before a mean that is only a lower limit, because most of its runs ended in an outage."""
-        omissions = self.trials.omissions(self.metric)
-        return "at least " if 2 * omissions.cut_off[variant].sum() > omissions.used[variant].sum() else ""
+        return "at least " if self.trials.omissions(self.metric).mostly_cut_off[variant] else ""
 
     def groups(self) -> list[list[int]]:
         """Return the other variants, grouped by name. The best mean over the conditions comes first.

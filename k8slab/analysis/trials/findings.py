@@ -128,12 +128,15 @@ def _gap(contrast: Contrast, variants: list[int], test: Difference | None) -> _G
     mean, low, high = (test.interval.mean, test.interval.low, test.interval.high) if test else (math.nan,) * 3
     if state is _State.UNTESTED and not mean:
         state = _State.UNCLEAR
+    reference = float(contrast.means[contrast.baselines[variants]].mean())
+    # A symmetric interval can reach beyond the values that the metric can have.
+    low, high = np.clip([low, high], *np.subtract(contrast.possible_range, reference)).tolist()
     return _Gap(
         variant=first,
         name=contrast.short_names[first],
         where=f" at {condition}" if condition else "",
         value=float(contrast.means[variants].mean()),
-        reference=float(contrast.means[contrast.baselines[variants]].mean()),
+        reference=reference,
         mean=mean,
         low=low,
         high=high,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from k8slab.analysis.trials.amounts import level
@@ -25,13 +25,18 @@ _FURTHER_SIGNIFICANCE: Final = 0.01
 
 
 def focused_answer(
-    result: TrialResult, ranking: Sequence[str] = (), notes: Iterable[str] = (), favored: Iterable[Favored] = ()
+    result: TrialResult,
+    ranking: Sequence[str] = (),
+    notes: Iterable[str] = (),
+    favored: Iterable[Favored] = (),
+    revise: Callable[[Contrast, Finding], Finding] | None = None,
 ) -> str:
     """Return the lines that answer the question of a result.
 
     ranking : the names of the variants, best first, if not the first metric decides that
     notes   : the result's own cautions
     favored : the variants that the result favors apart from this text
+    revise  : adds the result's own evidence to the finding about a metric
     """
     contrasts = asked_contrasts(result)
     main = contrasts[0]
@@ -52,6 +57,8 @@ def focused_answer(
             # The condition matters most if the variants do not differ, or if the user has singled out no parameter.
             if len(finding.sentences) == 1 and (not contrast.has_difference or question_of(result).baseline is None):
                 finding.sentences.append(condition_sentence(contrast, _FURTHER_SIGNIFICANCE))
+        if revise is not None:
+            finding = revise(contrast, finding)
         lines.append(" ".join(filter(None, finding.sentences)))
         (tied if finding.is_tie else winners).extend(contrast.pairing.favoring(finding.favored))
         is_untested |= finding.is_untested

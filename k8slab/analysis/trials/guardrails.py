@@ -1,7 +1,8 @@
 """What the favored variants of an experiment gave up.
 
 A design can improve a metric by not doing its work: by refusing pods, evicting them, starving jobs or leaving load
-unserved. The records of the metrics say which are guardrails. The writer of a text says which variants it favors.
+unserved. It can also do its work late. The records of the metrics say which are guardrails. The writer of a text says
+which variants it favors.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 _TOLERANCE: Final = 1e-6
 # A text leaves a smaller loss in a share to the table.
 _LEAST_POINTS: Final = 0.1
+# A shorter delay is no loss, whatever its ratio. The unit is s for waits, and ms for writes.
+_LEAST_DELAY: Final = 1.0
 # The seeds agree on a loss if those that gain make up for less than this share of it.
 _MAX_GAINED: Final = 0.1
 # Longer outages explain a share of lost time whose relative growth is at most this multiple of theirs.
@@ -63,10 +66,13 @@ def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
     for column, guardrail in trials.guardrails.items():
         means = _means(_undone(trials, column))
         known = means[np.isfinite(means)]
-        differs = len(known) > 1 and np.ptp(known) > max(_TOLERANCE, guardrail.least_share * np.abs(known).max())
+        if trials.record(column).is_delay:
+            differs = _delay_differs(trials, column, known)
+        else:
+            differs = len(known) > 1 and np.ptp(known) > max(_TOLERANCE, guardrail.least_share * np.abs(known).max())
         # A newer guardrail needs no column if it only repeats a released one.
         same_work = [other for other in shown if _work(trials.record(other)) == guardrail.work]
-        is_repeated = column in LAST_METRICS and any(
+        is_repeated = (column in LAST_METRICS or trials.record(column).is_delay) and any(
             np.allclose(means, _means(_undone(trials, other))) for other in same_work
         )
         if (differs and not guardrail.beside and not is_repeated) or (guardrail.is_always_shown and known.any()):
@@ -75,8 +81,35 @@ def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
     return list(dict.fromkeys([*shown, *overfilled]))
 
 
+def undone_work(trials: Trials) -> list[str]:
+    """Return the guardrails that differ between the variants, apart from the delays."""
+    return [column for column in with_guardrails(trials, []) if not trials.record(column).is_delay]
+
+
+def _delay_differs(trials: Trials, column: str, means: Floats) -> bool:
+    """Return whether the means of a delay are so far apart that a text could name it."""
+    guardrail = trials.guardrails[column]
+    if len(means) < 2 or any(map(trials.column, guardrail.unless)):
+        return False
+    return bool(np.ptp(means) >= max(_least_loss(trials, column), guardrail.least_share * means.min()))
+
+
+def _least_loss(trials: Trials, column: str) -> float:
+    """Return the smallest loss in a guardrail that a text names."""
+    if trials.record(column).is_share:
+        return _LEAST_POINTS
+    return _LEAST_DELAY if trials.record(column).is_delay else _TOLERANCE
+
+
 def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are_stated: bool = False) -> str:
     """Give the largest losses of the favored variants in one sentence; empty if they have none.
+
+    If most seeds have no loss, it gives the mean of the others. It leaves these losses to the table:
+
+    - a share under 0.1 percentage points, a wait under 1 s, and a write latency under 1 ms
+    - a loss on which the seeds disagree, unless it exceeds twice its standard error
+    - a share of lost time that grew about as much as the outages in the question
+    - for a baseline that loses in the first metric, a loss of one item in a minority of the seeds
 
     claims     : the metrics in which they are favored
     are_stated : whether the text compares these metrics in full, so that the sentence need not repeat them
@@ -86,7 +119,9 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
     for pairing, variant in favored:
         name = pairing.names[variant]
         if len(statements) < _MAX_NAMED and name not in statements:
-            losses = _losses(pairing, name, claims, claims if are_stated else ())
+            # A text that claims a delay gives its means.
+            stated = [claim for claim in claims if are_stated or pairing.trials.record(claim).is_delay]
+            losses = _losses(pairing, name, claims, stated)
             if are_stated and _is_beaten_baseline(pairing, variant, claims[0]):
                 losses = [loss for loss in losses if not _is_rare_single_item(pairing.trials, loss)]
                 all_gain &= not losses
@@ -121,7 +156,7 @@ def _gains(pairing: Pairing, name: str, claim: str, *, is_stated: bool) -> bool:
 
 
 def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence[str]) -> list[_Loss]:
-    """Return the largest loss of the variants of one name in each kind of work. Shares come before counts."""
+    """Return the largest loss of the variants of one name in each kind of work. Shares come first, delays last."""
     trials = pairing.trials
     variants, references = _pairs(pairing, name)
     claimed = {trials.record(claim).name for claim in claims if trials.column(trials.record(claim).name)}
@@ -139,7 +174,7 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
         undone = _undone(trials, column)
         gaps = undone[variants] - undone[references]
         amounts = _means(gaps)
-        least = _LEAST_POINTS if record.is_share else _TOLERANCE
+        least = _least_loss(trials, column)
         matters = (amounts >= least) & (amounts >= guardrail.least_share * np.abs(_means(undone[references])))
         for metric in stated:
             other = trials.record(metric)
@@ -152,6 +187,9 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
             if other.reflects == guardrail.work and record.is_share:
                 matters &= ~_is_explained(trials, column, metric, variants, references)
         matters &= _exceeds_noise(gaps)
+        if trials.record(column).is_delay:
+            for row in np.flatnonzero(matters):
+                matters[row] = _is_clear_delay(trials, column, variants[row], references[row])
         if matters.any():
             worst = int(np.where(matters, amounts, 0).argmax())
             amount = amounts[worst] if guardrail.is_relative else _means(undone)[variants[worst]]
@@ -161,7 +199,8 @@ def _losses(pairing: Pairing, name: str, claims: Sequence[str], stated: Sequence
             if first is None or (trials.record(first.column).unit == record.unit and amount > first.amount + least):
                 pair = int(variants[worst]), int(references[worst])
                 by_work[guardrail.work] = _Loss(column, float(amount), *pair, varies, gaps[worst])
-    return sorted(by_work.values(), key=lambda loss: (not trials.record(loss.column).is_share, -loss.amount))
+    losses = sorted(by_work.values(), key=lambda loss: (not trials.record(loss.column).is_share, -loss.amount))
+    return sorted(losses, key=lambda loss: trials.record(loss.column).is_delay)
 
 
 def _is_explained(trials: Trials, column: str, metric: str, variants: Ints, references: Ints) -> Mask:
@@ -200,6 +239,15 @@ def _exceeds_noise(gaps: Floats) -> Mask:
     gained, lost = ((sign * known).clip(min=0).sum(axis=1) for sign in (-1, 1))
     standard_error = known.std(axis=1) / np.sqrt(np.maximum(known.count(axis=1) - 1, 1))
     return np.asarray(((gained <= _MAX_GAINED * lost) | (known.mean(axis=1) > 2 * standard_error)).filled(False))
+
+
+def _is_clear_delay(trials: Trials, column: str, variant: int, reference: int) -> bool:
+    """Return whether a variant has the loss in every seed, or else a significant one. Delays vary widely by chance."""
+    own, other = np.ma.masked_invalid(trials.used_values(column)[[variant, reference]])
+    if ((own > other) & (own >= (1 + trials.guardrails[column].least_share) * other)).all():
+        return True
+    test = trials.test_groups(column, [variant], np.array([reference]))
+    return test is not None and test.distinguishable
 
 
 def _statement(pairing: Pairing, losses: Sequence[_Loss]) -> list[tuple[str, str]]:

@@ -33,12 +33,15 @@ def omission_marks(trials: Trials, metric: str) -> list[str]:
     """Return a few words for each variant's mean, such as "7 of 20 runs". A complete mean has an empty mark."""
     omissions = trials.omissions(metric)
     marks = []
-    for used, runs, unfinished in zip(omissions.used, omissions.runs, omissions.left_out, strict=True):
+    rows = zip(omissions.used, omissions.runs, omissions.left_out, omissions.mostly_cut_off, strict=True)
+    for used, runs, unfinished, is_limit in rows:
         # After an interruption, the combinations of a sweep have different seeds.
         total = len(trials.seeds) if trials.pairwise else int(runs.sum())
         parts = [f"{used.sum():,} of {total:,} runs"] if 0 < used.sum() < total else []
         if unfinished.any():
             parts.append(f"{unfinished.sum():,} still recovering")
+        if is_limit:
+            parts.append("unfinished, lower limit")
         marks.append(", ".join(parts))
     return ["impossible" if is_barred else mark for mark, is_barred in zip(marks, omissions.barred, strict=True)]
 

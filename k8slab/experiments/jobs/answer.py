@@ -6,6 +6,7 @@ The queues are then also run on the trace itself, and `own_summary` has these re
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 from k8slab.analysis.jobs.sample_tables import format_ratio
@@ -16,9 +17,11 @@ from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.effects import chance_sentence, ranges_sentence
+from k8slab.analysis.trials.findings import Finding
 from k8slab.analysis.trials.guardrails import guardrail_sentence
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.text import omission_sentences
+from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.experiments.jobs.doubts import Doubt
 from k8slab.experiments.jobs.ranking import OrderDoubt, Rank
 from k8slab.units import counted, joined
@@ -26,6 +29,7 @@ from k8slab.units import counted, joined
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.analysis.trials.contrast import Contrast
     from k8slab.experiments.jobs.comparison import QueueComparison
 
 WARNED_METRICS: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
@@ -51,8 +55,7 @@ def answer(result: QueueComparison) -> str:
     rows = rows.sort_values(["_unranked", "jct_mean"], kind="stable")
     if not rows["jobs_completed"].any():
         return f"None of the {counted(int(rows['jobs_submitted'].max()), 'job')} completed."
-    # Only samples of the trace give a ranking.
-    ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples] if trials.blocks else []
+    ranks = _ranks(result, "jct_mean")
     baseline_row = result.summary[:1]
     text = _completion_times(result, baseline_row if ranks else rows)
     queues = list(result.metrics)
@@ -113,18 +116,51 @@ def focused_caveats(result: QueueComparison, metrics: list[str]) -> list[str]:
     ]
 
 
-def _wins(ranks: list[Rank]) -> str:
+def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding) -> Finding:
+    """Add the ranking of the samples to the finding about a stated metric.
+
+    An order can stand although the size of the difference is unclear. The ranking then replaces the finding, which
+    would deny that order.
+    """
+    ranks = _ranks(result, contrast.metric)
+    unequal = [rank for rank in ranks if rank.lower or rank.higher]
+    if not unequal:
+        return finding
+    if contrast.direction == HIGHER:
+        ranks.reverse()
+    sentences = [_wins(ranks, contrast.record.subject, contrast.direction), _order_doubts(ranks)]
+    standing = [contrast.names.index(rank.queue) for rank in unequal if not rank.doubt]
+    if all(map(contrast.is_distinguishable, standing)):
+        return finding._replace(sentences=[*finding.sentences, *sentences])
+    favored = []
+    for variant in contrast.others:
+        favored += contrast.better_sides(variant, contrast.means[variant], contrast.means[contrast.baselines[variant]])
+    return Finding(sentences, favored)
+
+
+def _ranks(result: QueueComparison, metric: str) -> list[Rank]:
+    """Return the rows of the ranking. Only samples of the trace give one."""
+    if not result.trials.blocks:
+        return []
+    return [Rank(*row) for row in result.ranking(metric=metric).itertuples(index=False) if row.samples]
+
+
+def _wins(ranks: list[Rank], subject: str = "the mean job completion time", direction: str | None = LOWER) -> str:
     """Say in how many samples each queue beat the baseline, and by what ratio."""
     # `lower` and `higher` count the samples in which a queue's mean was below and above the baseline's.
     ties = [rank.queue for rank in ranks if not rank.lower and not rank.higher]
     sentences = [f"In every sample, {joined(ties)} tied with {ranks[0].baseline}."] if ties else []
     if len(ties) < len(ranks):
         first, *others = (rank for rank in ranks if rank.queue not in ties)
-        lead = (
-            f"In {first.lower:,} of {counted(first.samples, 'sample')}, {first.queue} beat {first.baseline}, at "
-            f"{format_ratio(first.ratio)} times the mean job completion time"
-        )
-        clauses = [f"{rank.queue} did in {rank.lower:,}, at {format_ratio(rank.ratio)}" for rank in others]
+        wins = {rank.queue: rank.higher if direction == HIGHER else rank.lower for rank in ranks}
+        verb = "beat" if direction in (LOWER, HIGHER) else "was below"
+        lead = f"In {wins[first.queue]:,} of {counted(first.samples, 'sample')}, {first.queue} {verb} {first.baseline}"
+        clauses = [f"{rank.queue} did in {wins[rank.queue]:,}" for rank in others]
+        if all(math.isfinite(rank.ratio) for rank in ranks):
+            lead += f", at {format_ratio(first.ratio)} times {subject}"
+            clauses = [f"{text}, at {format_ratio(rank.ratio)}" for text, rank in zip(clauses, others, strict=True)]
+        else:  # The baseline's mean is 0.
+            lead += f" in {subject}"
         sentences.insert(0, f"{'; '.join([lead, *clauses])}.")
     return " ".join(sentences)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -44,7 +44,7 @@ from k8slab.domain.resources import GPU, is_gpu
 from k8slab.experiments import statistics
 from k8slab.experiments.effects import find_effects
 from k8slab.experiments.jobs import samples
-from k8slab.experiments.jobs.answer import WARNED_METRICS, answer, focused_caveats
+from k8slab.experiments.jobs.answer import WARNED_METRICS, answer, focused_caveats, with_ranking
 from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, doubt_about
 from k8slab.experiments.jobs.ranking import deciding_metric, ranking
 from k8slab.experiments.jobs.samples import Resampling
@@ -426,7 +426,8 @@ class QueueComparison(TrialResult):
             `ranking` against the first queue, that queue's mean JCT, and whether the size of the means is uncertain.
         """
         if question_of(self):
-            return focused_answer(self, notes=focused_caveats(self, self.leading_metrics or ["jct_mean"]))
+            notes = focused_caveats(self, self.leading_metrics or ["jct_mean"])
+            return focused_answer(self, notes=notes, revise=partial(with_ranking, self))
         return answer(self)
 
     def cdf(self, metric: str = "jct", *, ax: Axes | None = None, label: str | None = None, color: Any = None) -> Axes:

@@ -30,7 +30,7 @@ from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.input_summary import summarize_inputs
 from k8slab.analysis.trials.effects import Effect
 from k8slab.analysis.trials.focused import focused_answer
-from k8slab.analysis.trials.guardrails import with_guardrails
+from k8slab.analysis.trials.guardrails import undone_work
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
 from k8slab.analysis.trials.records import records_of
@@ -455,7 +455,7 @@ class Backtest(TrialResult):
         waits_differ = bool(Pairing.by_name(self.trials, None).best(["pending_p95"]))
         front = self.pareto("pending_p95" if waits_differ else default_x(self), y)
         # An evicted pod is replaced, and its replacement is among the waits.
-        undone = [name for name in with_guardrails(self.trials, []) if name != "evictions"]
+        undone = [name for name in undone_work(self.trials) if name != "evictions"]
         for metric in undone:
             means = self.trials.ranked_means([metric])[metric]
             if metric == _RUNNING:  # This metric has no direction of its own, and so no front.

@@ -233,7 +233,11 @@ def _measure_variants(result: TrialResult) -> Outcome:
     outcome.featured = [prefix + metric for metric in result.main_metrics for prefix in prefixes]
     if len(variants) > 1:  # The sweep does not recognize dropped work under these names.
         columns = ", ".join(f"*.{name}" for name in with_guardrails(trials, []))
-        dropped = f"In some runs, a variant left work undone; compare the metrics {columns}." if columns else ""
+        dropped = (
+            f"In some runs, a variant delayed work or left work undone; compare the metrics {columns}."
+            if columns
+            else ""
+        )
         outcome.answer_cautions = list(filter(None, [impossible_text(trials, variants.__getitem__), dropped]))
     return outcome
 
