@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import cached_property, wraps
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from k8slab._results import DropsCachedValues
+from k8slab._results import DropsCachedValues, LendsFrames
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -52,7 +52,7 @@ class alias_of:
             setattr(instance, self.released, value)
 
 
-class FrameResult(DropsCachedValues):
+class FrameResult(LendsFrames, DropsCachedValues):
     """A result whose rows are in its released member `frame`."""
 
     def to_frame(self) -> pd.DataFrame:
@@ -67,7 +67,7 @@ class FrameResult(DropsCachedValues):
         return frame.copy()
 
 
-class TextFromAnswer(DropsCachedValues, ABC):
+class TextFromAnswer(LendsFrames, DropsCachedValues, ABC):
     """A result whose `text` is what its released method `answer` returns."""
 
     @abstractmethod

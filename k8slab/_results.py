@@ -1,11 +1,68 @@
-"""The base class of results that cache what they compute."""
+"""The base classes of results that cache what they compute, and of results that hold frames."""
 
 from __future__ import annotations
 
-from functools import cached_property
-from typing import Any, ClassVar
+import inspect
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import cache, cached_property
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 from k8slab._suggestions import SuggestsNames
+
+_T = TypeVar("_T")
+# True within `unedited_frames`.
+_is_computing: Final = ContextVar("is_computing", default=False)
+# These modules read attributes and items on behalf of their caller.
+_INTERMEDIARIES: Final = ("collections.abc", "_collections_abc", "dataclasses")
+
+
+def lent(result: object, name: str, value: _T) -> _T:
+    """Return a frame of a result to the code that has called the calling function.
+
+    k8slab gets the frame itself. Other code gets a copy, and the same copy each time, so it can read its edits back.
+    From pandas 3, the copy shares each column until that is edited.
+    """
+    caller: Any = inspect.currentframe()
+    caller = caller.f_back.f_back
+    while caller.f_back and caller.f_globals.get("__name__") in _INTERMEDIARIES:
+        caller = caller.f_back
+    if str(caller.f_globals.get("__name__")).startswith("k8slab."):
+        return value
+    copies = vars(result).setdefault("_lent_for_computing" if _is_computing.get() else "_lent", {})
+    if name not in copies or copies[name][0] is not value:
+        pandas = sys.modules["pandas"]
+        copies[name] = value, pandas.DataFrame.copy(value, deep=pandas.__version__.startswith("2."))
+    copy: _T = copies[name][1]
+    return copy
+
+
+@contextmanager
+def unedited_frames() -> Iterator[None]:
+    """Lend separate copies in the block, for user's code that computes a part of a result."""
+    token = _is_computing.set(True)
+    try:
+        yield
+    finally:
+        _is_computing.reset(token)
+
+
+class LendsFrames:
+    # The base of results whose attributes include frames. Editing such a frame changes no metric, text or plot.
+    # This class has no docstring, which a subclass without its own would show in help().
+
+    if not TYPE_CHECKING:  # Type checkers would otherwise accept every attribute.
+
+        def __getattribute__(self, name):
+            value = object.__getattribute__(self, name)
+            return lent(self, name, value) if _is_frame(type(value)) and not name.startswith("_") else value
+
+
+@cache
+def _is_frame(kind: type) -> bool:
+    return issubclass(kind, getattr(sys.modules.get("pandas"), "DataFrame", ()))
 
 
 class DropsCachedValues(SuggestsNames):

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from k8slab.kernels._numba import compile_notice
+from k8slab.kernels._numba.compile_notice import in_notebook as in_notebook
 
 # Shorter work shows no bar, because a bar that only flashes is distracting.
 SHOW_DELAY_S: Final = 2.0
@@ -90,9 +91,10 @@ class ProgressBar:
         if _compilation_announced or (self._silent and not self._announce):
             return
         _compilation_announced = True
-        if self._silent:
-            print(compile_notice.MESSAGE, file=sys.stderr, flush=True)
-        self.print_message(compile_notice.MESSAGE)
+        if self._silent or in_notebook():
+            compile_notice.show()
+        else:
+            self.print_message(compile_notice.MESSAGE)
 
     def show_compilation(self, finished: int, total: int) -> None:
         """Show beside the label how many kernels are compiled. A total of 0 removes the text."""
@@ -234,10 +236,3 @@ def hidden_progress() -> Iterator[None]:
         yield
     finally:
         _hidden.reset(token)
-
-
-def in_notebook() -> bool:
-    """Whether the code runs in a Jupyter kernel."""
-    module = sys.modules.get("IPython")
-    shell = module.get_ipython() if module is not None else None
-    return shell is not None and "IPKernelApp" in shell.config

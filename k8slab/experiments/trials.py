@@ -10,6 +10,7 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab._results import LendsFrames
 from k8slab.analysis.runtime.metric_text import possible_range
 from k8slab.analysis.trials.question import MetricNames
 from k8slab.analysis.trials.records import record_of
@@ -32,7 +33,7 @@ _MAX_METRICS_WARNED: Final = 3
 
 
 @dataclass(frozen=True, eq=False)
-class Trials:
+class Trials(LendsFrames):
     """The finished runs of several variants, such as policies, over the same seeds.
 
     keys        : one row per variant, with the columns that name it. Statistics are indexed by these row numbers

@@ -10,6 +10,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import identifier_of, is_known, is_scalar, likely_resource
 from k8slab.policies.node_plugins.function import NodeFunction
 from k8slab.policies.plugins.node_resources import NodeResourcesFit, ResourceScore
+from k8slab.policies.random_plugins import random_notices
 from k8slab.units import joined
 
 if TYPE_CHECKING:
@@ -59,7 +60,8 @@ def policy_notices(policy: Policy, resources: Resources) -> list[Notice]:
     messages = [_weight_message(policy.name, name, resources) for name in weighted]
     for plugin in [*scores, *(item for profile in profiles for item in profile.filters)]:
         messages += _input_messages(plugin, resources)
-    return [Notice(ABSENT_RESOURCE, message) for message in dict.fromkeys(messages) if message]
+    notices = [Notice(ABSENT_RESOURCE, message) for message in dict.fromkeys(messages) if message]
+    return [*notices, *random_notices(policy)]
 
 
 def node_notices(policy: Policy, names: Sequence[str], allocatable: Ints) -> list[Notice]:

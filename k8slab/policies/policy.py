@@ -15,7 +15,9 @@ from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.policies.compiled_code import refresh
 from k8slab.policies.filtering import FilterResult
+from k8slab.policies.frozen_code import HoldsFunctions
 from k8slab.policies.node_plugins.plugin import NodePlugin, NodeScore
 from k8slab.policies.plugins import (
     SUCCESS,
@@ -57,7 +59,7 @@ def _check_overflow(raw: Floats, total: Floats, decision: Decision) -> None:
 
 
 @dataclass(frozen=True, eq=False)
-class Policy:
+class Policy(HoldsFunctions):
     """A scheduling policy, following the rules of the kube-scheduler framework.
 
     A node is feasible if no filter rejects it. The policy chooses the feasible node with the highest sum of weight *
@@ -206,6 +208,7 @@ class Policy:
         """
         plugin = shipped_score(plugin) if isinstance(plugin, str) else plugin
         _check_plugin(plugin, "score", "raw")
+        refresh(plugin)
         plugin = plugin if self.kubernetes_version is None else self.kubernetes_version.score_plugin(plugin)
         weight = (plugin.weight if isinstance(plugin, UserScore | NodeScore) else 1) if weight is None else weight
         _check_weight(plugin.name, weight)
@@ -230,6 +233,7 @@ class Policy:
             If `plugin` is not a filter plugin.
         """
         _check_plugin(plugin, "filter", "refuse")
+        refresh(plugin)
         return self._with_plugin(plugin, (*self.filters, plugin), self.scores)
 
     def _with_plugin(self, plugin: Any, filters: tuple[Filter, ...], scores: tuple[tuple[Score, float], ...]) -> Policy:

@@ -1,18 +1,21 @@
-"""Hash the code of a user plugin, so that a manifest can detect whether the plugin has changed."""
+"""Inspect a user's functions: find what they read and assign, copy them, and hash them for manifests."""
 
 from __future__ import annotations
 
 import ast
+import builtins
 import dis
 import functools
 import hashlib
 import inspect
+import linecache
+import re
 import sys
 import sysconfig
 import textwrap
 import tokenize
 import types
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
@@ -23,6 +26,11 @@ from k8slab._compat import released_name
 
 _STANDARD_LIBRARY: Final = Path(sysconfig.get_path("stdlib"))
 _LOADS: Final = ("LOAD_GLOBAL", "LOAD_NAME")
+# The entry in the globals of a detached function that holds the user's own function.
+_ORIGINAL: Final = "__k8slab_original__"
+_MODULE_ATTRIBUTES: Final = ("__name__", "__package__", "__file__", "__builtins__")
+# Code that uses these reads variables by computed names. pandas has `eval` and `query`.
+_DYNAMIC_READS: Final = ("globals", "eval", "exec", "query")
 
 
 def is_user_module(name: str | None) -> bool:
@@ -30,9 +38,12 @@ def is_user_module(name: str | None) -> bool:
     if name is None or name == "__main__" or name not in sys.modules:
         return True
     file = getattr(sys.modules[name], "__dict__", {}).get("__file__")
-    if not isinstance(file, str) or not file.endswith(".py") or name.partition(".")[0] == "k8slab":
-        return False
-    if "site-packages" in file or "dist-packages" in file:
+    return isinstance(file, str) and name.partition(".")[0] != "k8slab" and _is_user_file(file)
+
+
+@functools.cache
+def _is_user_file(file: str) -> bool:
+    if not file.endswith(".py") or "site-packages" in file or "dist-packages" in file:
         return False
     return not Path(file).is_relative_to(_STANDARD_LIBRARY)
 
@@ -85,7 +96,7 @@ def _function_parts(function: types.FunctionType, seen: set[int]) -> Iterator[st
         yield f"again {function.__name__}"
         return
     seen.add(id(function))
-    yield _normalized_source(function)
+    yield _normalized_source(function.__code__, id(function.__code__))
     yield from _value_parts((function.__defaults__, function.__kwdefaults__), function.__module__, seen)
     for name, value in sorted(referenced_values(function).items()):
         yield name
@@ -94,7 +105,7 @@ def _function_parts(function: types.FunctionType, seen: set[int]) -> Iterator[st
 
 def referenced_values(function: types.FunctionType) -> dict[str, Any]:
     """Return the globals and closure variables that a function and its nested functions read."""
-    names = {name for code in code_objects(function.__code__) for name in code.co_names}
+    names = names_in(function.__code__)
     referenced = {name: function.__globals__[name] for name in names if name in function.__globals__}
     cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
     return referenced | {name: cell.cell_contents for name, cell in cells if _is_filled(cell)}
@@ -102,16 +113,16 @@ def referenced_values(function: types.FunctionType) -> dict[str, Any]:
 
 def loaded_values(function: types.FunctionType) -> dict[str, Any]:
     """Like `referenced_values`, without the globals that only have the name of an attribute that the function reads."""
-    codes = code_objects(function.__code__)
-    names = {step.argval for code in codes for step in dis.get_instructions(code) if step.opname in _LOADS}
-    names.update(function.__code__.co_freevars)
+    names = _operands(function.__code__, *_LOADS).union(function.__code__.co_freevars)
     return {name: value for name, value in referenced_values(function).items() if name in names}
 
 
 def values_read(function: types.FunctionType) -> dict[str, Any]:
     """Return the globals and closure variables that a function reads, and what it reads from the user's modules."""
-    names = sorted({name for code in code_objects(function.__code__) for name in code.co_names})
+    names = sorted(names_in(function.__code__))
     references = loaded_values(function)
+    imported = sorted(_operands(function.__code__, "IMPORT_NAME"))
+    references |= {name: sys.modules[name] for name in imported if name in sys.modules and is_user_module(name)}
     modules = [(name, value) for name, value in references.items() if isinstance(value, types.ModuleType)]
     visited = set()
     while modules:
@@ -124,18 +135,47 @@ def values_read(function: types.FunctionType) -> dict[str, Any]:
     return references
 
 
+@functools.lru_cache(maxsize=4096)
+def names_in(code: types.CodeType) -> frozenset[str]:
+    """Return the names of the globals and attributes in a function's code and in its nested functions."""
+    return frozenset(name for nested in code_objects(code) for name in nested.co_names)
+
+
+@functools.lru_cache(maxsize=4096)
+def _operands(code: types.CodeType, *operations: str) -> frozenset[str]:
+    steps = (step for nested in code_objects(code) for step in dis.get_instructions(nested))
+    return frozenset(step.argval for step in steps if step.opname in operations)
+
+
+def assigned_names(function: types.FunctionType) -> frozenset[str]:
+    """Return the globals, closure variables and members of the user's modules that a function may assign."""
+    code = function.__code__
+    names = _operands(code, "STORE_GLOBAL") | _operands(code, "STORE_DEREF").intersection(code.co_freevars)
+    values = values_read(function).values()
+    if any(isinstance(value, types.ModuleType) and is_user_module(value.__name__) for value in values):
+        names |= _operands(code, "STORE_ATTR")
+    return names
+
+
+def is_helper_of(function: types.FunctionType, caller: types.FunctionType) -> bool:
+    """Return whether a function is the user's, or belongs to the same installed package as its caller."""
+    packages = {str(item.__module__).partition(".")[0] for item in (function, caller)}
+    return len(packages) == 1 or is_user_module(function.__module__)
+
+
 def called_functions(function: Any) -> list[types.FunctionType]:
     """Return a function and the helpers that it can call: the user's functions, and those that Numba compiles."""
     found: list[types.FunctionType] = []
     pending = [function]
     while pending:
         value = pending.pop()
+        value = value.func if isinstance(value, functools.partial) else value
         plain = value if isinstance(value, types.FunctionType) else _unwrapped(value)
         if not isinstance(plain, types.FunctionType) or plain in found:
             continue
-        if value is function or hasattr(value, "py_func") or is_user_module(plain.__module__):
+        if not found or hasattr(value, "py_func") or is_helper_of(plain, found[0]):
             found.append(plain)
-            pending += filter(callable, values_read(plain).values())
+            pending += filter(callable, [*values_read(plain).values(), *(plain.__defaults__ or ())])
     return found
 
 
@@ -178,6 +218,73 @@ def with_variables(function: types.FunctionType, values: Mapping[str, Any]) -> t
     return result
 
 
+def can_detach(function: types.FunctionType, assigned: frozenset[str]) -> bool:
+    """Return whether a function works with globals of its own, if the running code assigns these names."""
+    code = function.__code__
+    names = _operands(code, "LOAD_GLOBAL", "STORE_GLOBAL")
+    if names & assigned or not names_in(code).isdisjoint(_DYNAMIC_READS):
+        return False
+    if "__wrapped__" in vars(function) and len(vars(function)) > 1:  # A decorator may keep state in the attributes.
+        return False
+    return all(name in function.__globals__ or hasattr(builtins, name) for name in names)
+
+
+def detached(function: types.FunctionType, shared: frozenset[str]) -> types.FunctionType:
+    """Return a copy of a function with its own globals, and its own closure variables apart from `shared`."""
+    code = function.__code__
+    _normalized_source(code, id(code))  # `code_hash` needs it, and the file may be edited before that is called.
+    # The other globals are left out, because they would keep all earlier results of a notebook alive.
+    names = function.__globals__.keys() & {*names_in(code), *_MODULE_ATTRIBUTES}
+    namespace = {name: function.__globals__[name] for name in names} | {_ORIGINAL: original_of(function)}
+    closure = tuple(
+        types.CellType(cell.cell_contents) if _is_filled(cell) and name not in shared else cell
+        for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True)
+    )
+    result = types.FunctionType(code, namespace, function.__name__, function.__defaults__, closure)
+    for name in (*functools.WRAPPER_ASSIGNMENTS, "__kwdefaults__"):
+        setattr(result, name, getattr(function, name))
+    result.__dict__ = vars(function)  # The attributes may be state, so they stay shared.
+    return result
+
+
+def original_of(function: Any) -> Any:
+    """Return the function of which this one is a `detached` copy, or else the function itself."""
+    original = function.__globals__.get(_ORIGINAL, function)
+    # A nested function has the globals of the copy that created it.
+    return original if original.__qualname__ == function.__qualname__ else function
+
+
+def update_variables(function: types.FunctionType, change: Callable[[Any], Any], shared: frozenset[str]) -> None:
+    """Apply `change` to each variable and default of a `detached` function, in place."""
+    cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
+    for name, value in loaded_values(function).items():
+        if name not in cells:
+            function.__globals__[name] = change(value)
+        elif name not in shared:
+            cells[name].cell_contents = change(value)
+    function.__defaults__ = tuple(map(change, function.__defaults__ or ())) or None
+    function.__kwdefaults__ = {name: change(value) for name, value in (function.__kwdefaults__ or {}).items()} or None
+    if "__wrapped__" in vars(function):
+        function.__dict__ = vars(function) | {"__wrapped__": change(vars(function)["__wrapped__"])}
+
+
+def reloaded(function: Any) -> Any:
+    """Under %autoreload, return what the definition of a function now yields in its module. Otherwise return None.
+
+    IPython updates the functions that were imported by name, but not the objects that decorators have made of them.
+    """
+    function = _unwrapped(function)
+    if "IPython.extensions.autoreload" not in sys.modules or not isinstance(function, types.FunctionType):
+        return None
+    members = getattr(sys.modules.get(function.__module__), "__dict__", None)
+    if function.__module__ == "__main__" or function.__globals__ is not members:
+        return None
+    # With several definitions, the name does not tell which of them was imported.
+    source = "".join(linecache.getlines(function.__code__.co_filename))
+    definitions = re.findall(rf"^def {re.escape(function.__qualname__)}\(", source, re.MULTILINE)
+    return function.__globals__.get(function.__name__) if len(definitions) == 1 else None
+
+
 def _is_filled(cell: types.CellType) -> bool:
     try:
         cell.cell_contents  # noqa: B018
@@ -194,12 +301,13 @@ def code_objects(code: types.CodeType) -> Iterator[types.CodeType]:
             yield from code_objects(constant)
 
 
-def _normalized_source(function: types.FunctionType) -> str:
-    """Return the function's normalized source, or its bytecode if the source is unavailable."""
+@functools.lru_cache(maxsize=4096)
+def _normalized_source(code: types.CodeType, _identity: int) -> str:
+    """Return a function's normalized source when it was first read, or its bytecode if the source is unavailable."""
     try:
-        tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
+        tree = ast.parse(textwrap.dedent(inspect.getsource(code)))
     except (OSError, TypeError, SyntaxError, tokenize.TokenError):  # The file may have changed since its import.
-        return "\n".join(map(_byte_code, code_objects(function.__code__)))
+        return "\n".join(map(_byte_code, code_objects(code)))
     defined = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.Lambda)]
     definition = defined[0] if defined else tree
     if isinstance(definition, ast.FunctionDef):

@@ -13,7 +13,7 @@ import inspect
 import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import update_wrapper
+from functools import cached_property, update_wrapper
 from typing import Any, Final, Literal
 
 import numpy as np
@@ -23,9 +23,11 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.domain.resources import column_of
 from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.policies.compiled_code import CompiledCopy, frozen_with_data
+from k8slab.policies.frozen_code import FunctionCopier, HoldsFunctions
 from k8slab.policies.plugins import Decision, Rejection
 from k8slab.policies.plugins.base import scaled_to_100
-from k8slab.policies.source_code import code_hash
+from k8slab.policies.source_code import code_hash, draws_random_numbers, reloaded
 
 # Inputs that need no declaration: [R, N] arrays of the nodes, and the pod's request, [R].
 _NODE_INPUTS: Final = ("allocatable", "requested", "used", "free")
@@ -201,7 +203,7 @@ def array(name: str, missing: float | None = None) -> NodeInput:
     return NodeInput(f"array({name!r})" if missing is None else f"array({name!r}, {missing!r})", read)
 
 
-class kernel:  # lowercase, like numba's decorators
+class kernel(HoldsFunctions):  # lowercase, like numba's decorators
     """Decorator that compiles a plugin function with numba on its first call.
 
     The compiled code is not cached on disk, because a notebook cell has no file. If numba cannot compile the function,
@@ -214,26 +216,32 @@ class kernel:  # lowercase, like numba's decorators
     """
 
     def __init__(self, function: Callable[..., None]) -> None:
-        self._function = function
+        self._function: Any = function
         self._compiled: Callable[..., None] | None = None
         update_wrapper(self, function)
 
     def __repr__(self) -> str:
         return f"<k8slab.kernel {self._function.__name__}>"
 
+    def __k8slab_frozen__(self, copier: FunctionCopier) -> kernel:
+        return kernel(frozen_with_data(self._function))
+
+    def __k8slab_refresh__(self) -> None:
+        self._compiled = None  # The next call finds the machine code by its content.
+
     def __call__(self, *arrays: Any) -> None:
         """Run the compiled function."""
-        if self._compiled is None:
-            from numba import njit
-
+        compiled = self._compiled
+        if compiled is None:
             if any(np.asarray(array).dtype.kind == "O" for array in arrays):
                 raise PluginError(
                     f"plugin {self._function.__name__!r} takes a string label, which numba does not support; declare a "
                     'boolean or numeric input, such as k8slab.label("zone") == "a" or k8slab.label("rack").number()'
                 )
-            self._compiled = njit(error_model="numpy", nogil=True)(self._function)
+            options = {"nopython": True, "error_model": "numpy", "nogil": True}
+            compiled = self._compiled = CompiledCopy(self._function, options).compiled
         try:
-            self._compiled(*arrays)
+            compiled(*arrays)
         except Exception as error:
             from numba.core.errors import NumbaError
 
@@ -247,7 +255,7 @@ class kernel:  # lowercase, like numba's decorators
 
 
 @dataclass(frozen=True, eq=False)
-class UserPlugin:
+class UserPlugin(HoldsFunctions):
     """A user function with its declared inputs; see `score_plugin` and `filter_plugin`.
 
     parameters : the names of the function's parameters. The last one is the output
@@ -259,10 +267,24 @@ class UserPlugin:
     parameters: tuple[str, ...]
     declared: dict[str, NodeInput]
 
+    def __k8slab_refresh__(self) -> bool:
+        """Analyze the function again, because its helpers may have changed. Return whether it was reloaded."""
+        latest = getattr(reloaded(self.function), "plugin", None)
+        is_reloaded = isinstance(latest, UserPlugin) and latest.function is not self.function
+        if is_reloaded:
+            vars(self).update(vars(latest))
+        vars(self).pop("draws_random_numbers", None)
+        return is_reloaded
+
+    @cached_property
+    def draws_random_numbers(self) -> bool:
+        """Whether equal inputs can give different results."""
+        return draws_random_numbers(self.function)
+
     @property
     def static(self) -> bool:
         """Whether the result depends only on node attributes, not on the pod or on the node's usage."""
-        return all(
+        return not self.draws_random_numbers and all(
             name in self.declared or any(name == known or name.startswith(f"{known}_") for known in _STATIC_INPUTS)
             for name in self.parameters[:-1]
         )

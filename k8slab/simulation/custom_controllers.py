@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from collections.abc import Iterable, Sequence
 from copy import deepcopy
@@ -20,6 +19,7 @@ from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
 from k8slab.errors import InputError, StateConflict, UnknownName
+from k8slab.policies.fingerprint import stable_repr
 from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods
 from k8slab.simulation.health.specs import fail_node, node_changed
 from k8slab.simulation.node_autoscaling.cloud import Cloud
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
 _MUTABLE: Final = (list, dict, set, deque, np.ndarray, np.random.Generator)
 # The name of the controller that declares the node groups of a stepped run.
 MANUAL_NODE_GROUPS: Final = "manual-node-groups"
-_ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
 _MAX_VALUE_LENGTH: Final = 400
 
 
@@ -108,8 +107,7 @@ def _class_attributes(controller: object) -> dict[str, Any]:
 
 
 def _describe(value: object) -> str:
-    text = repr(sorted(value, key=repr) if isinstance(value, set | frozenset) else value)
-    text = _ADDRESS.sub("", text)
+    text = stable_repr(sorted(value, key=repr) if isinstance(value, set | frozenset) else value)
     return text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]}..."
 
 

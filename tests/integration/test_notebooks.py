@@ -50,9 +50,7 @@ def _outputs(cells: list[Any]) -> list[Any]:
 
 def _printed(cells: list[Any], *streams: str) -> str:
     streams = streams or ("stdout", "stderr")
-    text = "".join(output.text for output in _outputs(cells) if output.get("name") in streams)
-    # The compilation notice depends on the state of the kernel cache.
-    return "".join(line for line in text.splitlines(keepends=True) if not line.startswith("compiling kernels"))
+    return "".join(output.text for output in _outputs(cells) if output.get("name") in streams)
 
 
 def test_notebooks_are_numbered_consecutively() -> None:

@@ -8,6 +8,7 @@ run has, or a reserved name. If it uses any other built-in name, the built-in re
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from copy import deepcopy
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
@@ -16,6 +17,7 @@ import numpy as np
 
 from k8slab._aliases import TextFromAnswer
 from k8slab._collector import infrequent_gc
+from k8slab._results import LendsFrames, lent, unedited_frames
 from k8slab.analysis.clauses import Clause, clause_sentences
 from k8slab.analysis.input_sentences import run_clauses
 from k8slab.analysis.jobs.outcomes import JobOutcomes
@@ -34,6 +36,7 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.routing import missing_profile_notices
+from k8slab.policies.run_code import code_of
 from k8slab.simulation.runtime.container_runs import container_runs
 from k8slab.simulation.runtime.history import History, Resizes
 from k8slab.simulation.runtime.settings import setting_notices
@@ -114,7 +117,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     )
 
 
-class RunFrames(Mapping[str, "pd.DataFrame"]):
+class RunFrames(LendsFrames, Mapping[str, "pd.DataFrame"]):
     """The frames of a run, accessible by key or as attributes. Each is built on first access.
 
     `k8slab.analysis.describe("run_" + name)` documents the columns of a built-in frame. Custom reporters add more.
@@ -193,14 +196,14 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
 
     def __getitem__(self, name: str) -> pd.DataFrame:
         if name == "jobs":
-            return self.jobs
+            return lent(self, name, self.jobs)
         # A custom reporter may have taken any name but these, so the custom reporters must run first.
         if name not in FIRST_FRAMES and name not in RESERVED_FRAMES and self._complete is not None:
             self._complete()
         # Listing the names runs the custom reporters, which may add the frame.
         if name not in self._cache and name not in list(self):
             raise UnknownName("frame", name, list(self))
-        return self._built(name)
+        return lent(self, name, self._built(name))
 
     def _built_in(self, name: str) -> pd.DataFrame:
         """Return a built-in frame, even if a custom reporter uses its name. It does not run the custom reporters."""
@@ -216,7 +219,7 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         if name.startswith("_"):
             raise AttributeError(name)
         if name in self._cache or name in list(self):
-            return self[name]
+            return lent(self, name, self[name])
         # A VerticalPodAutoscaler of a dump only applies the recommendation in its status.
         hint = 'Pass autoscalers=[VerticalAutoscaler(WORKLOAD, "off")]. ' if name == "recommendations" else ""
         raise AttributeError(f"the run has no frame {name!r}. {hint}Available frames: {', '.join(self)}")
@@ -327,9 +330,14 @@ class RunRecord(TextFromAnswer):
         containers = Containers(self)
         return {resource: Delivery(self, containers, resource) for resource in ("cpu", "memory")}
 
-    @cached_property
+    @property
     def diagnosis(self) -> Diagnosis:
         """The earlier states of the run. Like `world`, it is internal and may change between releases."""
+        code_of(self).warn_of_edits("policy", "queue", "speed")
+        return self._diagnosis
+
+    @cached_property
+    def _diagnosis(self) -> Diagnosis:
         from k8slab.analysis.explain.diagnosis import Diagnosis
 
         return Diagnosis(self)
@@ -446,7 +454,7 @@ class RunRecord(TextFromAnswer):
         for name, reporter in self._reporters.items():
             from k8slab.analysis.runtime.sections import render_sections
 
-            with reporting.blamed_on(name, "sections"):
+            with self._calling_reporter(name, "sections"):
                 sections += render_sections(reporter.sections(self))
         return sections
 
@@ -456,7 +464,7 @@ class RunRecord(TextFromAnswer):
         self._run_custom_reporters()
         sentences = []
         for name, reporter in self._reporters.items():
-            with reporting.blamed_on(name, "assumptions"):
+            with self._calling_reporter(name, "assumptions"):
                 sentences += reporting.assumptions_of(reporter, self)
         return tuple(dict.fromkeys(sentences))
 
@@ -466,6 +474,11 @@ class RunRecord(TextFromAnswer):
         self._run_custom_reporters()
         hooks = [getattr(reporter, "__k8slab_answer__", None) for reporter in self._reporters.values()]
         return tuple(filter(None, (hook(self) for hook in hooks if hook)))
+
+    @contextmanager
+    def _calling_reporter(self, name: str, method: str) -> Iterator[None]:
+        with code_of(self).resuming("reporters"), unedited_frames(), reporting.blamed_on(name, method):
+            yield
 
     def _run_custom_reporters(self) -> None:
         # While a reporter runs, `_pending` is empty, so the reporter can read the results so far without recursion.
@@ -483,17 +496,17 @@ class RunRecord(TextFromAnswer):
         """Add the frames and the metrics of the custom reporter with the name `owner`."""
 
         def build(name: str, frame: Any) -> pd.DataFrame:
-            with reporting.blamed_on(owner, "frames"):
+            with self._calling_reporter(owner, "frames"):
                 return reporting.checked_frame(name, frame() if callable(frame) else frame)
 
         frames = self.frames
         metrics = self._metrics
-        with reporting.blamed_on(owner, "frames"):
+        with self._calling_reporter(owner, "frames"):
             for name, frame in reporting.checked_names(reporter.frames(self), "frame").items():
                 is_taken = name in RESERVED_FRAMES or (name in FIRST_FRAMES and name in frames._cache)
                 self._claim(owner, "frame", name, frames._cache, taken=is_taken)
                 frames._cache[name] = partial(build, name, frame) if callable(frame) else build(name, frame)
-        with reporting.blamed_on(owner, "metrics"):
+        with self._calling_reporter(owner, "metrics"):
             list_later = getattr(reporter, "__k8slab_later_metrics__", None)
             later: list[str] = [] if list_later is None else list_later()
             for name, metric in reporting.checked_names(reporter.metrics(self), "metric").items():
@@ -668,7 +681,7 @@ class RunRecord(TextFromAnswer):
         notices = [notice for built_in in built_in_reporters() for notice in reporting.notices_of(built_in, self)]
         notices += resource_notices(self, notices)
         for name, reporter in self._reporters.items():
-            with reporting.blamed_on(name, "notices"):
+            with self._calling_reporter(name, "notices"):
                 notices += reporting.notices_of(reporter, self)
         return tuple(notices)
 
@@ -720,10 +733,12 @@ class RunRecord(TextFromAnswer):
     @cached_property
     def input_summary(self) -> InputSummary:
         """The inputs as text, and the origins of the data."""
+        code_of(self).warn_of_edits()
         return summarize_inputs(self.simulation)
 
     @cached_property
     def _input_clauses(self) -> tuple[Clause, ...]:
+        code_of(self).warn_of_edits()
         return tuple(run_clauses(self))
 
     @cached_property
@@ -739,6 +754,7 @@ class RunRecord(TextFromAnswer):
         dict
             `Simulation.manifest()`, plus `until_ns` and `interrupted`.
         """
+        code_of(self).warn_of_edits()
         return deepcopy(self._manifest)
 
     @cached_property

@@ -16,6 +16,8 @@ from k8slab.analysis.trials.effects import are_doubtful, chance_sentence
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import omission_marks, omission_sentences
 from k8slab.domain.metric import unit_symbol
+from k8slab.policies.run_code import has_same_code, is_state
+from k8slab.policies.user_values import is_users
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.runtime.setting_text import object_rows, value_text
@@ -35,9 +37,12 @@ def changed_settings(base: Simulation, other: Simulation) -> dict[str, tuple[str
     manifests = base.manifest(), other.manifest()
     changes: dict[str, tuple[str, str]] = {}
     for key in manifests[0] | manifests[1]:
-        if manifests[0].get(key) != manifests[1].get(key) and hasattr(base, key):
+        if not hasattr(base, key):
+            continue
+        values = getattr(base, key), getattr(other, key)
+        # A manifest does not record all that the user's code depends on.
+        if manifests[0].get(key) != manifests[1].get(key) or not has_same_code(*values):
             name = "workload" if key == "parts" else key
-            values = getattr(base, key), getattr(other, key)
             differences = list(_differing(name, *values))
             if key == "health":  # None stands for the default settings.
                 differences = list(_differing(name, values[0] or Health(), values[1] or Health())) or differences
@@ -55,7 +60,7 @@ def _differing(path: str, first: Any, second: Any) -> Iterator[tuple[str, str, s
     Tuples of equal length are compared item by item, and other tuples by the items that only one side has. Two
     objects of one class with the same short text are compared setting by setting. All other values are compared whole.
     """
-    if first is second:
+    if first is second or (is_users(first) and has_same_code(first, second)):
         return
     if isinstance(first, tuple) and isinstance(second, tuple):
         yield from _differing_items(path, first, second)
@@ -63,7 +68,8 @@ def _differing(path: str, first: Any, second: Any) -> Iterator[tuple[str, str, s
     is_alike = type(first) is type(second) and _text(first) == _text(second)
     if is_alike and path not in ("policy", "queue") and (names := _setting_names(first)):
         for name in names:
-            yield from _differing(f"{path}.{name}", getattr(first, name), getattr(second, name, None))
+            if not is_state(first, name):
+                yield from _differing(f"{path}.{name}", getattr(first, name), getattr(second, name, None))
     elif path.endswith("_ns") and repr(first) != repr(second):
         yield path.removesuffix("_ns"), value_text(first, path), value_text(second, path)
     elif repr(first) != repr(second):

@@ -26,6 +26,7 @@ from k8slab.application.jobs.baselines.themis import Themis
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.application.jobs.topology import Topology
 from k8slab.errors import InputError, UnknownName
+from k8slab.policies.frozen_code import HoldsFunctions
 from k8slab.policies.python_file import load_object, names_python_file
 from k8slab.policies.source_code import lambda_safe_hash
 from k8slab.units import duration_ns
@@ -65,7 +66,7 @@ def highest_priority(job: QueuedJob) -> Any:
 
 
 @dataclass(frozen=True)
-class QueuePolicy:
+class QueuePolicy(HoldsFunctions):
     """The order in which waiting jobs start, and whether they stop or resize running jobs.
 
     Parameters

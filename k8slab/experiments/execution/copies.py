@@ -7,27 +7,22 @@ inputs as they are.
 
 from __future__ import annotations
 
-import dis
 import functools
 from collections.abc import Iterable
-from copy import copy
 from enum import Enum
 from pathlib import PurePath
-from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
 import numpy as np
 
 from k8slab.domain.copying import deepcopy_replacing
-from k8slab.policies.source_code import is_user_module, referenced_values, with_variables
+from k8slab.policies.source_code import assigned_names, is_user_module, referenced_values, with_variables
+from k8slab.policies.user_values import MAX_SEARCHED_ITEMS, may_hold_code, with_parts
 
 _T = TypeVar("_T")
 _IMMUTABLE: Final = (str, bytes, int, float, complex, np.generic, range, type, ModuleType, Enum, PurePath, np.ufunc)
 _MUTABLE: Final = (list, dict, set)
-# These packages hold data or compiled code, and no user's objects.
-_SHARED_PACKAGES: Final = ("k8slab.datasets.", "k8slab.domain.", "k8slab.policies.node_plugins.")
-# A longer collection that no user's object owns is taken as data, and is not searched.
-_MAX_SEARCHED_ITEMS: Final = 1000
 
 
 def copy_for_run(value: _T) -> _T:
@@ -74,7 +69,7 @@ class _Copier:
         elif isinstance(value, FunctionType | MethodType | BuiltinFunctionType | functools.partial):
             copied = self._callable(value, is_owned) if is_new else value
         elif module.partition(".")[0] == "k8slab":
-            copied = self._holder(value) if is_new else value
+            copied = with_parts(value, self.visit) if is_new and may_hold_code(value) else value
         elif _is_users(module):
             copied = self._users_object(value)
         else:
@@ -84,7 +79,7 @@ class _Copier:
         return copied
 
     def _collection(self, value: Any, is_owned: bool) -> Any:
-        if not is_owned and len(value) > _MAX_SEARCHED_ITEMS:
+        if not is_owned and len(value) > MAX_SEARCHED_ITEMS:
             return value
         is_state = is_owned and isinstance(value, _MUTABLE)
         result: Any = type(value)()
@@ -129,7 +124,7 @@ class _Copier:
         defaults = tuple(map(self._referenced, function.__defaults__ or ()))
         keywords = {name: self._referenced(value) for name, value in (function.__kwdefaults__ or {}).items()}
         has_same_keywords = _are_same(keywords.values(), (function.__kwdefaults__ or {}).values())
-        self.shares_state |= _assigns_variables(function.__code__)
+        self.shares_state |= bool(assigned_names(function))
         if not changed and _are_same(defaults, function.__defaults__ or ()) and has_same_keywords:
             return function
         result = with_variables(function, changed)
@@ -141,21 +136,6 @@ class _Copier:
         """Visit the value of a function's variable. A list or dict stays shared, because it may collect results."""
         self.shares_state |= isinstance(value, _MUTABLE)
         return self.visit(value)
-
-    def _holder(self, value: Any) -> Any:
-        """Search one of k8slab's objects if it is a setting, a simulation or a controller."""
-        kind = type(value)
-        is_frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
-        may_hold = is_frozen or hasattr(kind, "replaced") or hasattr(kind, "reconcile")
-        if not may_hold or kind.__module__.startswith(_SHARED_PACKAGES):
-            return value
-        attributes = dict(getattr(value, "__dict__", {}))
-        copies = {name: self.visit(item) for name, item in attributes.items()}
-        if _are_same(attributes.values(), copies.values()):
-            return value
-        result = copy(value)
-        vars(result).update(copies)
-        return result
 
     def _users_object(self, value: Any) -> Any:
         """Copy attribute by attribute, so that one that cannot be copied leaves only itself shared."""
@@ -207,12 +187,3 @@ def _is_users(module: str | None) -> bool:
 
 def _are_same(first: Iterable[object], second: Iterable[object]) -> bool:
     return all(one is other for one, other in zip(first, second, strict=True))
-
-
-@functools.lru_cache(maxsize=1024)
-def _assigns_variables(code: CodeType) -> bool:
-    """Whether code has a `global` or `nonlocal` assignment."""
-    return any(
-        step.opname == "STORE_GLOBAL" or (step.opname == "STORE_DEREF" and step.argval in code.co_freevars)
-        for step in dis.get_instructions(code)
-    )

@@ -42,6 +42,14 @@ class Job:
             return self._serialize_including(filter(is_user_module, list(sys.modules)))
         return self.serialize()
 
+    def serialize_for_processes(self) -> bytes:
+        """Pickle the job with the user's modules as they are in memory, which can differ from their files."""
+        imported = self.serialize()
+        with suppress(Exception):  # A module can hold anything.
+            if (included := self.serialize_with_user_modules()) != imported:
+                return pickle.dumps((imported, included))
+        return imported
+
     def _serialize_including(self, names: Iterable[str]) -> bytes:
         """Pickle the job with the code of these modules, so that a worker need not import them."""
         import cloudpickle
@@ -77,13 +85,24 @@ class ReceivedJob:
 
     def _unpickle(self) -> Job:
         try:
-            job: Job = pickle.loads(self._payload)
+            job: Job | tuple[bytes, bytes] = pickle.loads(self._payload)
+            return _load_with_modules(*job) if isinstance(job, tuple) else job
         except Exception as error:
             raise K8slabError(
                 f"a worker cannot load the function and its inputs: {type(error).__name__}: {error}. "
                 "Install the same Python and package versions on every worker"
             ) from error
-        return job
+
+
+def _load_with_modules(imported: bytes, included: bytes) -> Job:
+    """Load the result of `serialize_for_processes`."""
+    with suppress(Exception):
+        pickle.loads(imported)  # Importing a module can have effects that the job needs, such as a registration.
+    try:
+        job: Job = pickle.loads(included)
+    except Exception:
+        job = pickle.loads(imported)
+    return job
 
 
 class Product(Sequence[Any]):

@@ -81,7 +81,7 @@ class ProcessPool:
     """Worker processes. Each has its own executor, so that the death of one loses only the task that it was running."""
 
     def __init__(self, job: Job, workers: int) -> None:
-        self._payload = job.serialize()
+        self._payload = job.serialize_for_processes()
         self._workers = workers
         # Nothing is sent through this pipe. The workers watch its reading end to notice that the parent has gone.
         self._pipe_ends = Pipe(duplex=False)

@@ -55,6 +55,7 @@ from k8slab.experiments.saved.folder import ResultReader, ResultWriter
 from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
+from k8slab.policies.run_code import code_of
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, cluster_of
 from k8slab.units import counted, duration_ns, joined
@@ -211,6 +212,7 @@ def backtest(  # type: ignore[misc]
         return question.run(partial(backtest_on_suite, loaded, named, suite_seeds, **options))
     if not isinstance(run, Run | Simulation) or autoscalers is None:
         raise InputError('backtest needs a Run or a Simulation and autoscalers, or a suite such as suite="autoscaling"')
+    code_of(run).warn_of_edits()
     simulation = run.simulation if isinstance(run, Run) else run
     until_ns = _duration_ns(run, until)
     slo_ns = duration_ns(slo, "slo")

@@ -43,6 +43,8 @@ from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.trials import Trials
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import OutputFolder, write_text
+from k8slab.policies.fingerprint import is_same
+from k8slab.policies.run_code import code_of
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -73,6 +75,9 @@ def run_counterfactual(
     base: Run, alternative: Simulation, seeds: Iterable[int] | int, workers: int | None, progress: bool
 ) -> Counterfactual:
     """Run `alternative` for the duration of `base`, then both for more seeds. See `Run.counterfactual`."""
+    code_of(base).warn_of_edits()
+    # Compare the settings before a run changes the state of its copies.
+    changes = text.changed_settings(base.simulation, alternative)
     first_seed = base.simulation.seed
     chosen_seeds = seed_list(seeds, first_seed)
     if chosen_seeds[0] != first_seed:
@@ -82,7 +87,7 @@ def run_counterfactual(
     until_ns = base.until_ns
     # Each seed has two runs, but the base run of the first seed exists already.
     run_count = 2 * len(chosen_seeds) - 1
-    queues_differ = base.simulation.queue != alternative.queue
+    queues_differ = not is_same(base.simulation.queue, alternative.queue)
     span = span_of(base)
     label = f"simulating {run_count} runs of" if run_count > 1 else "simulating the alternative for"
     # Two tasks for each further seed: the base and then the alternative. Each side keeps the offset of its own seed.
@@ -112,7 +117,9 @@ def run_counterfactual(
                 if base_task in results and other_task in results:
                     pairs.append((results[base_task], results[other_task]))
                     finished_seeds.append(seed)
-            return Counterfactual(base, other, pairs, finished_seeds)
+            result = Counterfactual(base, other, pairs, finished_seeds)
+            vars(result)["_changes"] = changes
+            return result
 
         try:
             for number, metrics in execute(run_task, tasks, workers, bar.tick):
@@ -510,16 +517,19 @@ class Counterfactual(TrialResult):
         return merged
 
     @cached_property
+    def _changes(self) -> dict[str, tuple[str, str]]:
+        return text.changed_settings(self.base.simulation, self.other.simulation)
+
+    @cached_property
     def _manifest(self) -> dict[str, Any]:
         base = self.base.manifest()
         base_metrics, other_metrics = self.pairs[0]
-        changes = text.changed_settings(self.base.simulation, self.other.simulation)
         return {
             "kind": "counterfactual",
             "versions": base["versions"],
             "seeds": list(self.seeds),
             "until_ns": self.base.until_ns,
-            "changes": {name: list(texts) for name, texts in changes.items()},
+            "changes": {name: list(texts) for name, texts in self._changes.items()},
             "uncompared_metrics": sorted((base_metrics.keys() ^ other_metrics.keys()) - set(self._zero_if_absent)),
             "base": base,
             "other": self.other.manifest(),

@@ -25,7 +25,9 @@ from k8slab.experiments.runtime.supervision import Progress, supervised
 from k8slab.files.loaders import loader_advice
 from k8slab.policies import PolicyLike, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
+from k8slab.policies.frozen_code import HoldsFunctions
 from k8slab.policies.routing import missing_profile_notices
+from k8slab.policies.run_code import RunCode
 from k8slab.policies.versions import following_cluster
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.jobs.building import check_positive, checked_weights
@@ -59,7 +61,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.workloads.usage_input import GivenUsage, UsageLike
 
 
-class Simulation(SuggestsNames):
+class Simulation(HoldsFunctions, SuggestsNames):
     """The inputs and settings of a cluster simulation.
 
     `run` can be called repeatedly, and returns the same result each time.
@@ -442,7 +444,10 @@ class Simulation(SuggestsNames):
             inputs = copy(self)
             inputs.controllers = (*self.controllers, ManualNodeGroups(groups))
         until_ns = next(completion_limits(inputs)) if to_completion else duration_ns(until or 0, "until", least_ns=1)
-        return SteppedRun(inputs, until_ns, to_completion=to_completion, progress=progress).advance(0)
+        code = RunCode(inputs, beside=progress)
+        with code.resuming():
+            stepped = SteppedRun(code.value, until_ns, to_completion=to_completion, progress=progress)
+        return code.attach(stepped).advance(0)
 
     def _simulate(self, until_ns: int, progress: Progress, *, to_completion: bool) -> tuple[Run, bool]:
         """Return the run, and False if a run to completion reached `until_ns` first."""
@@ -450,17 +455,19 @@ class Simulation(SuggestsNames):
         from k8slab.simulation.jobs.completion import earliest_end_ns
         from k8slab.simulation.runtime.assembly import assemble
 
-        world = assemble(self, until_ns)
+        code = RunCode(self, beside=progress)
+        world = assemble(code.value, until_ns)
         expected_ns = max(earliest_end_ns(world.workload_parts), 1) if to_completion else until_ns
         started = time.perf_counter()
         try:
-            with supervised(progress, expected_ns) as on_step:
+            with code.running(), supervised(progress, expected_ns) as on_step:
                 is_complete = _advance(world, on_step, to_completion=to_completion)
         except KeyboardInterrupt:
-            partial = Run(self, world, time.perf_counter() - started, interrupted=True)
+            partial = code.attach(Run(code.value, world, time.perf_counter() - started, interrupted=True))
             message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(expected_ns)}"
             raise Interrupted(message, partial=partial) from None
-        return Run(self, world, time.perf_counter() - started, to_completion=to_completion), is_complete
+        run = Run(code.value, world, time.perf_counter() - started, to_completion=to_completion)
+        return code.attach(run), is_complete
 
     def check(self) -> None:
         """Validate the inputs without running the simulation.

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Never
 
 import numpy as np
 
+from k8slab._results import lent
 from k8slab._suggestions import SuggestsNames
 from k8slab.analysis.runtime.record import RunFrames
 from k8slab.application.custom_controllers.actions import ClusterActions
@@ -36,6 +37,7 @@ from k8slab.domain.notices import collected_warnings, emit_warnings
 from k8slab.errors import InputError, Interrupted, StateConflict
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.supervision import Progress, supervised
+from k8slab.policies.run_code import code_of
 from k8slab.simulation.custom_controllers import MANUAL_NODE_GROUPS, ensure_components, fresh_copies
 from k8slab.simulation.jobs.completion import completion_targets, earliest_end_ns
 from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS, metrics_of
@@ -363,7 +365,7 @@ class SteppedRun(SuggestsNames):
         end_ns = self._expected_end_ns if goal_ns >= self._world.until_ns else goal_ns
         started = time.perf_counter()
         try:
-            with supervised(self._progress, max(end_ns, 1)) as on_step:
+            with code_of(self).resuming(), supervised(self._progress, max(end_ns, 1)) as on_step:
                 yield on_step
         except KeyboardInterrupt:
             raise Interrupted(f"interrupted at {format_duration(self._world.clock.now())}", partial=self) from None
@@ -438,9 +440,10 @@ class SteppedRun(SuggestsNames):
             raise StateConflict(f"a controller cannot be copied ({error}); define __deepcopy__") from error
         inputs.autoscalers = built_in_autoscalers(inputs)
         inputs.controllers = recorded
-        with collected_warnings():  # this run has already issued the warnings
+        with code_of(self).resuming(), collected_warnings():  # this run has already issued the warnings
             run = SteppedRun(inputs, self._world.until_ns, to_completion=self._to_completion, progress=self._progress)
         run._simulation = self._simulation
+        code_of(self).attach(run)
         with run._advancing(position.at_ns) as on_step:
             run._run_to(position.at_ns, on_step)
         for action in position.latest:
@@ -451,7 +454,8 @@ class SteppedRun(SuggestsNames):
         simulation = self._simulation
         if self._earlier != simulation.manual_actions:
             simulation = simulation.with_manual_actions(self._earlier)
-        return Run(simulation, self._world, self._seconds, interrupted=interrupted, to_completion=self._to_completion)
+        run = Run(simulation, self._world, self._seconds, interrupted=interrupted, to_completion=self._to_completion)
+        return code_of(self).attach(run)
 
     def _frames(self) -> RunFrames:
         if self._latest_frames is None or self._latest_frames[0] != self._position:
@@ -484,14 +488,14 @@ class _FramesSoFar(Mapping[str, "pd.DataFrame"]):
     def __getitem__(self, name: str) -> pd.DataFrame:
         if name not in self._built:
             self._built[name] = self._source()[name]
-        return self._built[name]
+        return lent(self, name, self._built[name])
 
     def __getattr__(self, name: str) -> pd.DataFrame:
         if name.startswith("_"):
             raise AttributeError(name)
         if name not in self:
             raise AttributeError(f"no frame {name!r}; expected {', '.join(self)}")
-        return self[name]
+        return lent(self, name, self[name])
 
     def __contains__(self, name: object) -> bool:
         return name in self._built or name in self._source()

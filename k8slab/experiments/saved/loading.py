@@ -38,6 +38,7 @@ from k8slab.experiments.sweeps.result import Sweep
 from k8slab.files.loaders import loader_advice
 from k8slab.policies import Policy, PolicyLike, as_policies
 from k8slab.policies.results import Eviction
+from k8slab.policies.run_code import RunCode
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -110,7 +111,9 @@ def load(path: str | Path, *, policies: Iterable[PolicyLike] = ()) -> Any:
             return question.ask(_READERS[reader.kind](reader))
         if reader.kind not in _LOADERS:
             raise InputError(f"{str(folder)!r} holds a {reader.kind}, which this version cannot load. Upgrade k8slab")
-        return question.ask(_LOADERS[reader.kind](reader, as_policies(policies)))
+        code = RunCode(as_policies(policies))
+        with code.running():
+            return question.ask(code.attach(_LOADERS[reader.kind](reader, code.value)))
     except K8slabError:
         raise
     except ImportError:

@@ -13,6 +13,7 @@ from typing import Any, Never, cast
 import pandas as pd
 
 from k8slab._aliases import FrameResult
+from k8slab._results import lent
 from k8slab._suggestions import MANY_NAMES, suggestion
 from k8slab.analysis.clauses import statements
 from k8slab.analysis.explain.checks import WaitChecks
@@ -203,7 +204,7 @@ class SavedTables(FrameResult):
         table = "runs" if name == "frame" else name
         if table not in list(frames):
             raise AttributeError(self._no_attribute_message(name, frames))
-        return frames[table]
+        return lent(frames, table, frames[table])
 
     def _no_attribute_message(self, name: str, frames: Mapping[str, pd.DataFrame]) -> str:
         return (

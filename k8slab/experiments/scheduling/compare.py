@@ -19,6 +19,7 @@ from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
+from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.progress import progress_bar
@@ -38,7 +39,9 @@ from k8slab.experiments.scheduling.placement_metrics import (
 )
 from k8slab.experiments.seeds import seed_list
 from k8slab.policies import Policy, PolicyLike, as_policies, as_policy, gpu_policy_names, policy_names
+from k8slab.policies.compiled_code import refresh
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, suits_fgd
+from k8slab.policies.run_code import RunCode, code_of
 from k8slab.policies.versions import following_cluster
 
 if TYPE_CHECKING:
@@ -189,17 +192,20 @@ def compare(  # type: ignore[misc]
     runner = Runner(
         cluster, workload, check_order(order), daemons_first, departs_at, gpu_model, dict(metrics or {}), total
     )
+    refresh(runner.metrics)
     current = _current_metrics(runner)
+    code = RunCode(chosen, beside=runner.metrics)
+    chosen = code.value
     runs: dict[Task, Measurement] = {}
 
     def result() -> Comparison:
         position = {seed: index for index, seed in enumerate(all_seeds)}
         ordered = [runs[key] for key in sorted(runs, key=lambda key: (chosen.index(key.policy), position[key.seed]))]
         frame = with_added_last(pd.DataFrame([run.row for run in ordered]), runner.metrics)
-        return Comparison(
+        comparison = Comparison(
             cluster=cluster,
             workload=workload,
-            policies=chosen,
+            policies=copy_for_run(chosen),  # A later run may change the state of the user's own objects.
             seeds=all_seeds,
             order=order,
             departures=departs_at,
@@ -213,13 +219,14 @@ def compare(  # type: ignore[misc]
             current=current and {name: current.get(name, 0) for name in frame if name in (*current, *FILLED_WITH_ZERO)},
             daemons_first=daemons_first,
         )
+        return code.attach(comparison)
 
     # Seed by seed, so that an interrupted comparison still has paired runs.
     tasks = Product(all_seeds, chosen, [node_order])
 
     def run_all() -> Comparison:
         try:
-            with progress_bar("comparing", total, show=progress) as bar:
+            with code.running(), progress_bar("comparing", total, show=progress) as bar:
                 for task, run in runner.execute(tasks, workers, bar, client):
                     runs[task] = run
                     if on_run is not None:
@@ -338,7 +345,8 @@ def rerun(
         workers=workers,
         metrics=metrics,
     )
-    result = replace(result)  # without a question: every manifest has a baseline, whether or not it was stated
+    # Drop the question: every manifest has a baseline, whether or not it was stated.
+    result = code_of(result).attach(replace(result))
     if not _has_hash(result, recorded["result"]["sha256"]):
         warnings.warn(_mismatch_text(recorded), RuntimeWarning, stacklevel=caller_level())
     return Question(**recorded.get("question", {})).ask(result)

@@ -38,6 +38,7 @@ from k8slab.errors import PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
 from k8slab.experiments.bin_packing.placement_bounds import Bound, bound_for_runs
+from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.replacing import saving
 from k8slab.experiments.saved.writing import write_comparison
@@ -54,6 +55,7 @@ from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies import as_policy
 from k8slab.policies.feasibility import GpuModel
+from k8slab.policies.run_code import code_of
 
 if TYPE_CHECKING:
     from k8slab.analysis.plots import ComparisonPlots
@@ -398,6 +400,7 @@ class Comparison(TrialResult):
         """
         cache = vars(self)
         if "_sensitivity" not in cache:
+            code_of(self).warn_of_edits()
             cache["_sensitivity"] = measure_sensitivity(self, workers, progress)
         return cache["_sensitivity"].copy()
 
@@ -449,7 +452,8 @@ class Comparison(TrialResult):
         example: Placement | None = vars(self).get("_examples", {}).get(policy)
         if example is not None and example.seed == seed:
             return example
-        chosen = self.policies[self._names.index(policy)]
+        code_of(self).warn_of_edits()
+        chosen = copy_for_run(self.policies[self._names.index(policy)])
         order = order_pods(self.workload, self.order, seed, self.daemons_first, cluster=self.cluster)
         return schedule(
             self.cluster,
@@ -484,6 +488,7 @@ class Comparison(TrialResult):
         dict
             JSON-compatible data: package versions, input hashes, policies, seeds, options, notices and the result hash.
         """
+        code_of(self).warn_of_edits()
         question = question_of(self)
         return {
             "kind": "comparison",
@@ -586,6 +591,7 @@ class Comparison(TrialResult):
 
     def __k8slab_input_sentences__(self) -> list[str]:
         inputs = (self.cluster, self.workload)
+        code_of(self).warn_of_edits()
         return [*clause_sentences(size_clauses(*inputs)), *placement_sentences(*inputs, self.policies)]
 
     def methods(self) -> str:

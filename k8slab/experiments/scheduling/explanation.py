@@ -12,8 +12,9 @@ import numpy.typing as npt
 
 from k8slab._aliases import FrameResult, alias_of
 from k8slab._html import without_math
-from k8slab.errors import InputError
+from k8slab.errors import InputError, PluginError
 from k8slab.policies.plugins import SchedulingGates
+from k8slab.policies.user_values import code_in
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -113,6 +114,11 @@ class Explanation(FrameResult):
         # The node that the pod got when it arrived, or -1. If it was preempted later, only its eviction has that node.
         node = int(placement.node_rows[row]) if eviction is None else eviction.node_row
         replayed = evaluation.chosen if preemption is None else preemption.node_row
+        if replayed != node and code_in(placement.policy):
+            raise PluginError(
+                f"cannot explain pod {placement.workload.names[row]!r}: policy {profile.name!r} now decides "
+                "differently. One of its plugins has changed since the run, keeps state, or draws random numbers"
+            )
         assert replayed == node, f"pod row {row} is on node row {node}, but the replay chose {replayed}"
         policy_title = profile.name
         if len(placement.policy.profiles) > 1:

@@ -32,6 +32,7 @@ from k8slab.policies import FILTERS, Evaluation, Path, Policy, PolicyLike, Ties,
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.results import Eviction
+from k8slab.policies.run_code import code_of
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.units import counted
 from k8slab.validation import is_integer
@@ -575,6 +576,7 @@ class Placement(PlacementOutput):
         return 0 if self.starts is None or number >= len(self) else int(self.starts[number])
 
     def _initial_snapshot(self, policy: Policy) -> SchedulingSnapshot:
+        code_of(self).warn_of_edits()
         snapshot = self._effective(policy).snapshot(self._nodes, self._pods)
         snapshot.seed = self.seed
         return snapshot
@@ -643,6 +645,7 @@ class Placement(PlacementOutput):
         """
         from k8slab.experiments import manifest
 
+        code_of(self).warn_of_edits()
         return {
             "versions": dict(vars(self).get("_versions") or manifest.versions()),  # set by `load`
             **manifest.inputs(self.cluster, self.workload),

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
+from contextvars import copy_context
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -13,8 +15,10 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
-from k8slab.errors import InputError
-from k8slab.experiments.progress import progress_bar
+from k8slab.errors import InputError, Interrupted
+from k8slab.experiments.execution.executor import execute
+from k8slab.experiments.execution.pools import checkpoint
+from k8slab.experiments.progress import in_notebook, progress_bar
 from k8slab.experiments.scheduling.orders import order_nodes
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.placement_inputs import (
@@ -27,8 +31,11 @@ from k8slab.experiments.scheduling.placement_metrics import filter_notices
 from k8slab.policies import Path, Policy, PolicyLike, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.incremental.service import PlacementService
+from k8slab.policies.node_plugins.function import NodeFunction
 from k8slab.policies.results import Decisions, Eviction
+from k8slab.policies.run_code import RunCode
 from k8slab.policies.ties import check_ties
+from k8slab.policies.user_values import code_in
 from k8slab.policies.versions import following_cluster
 from k8slab.units import counted
 from k8slab.validation import check_seed
@@ -102,6 +109,8 @@ def schedule(
         permutation, or a pod departs before it arrives.
     PluginError
         If a custom plugin raises an exception or returns an invalid result.
+    Interrupted
+        On Ctrl-C.
 
     See Also
     --------
@@ -133,25 +142,59 @@ def schedule(
     cluster = order_nodes(cluster, node_order, seed)
     arrival, departs_at = checked_arrivals(cluster, workload, order, departures, seed)
     shows_progress = progress is not False
-    with progress_bar(
-        "placing pods", len(workload), show=shows_progress and not callable(progress), announce=shows_progress
-    ) as bar:
-        report = progress if callable(progress) else bar.set_completed
-        placement = place_columns(
+    code = RunCode(chosen_policy)
+    attempted = 0
+
+    def place(report: Callable[[int], None]) -> Placement:
+        def on_progress(done: int) -> None:
+            nonlocal attempted
+            attempted = done
+            report(done)
+
+        return place_columns(
             cluster,
             workload,
-            chosen_policy,
+            code.value,
             build_columns(cluster, workload, arrival),
             seed=seed,
             ties=tie_rule,
             arrival=arrival,
             path=path,
-            progress=report,
+            progress=on_progress,
             departs_at=departs_at,
             gpu_model=gpu_model,
         )
+
+    shows_bar = shows_progress and not callable(progress)
+    try:
+        with (
+            code.running(),
+            progress_bar("placing pods", len(workload), show=shows_bar, announce=shows_progress) as bar,
+        ):
+            if callable(progress) or not _needs_thread(chosen_policy):
+                placement = place(progress if callable(progress) else bar.set_completed)
+            else:
+                context = copy_context()
+                [(_, placement)] = execute(
+                    lambda report: context.run(place, report),
+                    [checkpoint],
+                    workers=1,
+                    tick=lambda: bar.set_completed(attempted),
+                    local="threads",
+                )
+    except KeyboardInterrupt:
+        raise Interrupted(f"interrupted after {attempted:,} of {counted(len(workload), 'pod')}") from None
     emit_warnings(filter_notices(placement))
-    return placement
+    return code.attach(placement)
+
+
+def _needs_thread(policy: Policy) -> bool:
+    """Return whether to place in another thread, so that a notebook can be interrupted while a kernel compiles or runs.
+
+    Plugins in plain Python stay in the caller's thread, where a debugger finds them.
+    """
+    is_in_cell = in_notebook() and threading.current_thread() is threading.main_thread()
+    return is_in_cell and all(isinstance(code, NodeFunction) for code in code_in(policy))
 
 
 def place_columns(

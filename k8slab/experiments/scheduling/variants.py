@@ -39,6 +39,7 @@ from k8slab.experiments.scheduling.schedule import place_columns
 from k8slab.limits import WORKERS
 from k8slab.policies import Policy, PolicyLike, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
+from k8slab.policies.run_code import RunCode
 from k8slab.policies.ties import check_ties
 from k8slab.policies.versions import following_cluster
 from k8slab.units import counted
@@ -346,22 +347,24 @@ class _VariantPlan:
     def _run(self, name: str) -> _VariantResult:
         checkpoint()
         case = self.cases[name]
-        placement = place_columns(
-            self.cluster,
-            case.workload,
-            copy_for_run(case.policy),
-            case.inputs,
-            seed=case.seed,
-            ties=case.ties,
-            arrival=self.arrival,
-            path=None,
-            progress=checkpoint,
-            departs_at=self.departures,
-            other_pods=(len(self.cases) - 1) * len(case.workload),
-            gpu_model=case.gpu_model,
-        )
+        code = RunCode(copy_for_run(case.policy))
+        with code.running():
+            placement = place_columns(
+                self.cluster,
+                case.workload,
+                code.value,
+                case.inputs,
+                seed=case.seed,
+                ties=case.ties,
+                arrival=self.arrival,
+                path=None,
+                progress=checkpoint,
+                departs_at=self.departures,
+                other_pods=(len(self.cases) - 1) * len(case.workload),
+                gpu_model=case.gpu_model,
+            )
         # Metrics are computed here so that they, too, use all cores.
-        return _VariantResult(placement, measured_row(placement, {}))
+        return _VariantResult(code.attach(placement), measured_row(placement, {}))
 
     def result(self, done: Mapping[str, _VariantResult]) -> WhatIf | None:
         """Collect the finished variants in their declared order. Return None if none has finished."""

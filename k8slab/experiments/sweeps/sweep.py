@@ -35,6 +35,7 @@ from k8slab.experiments.sweeps.result import SWEEP_FILES, Sweep
 from k8slab.experiments.sweeps.run_table import RunTable
 from k8slab.files.inputs import protect_file
 from k8slab.files.output import OutputFolder
+from k8slab.policies.compiled_code import refresh
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -122,6 +123,7 @@ def sweep(
     all_seeds = seed_list(seeds)
     values = checked_grid(grid, len(all_seeds))
     _check_function(function, list(values), metrics or {})
+    refresh((function, metrics, values))
     plan = Plan(
         name=_function_name(function),
         function=function,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import Any, Final
 
 MESSAGE: Final = "compiling kernels for the first time (5 to 90 s, once)"
 _listeners: list[Callable[[], None]] = []
@@ -30,10 +30,33 @@ def notify() -> None:
     """Report a compilation to the listeners. Without listeners, print a notice once in an interactive session."""
     global _notified
     if not (_listeners or _notified) and _is_interactive():
-        print(MESSAGE, file=sys.stderr, flush=True)
+        show()
     _notified = True
     while (listener := _take_listener()) is not None:
         listener()
+
+
+def show() -> None:
+    """Print MESSAGE. A notebook would draw stderr in red, so it gets a line that disappears when the cell ends."""
+    if not in_notebook():
+        print(MESSAGE, file=sys.stderr, flush=True)
+        return
+    ipython: Any = sys.modules["IPython"]
+    events = ipython.get_ipython().events
+    line = ipython.display.display({"text/plain": MESSAGE}, raw=True, display_id=True)
+
+    def remove(_result: object) -> None:
+        events.unregister("post_run_cell", remove)
+        line.update({}, raw=True)
+
+    events.register("post_run_cell", remove)
+
+
+def in_notebook() -> bool:
+    """Whether the code runs in a Jupyter kernel."""
+    module = sys.modules.get("IPython")
+    shell = module.get_ipython() if module is not None else None
+    return shell is not None and "IPKernelApp" in shell.config
 
 
 @contextmanager

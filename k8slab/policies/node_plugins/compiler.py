@@ -21,9 +21,10 @@ import numpy as np
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
+from k8slab.policies.compiled_code import NumbaCopier
 from k8slab.policies.node_plugins.function import NodeFunction, Parameter
 from k8slab.policies.node_plugins.inputs import BOUND_POD, Field
-from k8slab.policies.source_code import referenced_values
+from k8slab.policies.source_code import called_functions
 
 # With `node` >= 0 the callback evaluates one node for many pods, and with `pod` >= 0 one pod on many nodes. With both,
 # it reports a binding: it returns the chosen GPU and updates the node's inputs.
@@ -80,6 +81,12 @@ _COUNT_POD: Final = """if {workload} >= 0.0 and nodes[r{domain} + i] >= 0.0:
             counts, domain = r{first} + int({workload}) * node_stride, nodes[r{domain} + i]
             for other in range(node_stride):
                 nodes[counts + other] += nodes[r{domain} + other] == domain"""
+_ADVICE: Final = """\
+Write this line with numbers, lists of numbers and arithmetic. Or use the form that takes whole arrays, which can \
+contain any Python (for a filter, k8slab.filter_plugin):
+    @k8slab.score_plugin
+    def my_score(free_cpu_milli, request_cpu_milli, score):
+        score[:] = free_cpu_milli - request_cpu_milli"""
 # The signature of a callback: the six arrays as pointers, and then the six integers.
 _RUN: Final = ctypes.CFUNCTYPE(None, *[ctypes.c_void_p] * 6, *[ctypes.c_int64] * 6)
 _CALLBACKS: Final[dict[Hashable, Callback]] = {}
@@ -100,20 +107,20 @@ class Callback:
 
         from k8slab.kernels._numba import callbacks
 
-        # The cache key has the ids of these values, so they must stay alive.
-        self._referenced = referenced_values(function.function)
         # The types of the function's arguments `node` and `pod`. The last field keeps a tuple from being empty.
         kinds: dict[str, Any] = {
             name: namedtuple(name, [*fields, "end_"]) for name, fields in (("Node", node), ("Pod", pod))
         }
-        inlined = callbacks.inlined(function.function)
         source = _callback_source(function, node, pod, dimensions)
         self.result = "pair" if function.chooses_gpu else "number"
         # Compile a user's function alone for sample arguments first, so that an error points to the user's own line.
-        if not function.is_shipped:
+        if function.is_shipped:
+            inlined = callbacks.inlined(function.function)
+        else:
             samples = kinds["Node"](*map(_sample, node.values()), 0.0), kinds["Pod"](*map(_sample, pod.values()), 0.0)
             parameters = [to_read(np.zeros((1,) * count)) if count else 0.0 for count in dimensions]
-            self.result = _check_function(function, inlined, (*samples, *parameters))
+            inlined, result = _compile_function(function, (*samples, *parameters))
+            self.result = _checked_result(function, result)
         scope = {**kinds, "function": inlined, "carray": carray, "array_at": callbacks.array_at, "__name__": __name__}
         scope |= {"nan": np.nan, "inf": np.inf}
         file = function.function.__code__.co_filename if function.is_shipped else "<string>"
@@ -161,11 +168,9 @@ def callback_for(
     function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], parameters: Sequence[Parameter]
 ) -> Callback:
     """Return a function's callback, which is compiled on first use. Raises PluginError if numba rejects it."""
-    # Numba treats globals as constants, so a new value needs a new callback.
-    constants = tuple((name, _fingerprint(value)) for name, value in referenced_values(function.function).items())
     shapes = _without_rows(node), _without_rows(pod)
     dimensions = tuple(map(np.ndim, parameters))
-    key = function.function.__code__, frozenset(constants), shapes, dimensions, function.chooses_gpu
+    key = function.key, shapes, dimensions, function.chooses_gpu
     with _LOCK:
         if key not in _CALLBACKS:
             _CALLBACKS[key] = Callback(function, node, pod, dimensions)
@@ -199,12 +204,6 @@ def _without_rows(fields: Mapping[str, Field]) -> Hashable:
     return tuple((name, field._replace(rows=())) for name, field in fields.items())
 
 
-def _fingerprint(value: Any) -> Hashable:
-    if isinstance(value, np.ndarray):
-        return value.dtype.str, value.shape, hash(value.tobytes())
-    return repr(value) if isinstance(value, int | float | str | tuple | np.generic) else id(value)
-
-
 def _sample(field: Field) -> Any:
     """Return a value of the field's type: an array for a negative length, a tuple for a positive one, or a float."""
     if field.length < 0:
@@ -212,19 +211,26 @@ def _sample(field: Field) -> Any:
     return (0.0,) * field.length if field.length else 0.0
 
 
-def _check_function(function: NodeFunction, inlined: Any, samples: tuple[Any, ...]) -> str:
-    from k8slab.kernels._numba.callbacks import CompileError, result_type
+def _compile_function(function: NodeFunction, samples: tuple[Any, ...]) -> tuple[Any, str]:
+    """Compile a copy of a user's function and of its helpers. Return it with its kind of result."""
+    from k8slab.kernels._numba.callbacks import CompileError, inlined, result_type
 
-    try:
-        result = result_type(inlined, samples)
-    except CompileError as error:
-        file_name = function.function.__code__.co_filename.replace("\\", "/").rpartition("/")[2]
-        line = next((line for file, line in error.locations if file.endswith(file_name)), None)
-        raise PluginError(
-            f"numba cannot compile plugin {function.name!r}: {error.cause}\n{function.location(line)}\n"
-            "Use numbers, tuples, math and NumPy, and decorate helper functions with numba.njit. For arbitrary Python, "
-            "use k8slab.score_plugin or k8slab.filter_plugin."
-        ) from None
+    for uses_arrays in (False, True):
+        compiled = NumbaCopier(function.function, uses_arrays=uses_arrays).function(function.function, inlined)
+        try:
+            return compiled, result_type(compiled, samples)
+        except CompileError as error:
+            failure = error
+        except Exception as error:  # Numba does not wrap all errors of its compiler.
+            failure = CompileError(f"{type(error).__name__}: {error}", [])
+    # Numba shortens the names of files. Its first location in the user's code may be in a helper.
+    files = [called.__code__.co_filename for called in called_functions(function.function)]
+    places = [(line, file) for name, line in failure.locations for file in files if Path(file).name == Path(name).name]
+    location = function.location(*places[0]) if places else function.location()
+    raise PluginError(f"numba cannot compile plugin {function.name!r}: {failure.cause}\n{location}\n{_ADVICE}")
+
+
+def _checked_result(function: NodeFunction, result: str) -> str:
     if result not in (("pair",) if function.chooses_gpu else ("bool", "number")):
         raise PluginError(
             f"plugin {function.name!r} returns {'two numbers' if result == 'pair' else result}; every branch must "

@@ -7,7 +7,7 @@ import inspect
 import linecache
 import pickle
 import types
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
 from itertools import pairwise
 from numbers import Real
@@ -18,8 +18,10 @@ import numpy as np
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
+from k8slab.policies.compiled_code import content_key, frozen_with_data
+from k8slab.policies.frozen_code import FunctionCopier
 from k8slab.policies.node_plugins.pod_counts import PodCounts
-from k8slab.policies.source_code import called_functions, code_objects, draws_random_numbers
+from k8slab.policies.source_code import called_functions, code_objects, draws_random_numbers, names_in
 from k8slab.policies.user import NodeInput
 
 Parameter = float | Floats
@@ -50,7 +52,10 @@ class NodeFunction:
     node, pod : the attributes that it reads
     draws_random_numbers : whether equal inputs can give different results, so that no result may be reused
     prepare, chooses_gpu : see `node_score`
+    frozen_key : the `key` of a run's copy, which cannot change; otherwise ""
     """
+
+    frozen_key = ""
 
     def __init__(
         self,
@@ -90,6 +95,23 @@ class NodeFunction:
                 )
             if key not in self.node.names:
                 raise PluginError(f"plugin {self.name!r} declares {key!r} but never reads {arguments[0].name}.{key}")
+
+    @property
+    def __k8slab_definition__(self) -> tuple[Any, ...]:
+        return self.function, self.name, self.declared, self.prepare, self.chooses_gpu
+
+    def __k8slab_frozen__(self, copier: FunctionCopier) -> NodeFunction:
+        if self.is_shipped:
+            return self
+        function = frozen_with_data(self.function)
+        frozen = NodeFunction(function, self.name, self.declared, copier.copy(self.prepare), self.chooses_gpu)
+        frozen.frozen_key = content_key(frozen.function)
+        return frozen
+
+    @property
+    def key(self) -> Hashable:
+        """Equal for functions that compile to the same code. Numba treats the values that they read as constants."""
+        return self.function.__code__ if self.is_shipped else self.frozen_key or content_key(self.function)
 
     @property
     def prepare_parameters(self) -> list[inspect.Parameter]:
@@ -136,7 +158,7 @@ class NodeFunction:
         # pickle stores a function by name, but that name refers to the plugin, or exists only in a notebook.
         from k8slab.kernels._numba.callbacks import pickle_by_value
 
-        return _restore, (pickle_by_value((self.function, self.name, self.declared, self.prepare, self.chooses_gpu)),)
+        return _restore, (pickle_by_value(self.__k8slab_definition__),)
 
 
 def _restore(data: bytes) -> NodeFunction:
@@ -175,14 +197,8 @@ def _reads(function: types.FunctionType, argument: str) -> Reads:
             elif last == argument:
                 escapes = True
             escapes |= argument in others
-    return Reads(lines, frozenset(_attribute_names(function) if escapes else ()))
-
-
-def _attribute_names(function: types.FunctionType) -> Iterator[str]:
-    """Yield the attribute names in a function and in its helpers."""
-    for called in called_functions(function):
-        for code in code_objects(called.__code__):
-            yield from code.co_names
+    helpers = called_functions(function) if escapes else []
+    return Reads(lines, frozenset(name for helper in helpers for name in names_in(helper.__code__)))
 
 
 def _definition_line(code: types.CodeType) -> int:

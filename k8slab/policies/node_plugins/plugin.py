@@ -22,7 +22,7 @@ from k8slab.policies.node_plugins.pod_counts import PodCounts
 from k8slab.policies.plugins import Decision, Rejection
 from k8slab.policies.plugins.base import Rows
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.policies.source_code import code_hash
+from k8slab.policies.source_code import code_hash, reloaded
 from k8slab.policies.user import NodeInput, _check_weight
 
 
@@ -78,6 +78,20 @@ class NodePlugin:
         """Run the function as plain Python on any objects with the attributes that it reads, as in a unit test."""
         function_parameters = {key: value for key, value in self.parameters.items() if key in self.source.arguments}
         return self.source.function(node, pod, **function_parameters, **prepared)
+
+    def __k8slab_refresh__(self) -> bool:
+        """Analyze the function again, because its helpers may have changed. Return whether it was reloaded."""
+        old = self.source
+        if old.is_shipped or old.frozen_key:
+            return False
+        chosen = {key: value for key, value in self.parameters.items() if not np.array_equal(value, old.defaults[key])}
+        latest = reloaded(old.function)
+        is_reloaded = type(latest) is type(self) and latest.source.function is not old.function
+        plugin = latest if is_reloaded else self
+        source = NodeFunction(*plugin.source.__k8slab_definition__)
+        parameters = {key: chosen.get(key, default) for key, default in source.defaults.items()}
+        vars(self).update(vars(plugin), source=source, parameters=parameters)
+        return is_reloaded
 
     def with_parameters(self, **parameters: Any) -> Self:
         """Return a copy with other parameter values. It shares the compiled code.
@@ -388,8 +402,8 @@ def node_score(
     A policy can have only one plugin that chooses the GPU. The index has no effect on whole GPUs and MIG slices, and
     choosing a GPU without enough free capacity is a `PluginError`.
 
-    The function is compiled again if a global variable that it reads changes, or if a parameter gets another number of
-    dimensions.
+    The function is compiled again if its code, a helper or a value that either reads has changed when a run starts, or
+    if a parameter gets another number of dimensions.
 
     Examples
     --------

@@ -21,6 +21,7 @@ from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.application.jobs.speed import SpeedTable, describe_speed
 from k8slab.datasets import Workload
 from k8slab.domain.notices import Notice
+from k8slab.policies.fingerprint import stable_repr
 from k8slab.simulation.jobs.building import needs_job_scheduler
 from k8slab.simulation.runtime.setting_text import Row, custom_text, entry_text, object_rows, value_row, value_text
 from k8slab.units import counted, joined
@@ -135,10 +136,10 @@ class Setting:
             return self.manifest(inputs)
         value = getattr(inputs, self.name)
         if isinstance(value, tuple):
-            return [repr(item) for item in value]
+            return list(map(stable_repr, value))
         if isinstance(value, Mapping):
             return dict(value)
-        return value if isinstance(value, str | int | float) else repr(value)
+        return value if isinstance(value, str | int | float) else stable_repr(value)
 
     def table_rows(self, inputs: RunInputs) -> list[Row]:
         """Return the rows for reports and notebooks; none if the setting is not used."""
@@ -195,15 +196,15 @@ def _cluster_rows(inputs: RunInputs) -> list[Row]:
 def _describe_part(part: Part) -> Any:
     if isinstance(part, Workload):
         return {"workload": part.content_hash(), "pods": len(part), "source": part.source}
-    return repr(part)
+    return stable_repr(part)
 
 
 def _describe_autoscalers(inputs: RunInputs) -> list[str]:
     if not any(map(is_controller, inputs.autoscalers)):  # saves the import
-        return list(map(repr, inputs.autoscalers))
+        return list(map(stable_repr, inputs.autoscalers))
     from k8slab.simulation.custom_controllers import describe_controller
 
-    return [describe_controller(item) if is_controller(item) else repr(item) for item in inputs.autoscalers]
+    return [describe_controller(item) if is_controller(item) else stable_repr(item) for item in inputs.autoscalers]
 
 
 def _describe_controllers(inputs: RunInputs) -> dict[str, str]:

@@ -709,8 +709,8 @@ def test_progress_is_shown_on_stderr_in_a_terminal(
 
 
 def test_open_bar_announces_compilation_once(monkeypatch, capsys):
-    monkeypatch.setattr(progress, "in_notebook", lambda: True)
-    monkeypatch.setattr(progress, "_NotebookLine", MessageOnlyRenderer)
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+    monkeypatch.setattr(progress, "_RichBar", MessageOnlyRenderer)
     monkeypatch.setattr(progress, "_compilation_announced", False)
     for _ in range(2):
         with progress.progress_bar("comparing", 3):
@@ -747,7 +747,7 @@ def test_bar_shows_the_number_of_compiled_kernels_until_they_are_finished(monkey
 class MessageOnlyRenderer:
     """A progress renderer that only prints messages."""
 
-    def __init__(self, *_):
+    def __init__(self, *_, **__):
         pass
 
     def print_message(self, message):

@@ -19,6 +19,7 @@ from k8slab.experiments.explain.remedies.result import Remedies
 from k8slab.experiments.explain.remedies.subject import find_subject, measure, waits_of_subject
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.experiments.runtime.counterfactual import repeat, span_of
+from k8slab.policies.run_code import code_of
 from k8slab.units import counted
 from k8slab.validation import check_integer
 
@@ -49,6 +50,8 @@ def find_remedies(
     check_integer(max_runs, "max_runs", 1)
     check_integer(seeds, "seeds", 1)
     check_workers(workers)
+    for run in runs.values():
+        code_of(run).warn_of_edits()
     experiments = [_Experiment(run, queue, name, kind, max_runs) for queue, run in runs.items()]
     planned = sum(experiment.most_runs + _MAX_CONFIRMED for experiment in experiments)
     with progress_bar("testing remedies", planned, show=progress) as bar:

@@ -1,0 +1,161 @@
+"""Hashes of code and data, which tell whether a stored run or compiled code is still valid.
+
+A hash covers everything that a value refers to, and is the same in every process. The user's functions count by their
+bytecode, which is what runs even if the file has changed since. Functions of installed packages count by name.
+`policies.source_code.code_hash` differs: it ignores the content of objects, and stored manifests depend on its value.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import hashlib
+import re
+import sys
+import types
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import PurePath
+from typing import Any
+
+import numpy as np
+
+from k8slab.policies.source_code import is_user_module, values_read
+
+SCALARS = (type(None), bool, int, float, complex, str, bytes, range, PurePath, np.generic, np.dtype)
+
+
+class Fingerprinter:
+    """Hashes values, each only once."""
+
+    def __init__(self) -> None:
+        # The value is kept so that its id is not reused.
+        self._known: dict[int, tuple[object, str]] = {}
+
+    def digest(self, value: Any) -> str:
+        """Return the hash of a value."""
+        if isinstance(value, SCALARS):
+            return hash_of([repr(value.item() if isinstance(value, np.generic) else value)])
+        if id(value) not in self._known:
+            self._known[id(value)] = value, "cycle"
+            try:
+                parts = list(self._parts(value))
+            except RecursionError:  # the far end of a very deep structure counts only by its type
+                parts = []
+            # A frozen copy of a module or of a compiled function has another type than its original.
+            kind = "" if callable(value) or isinstance(value, types.ModuleType) else type(value).__qualname__
+            self._known[id(value)] = value, hash_of([kind, *parts])
+        return self._known[id(value)][1]
+
+    def dependencies(self, function: Callable[..., Any]) -> dict[str, str]:
+        """Return the hashes of a function and of each value that it reads, under names that suit a message."""
+        if not isinstance(function, types.FunctionType):
+            return {"the function or its arguments": self.digest(function)}
+        values = {f"{name!r}": self.digest(value) for name, value in sorted(values_read(function).items())}
+        defaults = self.digest((function.__defaults__, function.__kwdefaults__))
+        return {"the function's code": self.digest(function.__code__), "a default argument": defaults, **values}
+
+    def _parts(self, value: Any) -> Iterable[str]:
+        match value:
+            case np.ndarray() if value.dtype != object:
+                return [str(value.dtype), str(value.shape), hashlib.sha256(value.tobytes()).hexdigest()]
+            case _ if isinstance(value, np.ndarray) or is_pandas(value, "Series", "Index"):
+                return self._sequence_parts(value)
+            case _ if is_pandas(value, "DataFrame"):
+                return [self.digest(value.index), *(self.digest(item) for item in value.items())]
+            case Mapping():
+                return sorted(self.digest(key) + self.digest(item) for key, item in value.items())
+            case set() | frozenset():
+                return sorted(map(self.digest, value))
+            case list() | tuple():
+                return [*getattr(value, "_fields", ()), *map(self.digest, value)]
+            case _:
+                return self._code_parts(value)
+
+    def _sequence_parts(self, values: Any) -> Iterator[str]:
+        if is_pandas(values, "Series"):
+            yield self.digest(values.index)
+        array = np.asarray(values)
+        yield self.digest(array.tolist() if array.dtype == object else array)
+
+    def _code_parts(self, value: Any) -> Iterable[str]:
+        match value:
+            case types.CodeType():
+                names = repr((value.co_names, value.co_varnames, value.co_freevars))
+                return [value.co_code.hex(), value.co_exceptiontable.hex(), names, self.digest(value.co_consts)]
+            case types.FunctionType() if is_user_module(value.__module__):
+                return map(self.digest, self.dependencies(value).items())
+            case types.FunctionType():
+                # A decorator from a library wraps the user's function.
+                return [value.__module__, value.__qualname__, self.digest(getattr(value, "__wrapped__", None))]
+            case types.MethodType():
+                return map(self.digest, (value.__func__, value.__self__))
+            case types.ModuleType():
+                return [value.__name__]
+            case type() if is_user_module(value.__module__):
+                return map(self.digest, (value.__bases__, class_members(value)))
+            case type():
+                return [value.__module__, value.__qualname__]
+            case _ if "py_func" in getattr(value, "__dict__", ()):
+                return [self.digest(value.py_func)]
+            case _:
+                return map(self.digest, (type(value), _state(value)))
+
+
+def is_same(first: Any, second: Any) -> bool:
+    """Return whether two values have equal code and content, as two copies of one object do."""
+    return first is second or Fingerprinter().digest(first) == Fingerprinter().digest(second)
+
+
+def stable_repr(value: object) -> str:
+    """Return the repr of a value without addresses, which differ between copies and between processes."""
+    return re.sub(r" at 0x[0-9a-fA-F]+", "", repr(value))
+
+
+def hash_of(parts: Iterable[str]) -> str:
+    """Return the hash of some texts."""
+    return hashlib.sha256("\0".join(parts).encode(errors="backslashreplace")).hexdigest()[:32]
+
+
+def class_members(kind: type) -> dict[str, Any]:
+    """Return the methods and constants of a class, without the bookkeeping that Python adds."""
+    return {
+        name: member
+        for name, member in vars(kind).items()
+        if isinstance(member, types.FunctionType) or not name.startswith(("__", "_abc_"))
+    }
+
+
+def is_pandas(value: Any, *kinds: str) -> bool:
+    """Return whether a value has one of these classes of pandas, by default a frame or a series. Imports nothing."""
+    pandas = sys.modules.get("pandas")
+    return any(isinstance(value, getattr(pandas, kind, ())) for kind in kinds or ("DataFrame", "Series"))
+
+
+def wrapped_function(value: Any) -> Any:
+    """Return what a compiled function, a per-node plugin, a decorator or a property wraps, or else None."""
+    for wrapped in ("py_func", "__k8slab_definition__", "__wrapped__", "fget"):
+        if hasattr(type(value), wrapped) or wrapped in getattr(value, "__dict__", ()):
+            return getattr(value, wrapped)
+    return value.func if isinstance(value, functools.cached_property) else None
+
+
+def _state(value: Any) -> Any:
+    """Return what determines the behavior of an object, without its caches."""
+    if (wrapped := wrapped_function(value)) is not None:
+        return wrapped
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
+    try:
+        reduced = value.__reduce_ex__(4)
+    except Exception:  # a lock, a file or a connection, which is not data
+        return None
+    if isinstance(reduced, str):
+        return reduced
+    return [_without_caches(type(value), list(part) if isinstance(part, Iterator) else part) for part in reduced]
+
+
+def _without_caches(kind: type, state: Any) -> Any:
+    if not isinstance(state, dict):
+        return state
+    cached = {name for name in state if isinstance(getattr(kind, str(name), None), functools.cached_property)}
+    return {name: item for name, item in state.items() if name not in cached}

@@ -1,0 +1,243 @@
+"""The user's code as one run used it: copies of the functions, and hashes of whatever cannot be copied.
+
+The copies share lists, dicts and arrays with the user's functions during the run, because the run may write to them. A
+value that any run changes is state, such as a log or a counter. It stays shared, and its changes are no edits. The
+copies get their own version of each other value when the run ends.
+"""
+
+from __future__ import annotations
+
+import marshal
+import zlib
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from enum import Enum
+from functools import lru_cache
+from types import CodeType, FunctionType, MethodType, SimpleNamespace
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+from weakref import WeakValueDictionary
+
+import numpy as np
+
+from k8slab.domain.notices import warn_of_input
+from k8slab.policies.compiled_code import Freezer, refresh
+from k8slab.policies.fingerprint import SCALARS, Fingerprinter, is_pandas, wrapped_function
+from k8slab.policies.frozen_code import copy_of_data
+from k8slab.policies.source_code import assigned_names
+from k8slab.policies.user_values import (
+    MAX_SEARCHED_ITEMS,
+    Variable,
+    code_in,
+    is_record,
+    is_users,
+    may_hold_code,
+    replace_code,
+    variables_of,
+)
+from k8slab.units import joined
+
+_T = TypeVar("_T")
+_Result = TypeVar("_Result")
+_Path = tuple[str, ...]
+_ATTRIBUTE: Final = "__k8slab_code__"
+# Each result would hold its own copy, so a larger array or frame is only hashed.
+_MAX_COPIED_SIZE: Final = 1_000_000
+_MAX_HASHED_OBJECTS: Final = 20_000
+
+
+@dataclass(eq=False)
+class _Usage:
+    """What all runs know about a variable. `holder` is kept so that its id, the key in `_USAGES`, is not reused."""
+
+    holder: Any
+    is_state: bool = False
+
+
+_USAGES: Final[WeakValueDictionary[tuple[int, _Path], _Usage]] = WeakValueDictionary()
+
+
+class _Reading(NamedTuple):
+    variable: Variable
+    usage: _Usage
+    digest: str
+
+
+class RunCode(Generic[_T]):
+    """Freezes the user's code in a policy, a simulation or a collection of them.
+
+    value  : the argument with copies of the functions, or the argument itself if it has none
+    beside : other code that the run calls, and that may assign the same variables
+    """
+
+    def __init__(self, value: _T, beside: Any = None) -> None:
+        self.value = value
+        # The code that the run uses. For a simulation, the keys are the names of its settings.
+        self._code: dict[str, list[Any]] = {}
+        self._readings: dict[_Path, _Reading] = {}
+        self._reported: set[str] = set()
+        if value is None or not code_in(value):
+            return
+        for setting in _settings(value).values():
+            if code_in(setting):
+                refresh(setting)
+        values = [variable.value for variable in variables_of(code_in((value, beside)))]
+        functions = [item for item in values if isinstance(item, FunctionType) and is_users(item)]
+        self._freezer = Freezer({name for function in functions for name in assigned_names(function)})
+        self.value = replace_code(value, self._freezer.copy)
+        self._code = {name: code for name, setting in _settings(self.value).items() if (code := code_in(setting))}
+        self._readings = self._read()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Enclose the run, which must follow the constructor directly."""
+        try:
+            yield
+        finally:
+            self._note_state(self._readings)
+            self.finish()
+
+    @contextmanager
+    def resuming(self, *settings: str) -> Iterator[None]:
+        """Warn of edits, and enclose further calls of the code. By default that is the code of all settings."""
+        before = self._read(settings)
+        self._warn(before)
+        try:
+            yield
+        finally:
+            self._note_state(before, settings)
+
+    def warn_of_edits(self, *settings: str) -> None:
+        """Warn once of each variable of these settings that has changed since the run began, unless it is state."""
+        self._warn(self._read(settings))
+
+    def finish(self) -> None:
+        """Give the copies their own version of the data that is not state."""
+        if not self._code:
+            return
+        state = [path for path, reading in self._readings.items() if reading.usage.is_state]
+        shared = {id(self._readings[path].variable.value) for inner in state for path in _enclosing(inner)}
+
+        def own_version(value: Any) -> Any:
+            is_large = (isinstance(value, np.ndarray) or is_pandas(value)) and value.size > _MAX_COPIED_SIZE
+            # An empty collection may be a log to which only a later call writes.
+            is_empty = type(value) in (list, dict, set) and not value
+            return value if is_large or is_empty or id(value) in shared else copy_of_data(value)
+
+        self._freezer.update_copies(own_version)
+
+    def attach(self, result: _Result) -> _Result:
+        """Return the result, for which `code_of` now returns this object."""
+        if self._code:
+            vars(result)[_ATTRIBUTE] = self
+        return result
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return RunCode, (None,)  # The hashes describe objects of this process.
+
+    def _read(self, settings: Collection[str] = ()) -> dict[_Path, _Reading]:
+        return _read({name: code for name, code in self._code.items() if name in settings or not settings})
+
+    def _note_state(self, before: Mapping[_Path, _Reading], settings: Collection[str] = ()) -> None:
+        for path, reading in self._read(settings).items():
+            if path in before and before[path].digest != reading.digest:
+                before[path].usage.is_state = reading.usage.is_state = True
+
+    def _warn(self, readings: Mapping[_Path, _Reading]) -> None:
+        edited = _edits(self._readings, readings)
+        if names := sorted(edited - self._reported):
+            self._reported |= edited
+            warn_of_input(
+                f"Since this run began, {joined(names)} changed. The run has no copy of the earlier version, so "
+                "whatever is computed from it now may not match its other results. Make the run again."
+            )
+
+
+def code_of(result: object) -> RunCode[Any]:
+    """Return the code that is attached to a result. It is empty if the result has no user's code."""
+    return vars(result).get(_ATTRIBUTE) or RunCode(None)
+
+
+def has_same_code(used: Any, other: Any) -> bool:
+    """Return whether two settings have equal user's code with equal values, apart from the state of `used`."""
+    return used is other or not _edits(_read({"": code_in(used)}), _read({"": code_in(other)}))
+
+
+def is_state(owner: Any, name: str) -> bool:
+    """Return whether a run has changed an attribute of an object."""
+    return _usage_of(Variable((name,), name, owner, getattr(owner, name))).is_state
+
+
+def _read(code: Mapping[str, Any]) -> dict[_Path, _Reading]:
+    readings = {}
+    for name, values in code.items():
+        hasher = _ShallowHasher()
+        for variable in variables_of(values):
+            usage = _usage_of(variable)
+            digest = "" if usage.is_state else hasher.of(variable.value)
+            readings[name, *variable.path] = _Reading(variable, usage, digest)
+    return readings
+
+
+def _edits(before: Mapping[_Path, _Reading], after: Mapping[_Path, _Reading]) -> set[str]:
+    """Name the variables that differ, and are not state."""
+    edited = set()
+    for path, (variable, _, digest) in after.items():
+        if path not in before or before[path].digest == digest:
+            continue
+        if not any(before[outer].usage.is_state for outer in _enclosing(path)):
+            is_code = isinstance(variable.value, FunctionType)
+            edited.add(f"the code of {variable.value.__qualname__}" if is_code else variable.label or "a function")
+    return edited
+
+
+def _settings(value: Any) -> dict[str, Any]:
+    return dict(vars(value)) if may_hold_code(value) else {"": value}
+
+
+def _enclosing(path: _Path) -> list[_Path]:
+    """Return the paths of a variable and of the variables that hold it."""
+    return [path[:length] for length in range(1, len(path) + 1)]
+
+
+def _usage_of(variable: Variable) -> _Usage:
+    # A value that changes in place is the same variable under every name.
+    if isinstance(variable.value, (*SCALARS, tuple, Enum)) or callable(variable.value):
+        return _USAGES.setdefault((id(variable.owner), variable.path[-1:]), _Usage(variable.owner))
+    return _USAGES.setdefault((id(variable.value), ()), _Usage(variable.value))
+
+
+@lru_cache(maxsize=4096)
+def _code_digest(code: CodeType) -> str:
+    return Fingerprinter().digest(code)
+
+
+class _ShallowHasher(Fingerprinter):
+    """Hashes a value without the parts that are variables of their own, in limited time."""
+
+    def of(self, value: Any) -> str:
+        """Return the hash of a variable's value."""
+        if isinstance(value, SCALARS):
+            return repr(value)
+        if isinstance(value, FunctionType):
+            return _code_digest(value.__code__)
+        try:
+            return self.digest(frozenset(value) if is_record(value) else value)
+        except Exception:  # Another thread has changed the value, or a library does not let it be read.
+            return ""
+
+    def _parts(self, value: Any) -> Iterable[str]:
+        if isinstance(value, FunctionType):
+            return [_code_digest(value.__code__)]
+        if isinstance(value, list | tuple | dict | set) and len(value) > MAX_SEARCHED_ITEMS:
+            with suppress(ValueError):  # It holds objects. Version 2 of the format does not depend on identities.
+                return [str(zlib.crc32(marshal.dumps(value, 2)))]
+            return [str(len(value))]
+        module = type(value).__module__
+        if isinstance(value, type | Enum) or module.startswith("k8slab.datasets."):
+            return [repr(value)]
+        has_variables = is_users(value) or isinstance(value, SimpleNamespace | MethodType) or wrapped_function(value)
+        is_opaque = module.startswith("k8slab.") or len(self._known) > _MAX_HASHED_OBJECTS
+        if is_opaque or (has_variables and not isinstance(value, list | tuple | dict)):
+            return []
+        return super()._parts(value)

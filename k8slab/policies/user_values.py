@@ -1,0 +1,149 @@
+"""Find the user's code in a policy or a simulation, and list the values on which that code depends."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from functools import partial
+from types import FunctionType, MethodType, SimpleNamespace
+from typing import Any, Final, NamedTuple
+
+from k8slab.policies.fingerprint import SCALARS, class_members, wrapped_function
+from k8slab.policies.source_code import is_user_module, values_read
+
+# A longer collection is taken as data, and is not searched.
+MAX_SEARCHED_ITEMS: Final = 1000
+# These limits bound the time for an object that refers to much else, such as a whole application.
+_MAX_OBJECTS: Final = 2000
+_MAX_DEPTH: Final = 40
+
+
+class Variable(NamedTuple):
+    """A place that holds a value.
+
+    path  : the names that lead to it
+    label : its name in a message
+    owner : the function, class, object or collection that holds it
+    """
+
+    path: tuple[str, ...]
+    label: str
+    owner: Any
+    value: Any
+
+
+def is_users(value: Any) -> bool:
+    """Return whether a value is a user's function or class, or an object of such a class."""
+    if isinstance(value, FunctionType):
+        return is_user_module(value.__globals__.get("__name__"))
+    return is_user_module((value if isinstance(value, type) else type(value)).__module__)
+
+
+def may_hold_code(value: Any) -> bool:
+    """Return whether a value is one of k8slab's settings, plugins or controllers, or a simulation."""
+    kind = type(value)
+    if not kind.__module__.startswith("k8slab.") or kind.__module__.startswith(("k8slab.datasets.", "k8slab.domain.")):
+        return False
+    is_frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
+    return is_frozen or hasattr(kind, "replaced") or hasattr(kind, "reconcile")
+
+
+def with_parts(value: Any, change: Callable[[Any], Any]) -> Any:
+    """Return a copy with `change` applied to each item or attribute, or the value itself if that changes none."""
+    if isinstance(value, list | tuple):
+        parts = dict(enumerate(value))
+    else:
+        parts = dict(value if isinstance(value, dict) else getattr(value, "__dict__", {}))
+    changed = {key: change(part) for key, part in parts.items()}
+    if all(changed[key] is part for key, part in parts.items()):
+        return value
+    if isinstance(value, dict):
+        return changed
+    if isinstance(value, list | tuple):
+        return type(value)(changed.values())
+    result = copy(value)
+    vars(result).update(changed)
+    return result
+
+
+def replace_code(value: Any, replace: Callable[[Any], Any]) -> Any:
+    """Return a setting in which `replace` is applied to each callable and to each object of a user's class."""
+    if isinstance(value, SCALARS):
+        return value
+    is_searched = type(value) in (list, tuple, dict) and len(value) <= MAX_SEARCHED_ITEMS
+    if is_searched or may_hold_code(value):
+        return with_parts(value, partial(replace_code, replace=replace))
+    is_code = callable(value) or hasattr(type(value), "__k8slab_frozen__") or is_users(value)
+    return replace(value) if is_code else value
+
+
+def code_in(value: Any) -> list[Any]:
+    """Return the parts of a setting that are the user's code or lead to it."""
+    found = []
+
+    def note(code: Any) -> Any:
+        if any(is_users(variable.value) for variable in variables_of(code)):
+            found.append(code)
+        return code
+
+    replace_code(value, note)
+    return found
+
+
+def variables_of(root: Any) -> list[Variable]:
+    """Return a value and all that it depends on. Each variable comes after its own parts."""
+    found: list[Variable] = []
+    seen: set[int] = set()
+
+    def visit(variable: Variable) -> None:
+        value = variable.value
+        is_within_limits = len(seen) < _MAX_OBJECTS and len(variable.path) < _MAX_DEPTH
+        if is_within_limits and not isinstance(value, SCALARS) and id(value) not in seen:
+            seen.add(id(value))
+            for name, part in _parts(value).items():
+                visit(Variable((*variable.path, name), _label(variable, name), value, part))
+        found.append(variable)
+
+    visit(Variable((), "", None, root))
+    return found
+
+
+def is_record(value: Any) -> bool:
+    """Return whether a value is a dict whose entries count as separate variables."""
+    return type(value) is dict and len(value) <= MAX_SEARCHED_ITEMS
+
+
+def _parts(value: Any) -> dict[str, Any]:
+    if isinstance(value, FunctionType):
+        if is_users(value):
+            defaults = {f"default {number}": item for number, item in enumerate(value.__defaults__ or (), start=1)}
+            return {**defaults, **(value.__kwdefaults__ or {}), **vars(value), **values_read(value)}
+        # A library's function can have wrapped the user's.
+        variables = values_read(value) if value.__closure__ else {}
+        return {name: variables.get(name) for name in value.__code__.co_freevars if callable(variables.get(name))}
+    if isinstance(value, type):
+        return {"__bases__": value.__bases__, **class_members(value)} if is_users(value) else {}
+    if isinstance(value, MethodType):
+        return {"__self__": value.__self__, "__func__": value.__func__}
+    if isinstance(value, partial):
+        return {"func": value.func, "args": value.args, **value.keywords}
+    if is_record(value):
+        return {repr(key): item for key, item in list(value.items()) if isinstance(key, (*SCALARS, tuple))}
+    if isinstance(value, list | tuple) and len(value) <= MAX_SEARCHED_ITEMS:
+        return {str(number): item for number, item in enumerate(value) if not isinstance(item, SCALARS)}
+    if is_users(value) or isinstance(value, SimpleNamespace) or may_hold_code(value):
+        slots = {name: getattr(value, name, None) for name in getattr(type(value), "__slots__", ())}
+        # An assignment can hide a constant of the class behind a new attribute.
+        members = [class_members(kind) for kind in reversed(type(value).__mro__) if is_users(kind)]
+        constants = {name: item for own in members for name, item in own.items() if isinstance(item, SCALARS)}
+        return {"__class__": type(value), **constants, **slots, **getattr(value, "__dict__", {})}
+    return {} if (wrapped := wrapped_function(value)) is None else {"__wrapped__": wrapped}
+
+
+def _label(parent: Variable, name: str) -> str:
+    owner = parent.value
+    if isinstance(owner, FunctionType):
+        return f"{name} (read by {owner.__qualname__.rpartition('<locals>.')[2]})"
+    if isinstance(owner, dict | list | tuple):
+        return parent.label
+    return f"{(owner if isinstance(owner, type) else type(owner)).__name__}.{name}"
