@@ -41,7 +41,7 @@ HEADLINES = {(10_000, "best-fit"): Headline.DISTINCT_SIZES, (10_000, "fullest"):
 # The limit on the ratio to the single pass, by number of nodes.
 LIMITS = {
     1_000: {"first-fit": 4, "best-fit": 4, "fullest": 5, "aligned": 5},
-    10_000: {"first-fit": 0.9, "best-fit": 0.9, "fullest": 4, "aligned": 4},
+    10_000: {"first-fit": 0.9, "best-fit": 0.9, "fullest": 2, "aligned": 4},
     100_000: {"first-fit": 0.4, "best-fit": 0.4, "fullest": 3, "aligned": 3},
 }
 

@@ -16,6 +16,7 @@ import pytest
 
 import k8slab
 from benchmarks.baselines import numpy_scan, python_loop
+from benchmarks.measuring import cpu_seconds
 from benchmarks.sizes import assert_full_size, check_answer, sized
 
 ROOT = Path(__file__).parent.parent
@@ -138,3 +139,12 @@ def test_a_million_pods_on_a_hundred_thousand_nodes(benchmark: Any, tmp_path: Pa
     assert node_rows[:200].tolist() == numpy_scan(cluster, workload, 200, policy)()
     assert_full_size(schedule_s < 10.0)
     assert_full_size(peak < 2e9)
+
+
+def test_checking_an_assignment_takes_at_most_twice_as_long_as_scheduling() -> None:
+    problem = inputs(*sized((20_000, 200_000), (20, 200)))
+    placement, schedule_s = cpu_seconds(lambda: k8slab.schedule(*problem, progress=False), rounds=3)
+    given, check_s = cpu_seconds(lambda: k8slab.Placement.from_assignment(*problem, placement.node_rows), rounds=3)
+    assert (given.node_rows == placement.node_rows).all()
+    check_answer(given.node_rows)
+    assert_full_size(check_s <= 2 * schedule_s)

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from benchmarks.figures import Headline, publish_against, publish_change
+from benchmarks.figures import Headline, publish_against, publish_change, publish_relative
 from benchmarks.measuring import peak_bytes, report
 from benchmarks.sizes import assert_full_size, check_answer, sized
 from benchmarks.test_cliffs import ZONE_SPREAD
@@ -157,13 +157,6 @@ CHANGES = {
         5,
         "fefe965790de",
     ),
-    "sim-least-stranded": Change(
-        "Simulate 7,200 pods of openb: `least-stranded`, not `best-fit`",
-        sharing_gpus,
-        {"policy": "least-stranded"},
-        16,
-        "b6f841660aab",
-    ),
     "deployment": Change(
         "Simulate a Deployment's day with an HPA on 1,000 nodes: hard zone spread",
         autoscaling,
@@ -188,11 +181,17 @@ def test_cost_of_one_change(name):
     publish_change(change.title, seconds, base_s, limit=change.limit)
 
 
+def test_least_stranded_over_time():
+    (nodes, seconds), (_, base_s) = best_rounds(sharing_gpus("least-stranded"), sharing_gpus())
+    check_nodes(nodes, "b6f841660aab")
+    publish_relative("Simulate 7,200 pods of openb under `least-stranded`", seconds, base_s, limit=13)
+
+
 def test_fgd_over_time():
     (nodes, seconds), (_, base_s) = best_rounds(sharing_gpus("fgd"), sharing_gpus())
     check_nodes(nodes, "04ce73608383")
     case = "Simulate two hours of GPU sharing under `fgd`: about 7,200 pods on 1,213 nodes"
-    publish_against("`best-fit`", case, seconds, base_s, limit=12, headline=Headline.GPU_SHARING)
+    publish_against("`best-fit`", case, seconds, base_s, limit=10, headline=Headline.GPU_SHARING)
 
 
 def test_memory_with_distinct_sizes():

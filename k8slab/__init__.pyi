@@ -38,6 +38,7 @@ from k8slab.experiments.saved.loading import load as load
 from k8slab.experiments.scheduling.compare import compare as compare
 from k8slab.experiments.scheduling.compare import rerun as rerun
 from k8slab.experiments.scheduling.comparison import Comparison as Comparison
+from k8slab.experiments.scheduling.node_scores import score_nodes as score_nodes
 from k8slab.experiments.scheduling.placement import Placement as Placement
 from k8slab.experiments.scheduling.schedule import schedule as schedule
 from k8slab.experiments.scheduling.variants import WhatIf as WhatIf

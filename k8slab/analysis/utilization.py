@@ -10,22 +10,32 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column, resource_column
-from k8slab.datasets import ZONE
+from k8slab.analysis.interval_inputs import (
+    checked_capacities,
+    checked_groups,
+    checked_requests,
+    checked_times,
+    warn_if_misaligned,
+)
+from k8slab.datasets import ZONE, Cluster, Workload
+from k8slab.domain.array_inputs import as_integers, as_numbers
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import Codes, to_read
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.kernels import utilization as kernels
+from k8slab.validation import check_number
 
 if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
     from k8slab.experiments.scheduling.placement import Placement
 
 QUANTILES: Final = (0, 5, 25, 50, 75, 95, 100)
+# The kernels' integers stay below 2 to this power.
+_MAX_BITS: Final = 62
 
 
-def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
-    """Return requested and allocatable resources in the final state of a placement.
+def utilization(placement: Placement | Cluster, by: str = "node") -> pd.DataFrame:
+    """Return requested and allocatable resources in the final state of a placement, or of a cluster as it is.
 
     The totals cover placed pods, previously bound pods and usage not attributed to a pod, on all nodes, including
     unschedulable ones. Nodes that lack the zone or label, and unattributed usage, form a last row with a missing name,
@@ -33,8 +43,8 @@ def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
 
     Parameters
     ----------
-    placement : Placement
-        The result of `schedule`.
+    placement : Placement or Cluster
+        The result of `schedule`, or a cluster with the pods that run on it.
     by : str, default "node"
         "node", "zone", "namespace" or a label key. Node labels take precedence over pod labels. Namespaces and pod
         labels own no nodes, so their shares are relative to the whole cluster.
@@ -58,7 +68,7 @@ def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
     if by == "node":
         return _node_frame(cluster, node_usage(placement))
     if key in cluster.labels or by == "zone":
-        owner = cluster.labels.get(key, _missing_codes(len(cluster)))
+        owner = cluster.labels.get(key, Codes.none(len(cluster)))
         return _node_group_frame("zone" if by == "zone" else f"label:{by}", owner, cluster, node_usage(placement))
     pods = workload
     bound = cluster.bound
@@ -68,22 +78,22 @@ def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
     return _pod_group_frame("namespace" if by == "namespace" else f"label:{by}", by, placement)
 
 
-def node_usage(placement: Placement) -> Ints:
+def node_usage(placement: Placement | Cluster) -> Ints:
     """Return the requests per node as int64[R, N], with the resources ordered as in `in_one_schema`."""
     cluster, workload = in_one_schema(placement)
     requests, node_row, namespace = all_pods(cluster, workload, placement, "namespace")
     return _sums(cluster, requests, node_row, namespace).by_node + cluster.foreign
 
 
-def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUANTILES) -> pd.DataFrame:
+def utilization_quantiles(placement: Placement | Cluster, quantiles: Sequence[float] = QUANTILES) -> pd.DataFrame:
     """Return quantiles of node utilization for each resource.
 
     The nearest-rank method is used, so every value is the utilization of an actual node.
 
     Parameters
     ----------
-    placement : Placement
-        The result of `schedule`.
+    placement : Placement or Cluster
+        The result of `schedule`, or a cluster with the pods that run on it.
     quantiles : sequence of float, default (0, 5, 25, 50, 75, 95, 100)
         The quantiles, in percent.
 
@@ -99,9 +109,9 @@ def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUA
     """
     cluster, _ = in_one_schema(placement)
     percent = _percent(node_usage(placement), cluster.allocatable)
-    levels_percent = np.asarray(quantiles, dtype=np.float64)
+    levels_percent = as_numbers(quantiles, "quantiles", (None,)).astype(np.float64)
     if not ((levels_percent >= 0) & (levels_percent <= 100)).all():
-        raise InputError(f"quantiles: expected percentages from 0 to 100, got {list(quantiles)}")
+        raise InputError(f"quantiles: expected percentages from 0 to 100, got {np.ravel(quantiles).tolist()}")
     columns = {"quantile_percent": levels_percent}
     for resource, values in zip(cluster.schema.names, percent, strict=True):
         columns[percent_column(resource, "utilization")] = result = np.empty(len(levels_percent))
@@ -109,7 +119,7 @@ def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUA
     return pd.DataFrame(columns)
 
 
-def imbalance_percent(placement: Placement) -> float:
+def imbalance_percent(placement: Placement | Cluster) -> float:
     """Return the standard deviation of the nodes' dominant utilization.
 
     A node's dominant utilization u is its highest over all resources except the pod count. The result is the population
@@ -117,8 +127,8 @@ def imbalance_percent(placement: Placement) -> float:
 
     Parameters
     ----------
-    placement : Placement
-        The result of `schedule`.
+    placement : Placement or Cluster
+        The result of `schedule`, or a cluster with the pods that run on it.
 
     Returns
     -------
@@ -130,7 +140,7 @@ def imbalance_percent(placement: Placement) -> float:
     return float(known.std()) if len(known) else float("nan")
 
 
-def stranded(placement: Placement, demand: Mapping[str, int] | None = None) -> pd.DataFrame:
+def stranded(placement: Placement | Cluster, demand: Mapping[str, int] | None = None) -> pd.DataFrame:
     """Return the free capacity of each node that is unusable because another resource runs out first.
 
     A node can accept more demand until its scarcest resource is exhausted. The remainder of the other resources is
@@ -139,11 +149,11 @@ def stranded(placement: Placement, demand: Mapping[str, int] | None = None) -> p
 
     Parameters
     ----------
-    placement : Placement
-        The result of `schedule`.
+    placement : Placement or Cluster
+        The result of `schedule`, or a cluster with the pods that run on it.
     demand : mapping of str to int, optional
         The resource proportions of future pods, such as ``{"cpu": 4000, "memory": 2**34}``. By default, those of the
-        workload's total requests.
+        workload's total requests, or of a cluster's pods.
 
     Returns
     -------
@@ -157,6 +167,8 @@ def stranded(placement: Placement, demand: Mapping[str, int] | None = None) -> p
     """
     cluster, workload = in_one_schema(placement)
     schema = cluster.schema
+    if isinstance(placement, Cluster) and cluster.bound is not None:
+        workload = cluster.bound
     proportions = workload.requests.sum(axis=0) if demand is None else _vector(schema, demand)
     requested = node_usage(placement)
     amount = stranded_amounts(requested, cluster.allocatable, proportions)
@@ -178,66 +190,81 @@ def stranded_amounts(requested: Ints, allocatable: Ints, demand: Ints) -> Ints:
 
 
 def utilization_over_time(
-    requests: Ints,
-    start_ns: Ints,
-    end_ns: Ints,
-    edges_ns: Ints | Sequence[int],
+    requests: npt.ArrayLike | pd.DataFrame,
+    start_ns: npt.ArrayLike,
+    end_ns: npt.ArrayLike,
+    edges_ns: npt.ArrayLike,
     *,
     schema: ResourceSchema | None = None,
-    group: Codes[str] | None = None,
+    group: Codes[str] | npt.ArrayLike | None = None,
     by: str = "namespace",
-    allocatable: Ints | None = None,
+    allocatable: npt.ArrayLike | None = None,
 ) -> pd.DataFrame:
     """Return the time-weighted mean requests of arriving and departing pods in each time window.
 
     Parameters
     ----------
-    requests : int64[P, R]
-        The requests of each pod.
-    start_ns, end_ns : int64[P]
-        Each pod counts during [start_ns, end_ns), in nanoseconds.
-    edges_ns : int64[W + 1] or sequence of int
+    requests : DataFrame or array-like of shape (P, R)
+        The requests of each pod. A frame's resources are read by their headings, as by `Workload.from_frame`, and its
+        other columns are not used. The rows of all arguments are matched by position.
+    start_ns, end_ns : array-like of shape (P,)
+        Each pod counts during [start_ns, end_ns). Times are datetimes, timedeltas, or numbers of nanoseconds. A pod
+        with a missing end is still running, and one with a missing start has never started.
+    edges_ns : array-like of shape (W + 1,)
         Increasing window edges. Window w is [edges_ns[w], edges_ns[w + 1]).
     schema : ResourceSchema, optional
         The resources in the columns of `requests`. By default, `ResourceSchema()`.
-    group : Codes, optional
-        The group of each pod, such as its node, zone or namespace. Pods with code -1 are ignored. By default, all pods
-        form one group.
+    group : Series, array-like or Codes, optional
+        The group of each pod, such as its node, zone or namespace. Pods without one are ignored. The groups are
+        sorted, unless they are categories or Codes. By default, all pods form one group.
     by : str, default "namespace"
         The name of the group column.
     allocatable : int64[R, G], optional
-        The capacity of each group in `group.values`, or int64[R, 1] without groups. If passed, utilization is included.
+        The capacity of each group in that order, or int64[R, 1] without groups. If passed, utilization is included.
 
     Returns
     -------
     pandas.DataFrame
-        One row per window and group, sorted by window.
+        One row per window and group, sorted by window. Datetimes become nanoseconds since the Unix epoch.
 
     Raises
     ------
     InputError
-        If there are fewer than two edges, or they do not increase.
+        If an argument has the wrong shape or type, a request is missing or negative, or the edges do not increase.
     """
-    schema = schema or ResourceSchema()
-    edges = np.asarray(edges_ns, dtype=np.int64)
-    if len(edges) < 2 or not (np.diff(edges) > 0).all():
-        raise InputError(f"edges_ns: expected at least two increasing window edges, got {edges.tolist()[:6]}")
-    codes = np.zeros(len(requests), dtype=np.int32) if group is None else group.codes
-    groups = 1 if group is None else len(group.values)
+    warn_if_misaligned(requests=requests, start_ns=start_ns, end_ns=end_ns, group=group)
+    schema, amounts = checked_requests(requests, schema)
+    starts, ends, edges = checked_times(start_ns, end_ns, edges_ns, len(amounts))
+    owner = Codes.constant("", len(amounts)) if group is None else checked_groups(group, len(amounts))
+    groups = len(owner.values)
     windows = len(edges) - 1
+    capacities = None if allocatable is None else checked_capacities(allocatable, len(schema), groups)
+    whole, exponents = _as_fixed_point(amounts)
     means = np.empty((groups, windows, len(schema)))
-    kernels.window_means(to_read(requests), to_read(codes), to_read(start_ns), to_read(end_ns), to_read(edges), means)
+    kernels.window_means(to_read(whole), to_read(owner.codes), to_read(starts), to_read(ends), to_read(edges), means)
+    np.ldexp(means, -exponents, out=means)
     columns: dict[str, Any] = {"start_ns": np.repeat(edges[:-1], groups), "end_ns": np.repeat(edges[1:], groups)}
     if group is not None:
-        columns[by] = np.tile(np.array(group.values, dtype=object), windows)
+        columns[by] = np.tile(np.fromiter(owner.values, dtype=object), windows)
     for r, resource in enumerate(schema.names):
         used = means[:, :, r].T.ravel()
         columns[resource_column(resource, "requested")] = used
-        if allocatable is not None:
-            capacity = np.tile(allocatable[r], windows)
+        if capacities is not None:
+            capacity = np.tile(capacities[r], windows)
             columns[resource_column(resource, "allocatable")] = capacity
             columns[percent_column(resource, "utilization")] = 100.0 * used / np.where(capacity > 0, capacity, np.nan)
     return pd.DataFrame(columns)
+
+
+def _as_fixed_point(amounts: npt.NDArray[Any]) -> tuple[Ints, npt.NDArray[np.int32]]:
+    """Return amounts, [P, R], as integers whose sums cannot overflow, and the power of two that scales each column.
+
+    The kernel adds a request and subtracts it later. In floating point, that would leave a remainder in empty windows.
+    """
+    if amounts.dtype.kind != "f" and int(amounts.max(initial=0)) * len(amounts) < 2**_MAX_BITS:
+        return amounts.astype(np.int64, copy=False), np.zeros(amounts.shape[1], dtype=np.int32)
+    exponents = _MAX_BITS - np.frexp(amounts.sum(axis=0, dtype=np.float64))[1]
+    return np.rint(np.ldexp(amounts.astype(np.float64), exponents)).astype(np.int64), exponents
 
 
 # Frames
@@ -251,7 +278,7 @@ def _node_frame(cluster: Cluster, requested: Ints) -> pd.DataFrame:
     return pd.DataFrame(
         {
             "node": cluster.names.to_array(),
-            "zone": _texts(cluster.labels.get(ZONE, _missing_codes(len(cluster)))),
+            "zone": _texts(cluster.labels.get(ZONE, Codes.none(len(cluster)))),
             **_usage_columns(cluster.schema, requested, cluster.allocatable),
             "dominant_percent": dominant,
             "spread_percent": spread,
@@ -274,7 +301,7 @@ def _node_group_frame(column: str, owner: Codes[str], cluster: Cluster, requeste
     return _sorted_rows(frame, column, frame["nodes"] > 0)
 
 
-def _pod_group_frame(column: str, by: str, placement: Placement) -> pd.DataFrame:
+def _pod_group_frame(column: str, by: str, placement: Placement | Cluster) -> pd.DataFrame:
     cluster, workload = in_one_schema(placement)
     requests, node_row, owner = all_pods(cluster, workload, placement, by)
     groups = _with_missing(owner)
@@ -310,25 +337,35 @@ def _sorted_rows(frame: pd.DataFrame, column: str, keep: Any) -> pd.DataFrame:
 # Sums
 
 
-def in_one_schema(placement: Placement) -> tuple[Cluster, Workload]:
+def in_one_schema(placement: Placement | Cluster) -> tuple[Cluster, Workload]:
     """Return the cluster and workload in the union of their schemas, with the cluster's resources first."""
+    if isinstance(placement, Cluster):
+        return placement, Workload.of([], [], placement.schema, namespaces=Codes.none(0))
+    if not hasattr(placement, "rows_at_end"):
+        expected = "a Placement or a Cluster. Read a dump with k8slab.Cluster.from_kubernetes"
+        raise InputError(f"placement has type {type(placement).__name__}; expected {expected}")
     schema = placement.cluster.schema.union(placement.workload.schema)
     return placement.cluster.with_schema(schema), placement.workload.with_schema(schema)
 
 
 def all_pods(
-    cluster: Cluster, workload: Workload, placement: Placement, by: str
+    cluster: Cluster, workload: Workload, placement: Placement | Cluster, by: str
 ) -> tuple[Ints, npt.NDArray[np.int32], Codes[str]]:
     """Return the requests, final node rows and groups of the workload's pods, then of previously bound pods.
 
     `cluster` and `workload` come from `in_one_schema`.
     """
     requests = workload.requests
-    rows = placement.rows_at_end
+    if isinstance(placement, Cluster):
+        rows, bound_rows = cluster.bound_node[:0], cluster.bound_node
+    else:
+        # A placement can be built or changed by hand.
+        rows = as_integers(placement.rows_at_end, "node_rows", (len(workload),), -1, len(cluster) - 1)
+        bound_rows = placement.bound_rows_at_end
     owner = _owner(workload, by)
     if cluster.bound is not None:
         requests = np.concatenate([requests, cluster.bound.requests])
-        rows = np.concatenate([rows, placement.bound_rows_at_end])
+        rows = np.concatenate([rows, bound_rows])
         owner = _concat_codes(owner, _owner(cluster.bound, by))
     return requests, rows.astype(np.int32), owner
 
@@ -343,7 +380,7 @@ class _Sums(NamedTuple):
 
 def _sums(cluster: Cluster, requests: Ints, node_row: npt.NDArray[np.int32], owner: Codes[str]) -> _Sums:
     """Sum the requests by node, zone and owner."""
-    zone = cluster.labels.get(ZONE, _missing_codes(len(cluster)))
+    zone = cluster.labels.get(ZONE, Codes.none(len(cluster)))
     counts = (len(cluster), len(zone.values), len(owner.values))
     node, by_zone, by_owner = (np.empty((len(cluster.schema), count), dtype=np.int64) for count in counts)
     kernels.usage(
@@ -362,6 +399,7 @@ def _vector(schema: ResourceSchema, amounts: Mapping[str, int]) -> Ints:
     for name in amounts:
         if name not in schema.names:
             raise UnknownName("resource", name, schema.names)
+        check_number(amounts[name], f"demand[{name!r}]", 0, 2**_MAX_BITS - 1)
     return schema.vector(amounts)
 
 
@@ -369,11 +407,7 @@ def _vector(schema: ResourceSchema, amounts: Mapping[str, int]) -> Ints:
 
 
 def _owner(workload: Workload, by: str) -> Codes[str]:
-    return workload.namespaces if by == "namespace" else workload.labels.get(by, _missing_codes(len(workload)))
-
-
-def _missing_codes(count: int) -> Codes[str]:
-    return Codes(np.full(count, -1, dtype=np.int32), ())
+    return workload.namespaces if by == "namespace" else workload.labels.get(by, Codes.none(len(workload)))
 
 
 def _concat_codes(first: Codes[str], second: Codes[str]) -> Codes[str]:

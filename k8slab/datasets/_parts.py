@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.array_inputs import as_integers, checked_codes
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.node_autoscaling.disruption_labels import DESCHEDULER_ANNOTATIONS, SCHEDULER_NAME, SCRATCH_STORAGE
 from k8slab.domain.resources import PODS, ResourceSchema
@@ -34,8 +35,24 @@ def freeze(array: npt.NDArray[S]) -> npt.NDArray[S]:
     return array
 
 
-def read_only_codes(column: Codes[T]) -> Codes[T]:
-    return Codes(read_only(column.codes, np.int32), column.values)
+def read_only_codes(column: Codes[T], name: str, count: int) -> Codes[T]:
+    """Return a read-only column. Raises InputError unless it is valid for `count` rows."""
+    return Codes(read_only(checked_codes(column, name, count), np.int32), column.values)
+
+
+def as_table(values: npt.ArrayLike, name: str, shape: tuple[int, int]) -> npt.NDArray[np.int64]:
+    """Return integers, and give a flat sequence the shape. A transposed table keeps its own, and is refused later."""
+    array = as_integers(values, name, None)
+    is_flat = array.squeeze().ndim < 2 or not array.size
+    return array.reshape(shape) if is_flat and array.size == shape[0] * shape[1] else array
+
+
+def as_nanoseconds(values: Any, name: str) -> npt.NDArray[np.int64]:
+    """Return times as integers. Timedeltas and datetimes are converted from their own unit."""
+    kind = getattr(getattr(values, "dtype", None), "kind", "")
+    if kind in ("m", "M"):
+        values = np.asarray(values, dtype=f"{kind}8[ns]").astype(np.int64)
+    return as_integers(values, name, None)
 
 
 def widen(amounts: npt.NDArray[np.int64], schema: ResourceSchema, wider: ResourceSchema) -> npt.NDArray[np.int64]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sized
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -25,9 +25,11 @@ from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import taints_text
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects
+from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NOT_STARTED, Codes, Names, Taints
 from k8slab.domain.devices import INDEX_LABEL, MAX_DEVICES, device_requests
+from k8slab.domain.models import NODE_STATES
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import FEATURE_LABEL_PREFIX, HOSTNAME, ZONE, Images
 from k8slab.domain.resources import ResourceSchema
@@ -122,24 +124,27 @@ class Cluster(SuggestsNames):
     def __post_init__(self) -> None:
         # The dataclass is frozen, so the fields are replaced with read-only versions in this way.
         set_field = object.__setattr__
-        set_field(self, "allocatable", _parts.read_only(self.allocatable, np.int64))
-        set_field(self, "foreign", _parts.read_only(self.foreign, np.int64))
-        set_field(self, "states", _parts.read_only(self.states, np.int8))
-        set_field(self, "taints", _parts.read_only_codes(self.taints))
-        set_field(self, "labels", {key: _parts.read_only_codes(self.labels[key]) for key in sorted(self.labels)})
-        set_field(self, "bound_node", _parts.read_only(self.bound_node, np.int64))
-        set_field(self, "nominated_node", _parts.read_only(self.nominated_node, np.int64))
-        set_field(self, "images", _parts.read_only_codes(self.images))
-        set_field(self, "arrays", _parts.user_arrays(self.arrays, len(self), "nodes"))
-        shape = (len(self.schema), len(self.names))
-        assert self.allocatable.shape == shape, f"{self.allocatable.shape} allocatable for {shape}"
-        assert self.foreign.shape == shape, f"{self.foreign.shape} foreign for {shape}"
-        columns: list[Sized] = [self.states, self.taints, self.images, *self.labels.values()]
-        for column in columns:
-            assert len(column) == shape[1], f"a column of {len(column)} rows for {shape[1]} nodes"
-        bound = 0 if self.bound is None else len(self.bound)
-        assert len(self.bound_node) == bound, f"{len(self.bound_node)} node rows for {bound} bound pods"
-        assert self.bound is None or self.bound.schema == self.schema, f"{self.bound.schema} != {self.schema}"
+        nodes = len(self.names)
+        shape = (len(self.schema), nodes)
+        bound, nominated = len(self.bound or ()), len(self.nominated or ())
+        checked = {
+            "allocatable": as_integers(self.allocatable, "allocatable", shape, 0),
+            "foreign": as_integers(self.foreign, "unattributed", shape),
+            "states": as_integers(self.states, "states", (nodes,), 0, len(NODE_STATES) - 1, np.int8),
+            "bound_node": as_integers(self.bound_node, "bound_node", (bound,), 0, nodes - 1),
+            "nominated_node": as_integers(self.nominated_node, "nominated_node", (nominated or None,), -1, nodes - 1),
+        }
+        for name, array in checked.items():
+            set_field(self, name, _parts.read_only(array, array.dtype.type))
+        for name in ("taints", "images"):
+            set_field(self, name, _parts.read_only_codes(getattr(self, name), name, nodes))
+        labels = {
+            key: _parts.read_only_codes(self.labels[key], f"labels[{key!r}]", nodes) for key in sorted(self.labels)
+        }
+        set_field(self, "labels", labels)
+        set_field(self, "arrays", _parts.user_arrays(self.arrays, nodes, "nodes"))
+        if self.bound is not None and self.bound.schema != self.schema:
+            raise InputError(f"bound has the resources {self.bound.schema.names}; expected {self.schema.names}")
 
     @classmethod
     @keyword_alias("unattributed", "foreign")
@@ -213,16 +218,16 @@ class Cluster(SuggestsNames):
         return cls(
             schema=schema or ResourceSchema(),
             names=node_names,
-            allocatable=np.asarray(allocatable, dtype=np.int64).reshape(shape),
-            states=np.zeros(count, dtype=np.int8) if states is None else np.asarray(states, dtype=np.int8),
+            allocatable=_parts.as_table(allocatable, "allocatable", shape),
+            states=np.zeros(count, dtype=np.int8) if states is None else as_integers(states, "states", None),
             taints=taints if taints is not None else Codes.constant((), count),
             labels=labels or {},
-            foreign=np.zeros(shape, dtype=np.int64) if foreign is None else np.asarray(foreign, dtype=np.int64),
+            foreign=np.zeros(shape, dtype=np.int64) if foreign is None else as_integers(foreign, "unattributed", shape),
             bound=bound,
-            bound_node=np.asarray(bound_node, dtype=np.int64),
+            bound_node=as_integers(bound_node, "bound_node", None),
             images=images if images is not None else Codes.none(count),
             nominated=nominated,
-            nominated_node=np.asarray(nominated_node, dtype=np.int64),
+            nominated_node=as_integers(nominated_node, "nominated_node", None),
             objects=objects,
             source=source,
             notices=tuple(notices),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sized
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal
@@ -22,8 +22,9 @@ from k8slab.datasets.tables.frames import read_workload, workload_frame
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import tolerations_text
+from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Codes32, Names, PodColumns, Tolerations
+from k8slab.domain.columns import LEAVING, NEVER, NOT_STARTED, Codes, Codes32, Names, PodColumns, Tolerations
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema
@@ -122,17 +123,22 @@ class Workload(SuggestsNames):
 
     def __post_init__(self) -> None:
         set_field = object.__setattr__
-        set_field(self, "requests", _parts.read_only(self.requests, np.int64))
-        set_field(self, "priority", _parts.read_only(self.priority, np.int32))
-        set_field(self, "namespaces", _parts.read_only_codes(self.namespaces))
-        set_field(self, "tolerations", _parts.read_only_codes(self.tolerations))
-        set_field(self, "specs", _parts.read_only_codes(self.specs))
-        set_field(self, "leaving", _parts.read_only(self.leaving, np.int8))
-        set_field(self, "started_ns", _parts.read_only(self.started_ns, np.int64))
-        set_field(self, "labels", {key: _parts.read_only_codes(self.labels[key]) for key in sorted(self.labels)})
         pods = len(self.names)
+        checked = {
+            "requests": as_integers(self.requests, "requests", (pods, len(self.schema))),
+            "priority": as_integers(self.priority, "priority", (pods,), dtype=np.int32),
+            "leaving": as_integers(self.leaving, "terminating", (pods,), 0, len(LEAVING) - 1, np.int8),
+            "started_ns": as_integers(self.started_ns, "started_ns", (pods,)),
+        }
+        for name, array in checked.items():
+            set_field(self, name, _parts.read_only(array, array.dtype.type))
+        for name in ("namespaces", "tolerations", "specs"):
+            set_field(self, name, _parts.read_only_codes(getattr(self, name), name, pods))
+        labels = {
+            key: _parts.read_only_codes(self.labels[key], f"labels[{key!r}]", pods) for key in sorted(self.labels)
+        }
+        set_field(self, "labels", labels)
         set_field(self, "arrays", _parts.user_arrays(self.arrays, pods, "pods"))
-        assert self.requests.shape == (pods, len(self.schema)), f"{self.requests.shape} for {pods} pods"
         if (self.requests < 0).any():
             pod, resource = np.argwhere(self.requests < 0)[0].tolist()
             raise InputError(
@@ -141,16 +147,12 @@ class Workload(SuggestsNames):
             )
         for name in ("arrival_ns", "duration_ns"):
             self._check_times(name)
-        columns: list[Sized] = [self.namespaces, self.tolerations, self.priority, *self.labels.values()]
-        columns += [self.specs, self.leaving, self.started_ns]
-        for column in columns:
-            assert len(column) == pods, f"a column of {len(column)} rows for {pods} pods"
 
     def _check_times(self, name: str) -> None:
         value = getattr(self, name)
         if value is None:
             return
-        times = _parts.read_only(value, np.int64)
+        times = _parts.read_only(_parts.as_nanoseconds(value, name), np.int64)
         object.__setattr__(self, name, times)
         if times.shape != (len(self.names),):
             raise InputError(f"{name} has shape {times.shape}; expected one value for each of {len(self.names):,} pods")
@@ -222,7 +224,7 @@ class Workload(SuggestsNames):
         Raises
         ------
         InputError
-            If a request or a time is negative, or a time column has the wrong length.
+            If an array has the wrong shape, or a value that is missing or out of range. Fractions are dropped.
 
         Examples
         --------
@@ -234,17 +236,19 @@ class Workload(SuggestsNames):
         return cls(
             schema=schema or ResourceSchema(),
             names=pod_names,
-            requests=np.asarray(requests, dtype=np.int64).reshape(count, len(schema or ResourceSchema())),
+            requests=_parts.as_table(requests, "requests", (count, len(schema or ResourceSchema()))),
             namespaces=namespaces if namespaces is not None else Codes.constant("default", count),
             tolerations=tolerations if tolerations is not None else Codes.constant((), count),
-            priority=np.zeros(count, dtype=np.int32) if priority is None else np.asarray(priority, dtype=np.int32),
+            priority=np.zeros(count, dtype=np.int32) if priority is None else as_integers(priority, "priority", None),
             labels=labels or {},
             specs=specs if specs is not None else Codes.none(count),
-            leaving=np.zeros(count, dtype=np.int8) if leaving is None else np.asarray(leaving, dtype=np.int8),
-            started_ns=np.full(count, NOT_STARTED) if started_ns is None else np.asarray(started_ns, dtype=np.int64),
+            leaving=np.zeros(count, dtype=np.int8) if leaving is None else as_integers(leaving, "terminating", None),
+            started_ns=np.full(count, NOT_STARTED)
+            if started_ns is None
+            else _parts.as_nanoseconds(started_ns, "started_ns"),
             source=source,
-            arrival_ns=None if arrival_ns is None else np.asarray(arrival_ns, dtype=np.int64),
-            duration_ns=None if duration_ns is None else np.asarray(duration_ns, dtype=np.int64),
+            arrival_ns=None if arrival_ns is None else _parts.as_nanoseconds(arrival_ns, "arrival_ns"),
+            duration_ns=None if duration_ns is None else _parts.as_nanoseconds(duration_ns, "duration_ns"),
             notices=tuple(notices),
             current_nodes=current_nodes,
         )
@@ -542,9 +546,12 @@ class Workload(SuggestsNames):
         >>> Workload.synthetic(3).with_times([0, 5, 5]).arrival_ns.tolist()
         [0, 5, 5]
         """
-        durations = np.full(len(self), NEVER) if duration_ns is None else np.asarray(duration_ns)
+        durations = (
+            np.full(len(self), NEVER) if duration_ns is None else _parts.as_nanoseconds(duration_ns, "duration_ns")
+        )
+        arrivals = _parts.as_nanoseconds(arrival_ns, "arrival_ns")
         change = "set the arrival times" if duration_ns is None else "set the arrival times and run times"
-        return replace(self, arrival_ns=np.asarray(arrival_ns), duration_ns=durations, changes=(*self.changes, change))
+        return replace(self, arrival_ns=arrivals, duration_ns=durations, changes=(*self.changes, change))
 
     def with_arrays(self, **arrays: npt.ArrayLike) -> Workload:
         """Attach custom per-pod values, which `node_score` and `node_filter` plugins read as attributes of `pod`.

@@ -13,6 +13,7 @@ from typing import Protocol
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError
@@ -276,6 +277,12 @@ def as_distribution(value: Distribution | Duration) -> Distribution:
     if not hasattr(value, "draw"):
         raise InputError(f'{value!r} is not a distribution; expected one such as Exponential("10m"), or a duration')
     return value
+
+
+def draw_durations(value: Distribution | Duration, count: int, rng: np.random.Generator) -> Ints:
+    """Draw from a distribution, which may be a user's. Raises InputError unless it returns `count` valid durations."""
+    drawn = as_distribution(value).draw(count, rng)
+    return as_integers(drawn, f"the result of {type(value).__name__}.draw", (count,), 0)
 
 
 def whole_ns(spans: npt.NDArray[np.float64]) -> Ints:

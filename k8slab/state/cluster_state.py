@@ -10,11 +10,12 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab._aliases import alias_of
+from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Ints
 from k8slab.domain.devices import SLICING_LABEL
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.state_codes import PENDING, RUNNING, SUCCEEDED
-from k8slab.errors import StateConflict
+from k8slab.errors import InputError, StateConflict
 from k8slab.state.bound_rows import BoundRows
 from k8slab.state.invariants import check_invariants
 from k8slab.state.journal import Journal
@@ -104,24 +105,31 @@ class ClusterState(NodeMutations, PodMutations):
         force : bool, default False
             Bind pods even if that overcommits their node.
         shared_devices : int64[K], optional
-            For each binding, the GPU that holds the pod's share, or -1 for the default rule. It is not checked, and
-            does not apply to nodes with MIG slices.
+            For each binding, the GPU that holds the pod's share, or -1 for the default rule. Its room is not checked,
+            and it does not apply to nodes with MIG slices.
 
         Raises
         ------
         StateConflict
             For the first invalid event. No event is applied in that case.
         """
+        verbs = as_integers(verbs, "verbs", (None,), 0, len(EVENT_TYPES) - 1, np.int8)
+        at_ns = as_integers(at_ns, "at_ns", verbs.shape)
+        pod_rows = as_integers(pod_rows, "pod_rows", verbs.shape)
+        node_rows = as_integers(node_rows, "node_rows", verbs.shape)
         with self.lock:
+            if shared_devices is not None:
+                last_device = self._devices.nodes.capacity.shape[1] - 1
+                shared_devices = as_integers(shared_devices, "shared_devices", verbs.shape, maximum=last_device)
             kinds = _KERNEL_CODE_BY_EVENT.take(verbs)
 
             # Consecutive events of the same time and type form one journal entry. The kernel finds where each entry
             # starts, and returns their number.
             entry_starts = np.empty(len(verbs), dtype=np.int64)
             entries = kernels.pod_events.find_runs(at_ns, kinds, entry_starts)
-            assert entries >= 0, (
-                f"unsorted times, or an unsupported event type in {sorted({EVENT_TYPES[v] for v in verbs})}"
-            )
+            if entries < 0:
+                found = sorted({EVENT_TYPES[verb] for verb in verbs})
+                raise InputError(f"at_ns has unsorted times, or verbs has an unsupported event type among {found}")
 
             # Apply the events to the columns. The kernel returns the index of the first invalid event, or a negative
             # value.

@@ -13,7 +13,7 @@ from k8slab.domain.columns import Codes, Names, Taints
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import Images
 from k8slab.errors import StateConflict
-from k8slab.state.inputs import as_amounts, as_codes, check_lengths, check_unique_names
+from k8slab.state.inputs import as_amounts, as_codes, check_columns, check_unique_names
 from k8slab.state.queries import StateQueries
 from k8slab.units import counted
 
@@ -76,7 +76,7 @@ class NodeMutations(StateQueries):
                 None if foreign is None else as_amounts(foreign, amounts.shape, "unattributed usage of nodes")
             )
             codes = None if states is None else as_codes(states, count, len(NODE_STATES), "node states")
-            check_lengths(count, {"taints": taints, "images": images, **(labels or {})})
+            check_columns(count, {"taints": taints, "images": images, **(labels or {})})
             check_unique_names("node", names, self._node_names, self.node_alive)
             first = self.node_count
             rows = np.arange(first, first + count)

@@ -23,7 +23,7 @@ from k8slab.errors import StateConflict
 from k8slab.limits import MAX_INT32
 from k8slab.state.claims import ClaimTracker
 from k8slab.state.columns import PodRows
-from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_lengths, check_unique_names
+from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_columns, check_unique_names
 from k8slab.state.single_pods import SinglePodMutations
 
 
@@ -95,7 +95,7 @@ class PodMutations(SinglePodMutations):
             priorities = as_priorities(0 if priority is None else priority, count)
             terminating = as_codes(leaving, count, len(LEAVING), "termination codes")
             columns = {"namespaces": namespaces, "tolerations": tolerations, "specs": specs}
-            check_lengths(count, {**columns, **(labels or {})})
+            check_columns(count, {**columns, **(labels or {})})
             check_unique_names("pod", names, self._pod_names, self.pod_alive)
             rows = np.arange(self.pod_count, self.pod_count + count)
             self._pod_names.extend(names)

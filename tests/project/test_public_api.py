@@ -38,8 +38,8 @@ PUBLIC = [
     "analysis", "array", "backtest", "check_linearizable", "compare", "datasets", "errors", "filter_plugin",
     "get_kubernetes_orchestrator", "infrastructure", "kernel", "label", "load", "node_filter", "node_score", "pack",
     "placement_bound", "pod_counts", "policy", "policy_from_configuration", "policy_names", "raft", "read_inputs",
-    "removable_nodes", "replay", "rerun", "save_figure", "schedule", "score_plugin", "simulation", "suite_from_loads",
-    "sweep", "taint", "what_if",
+    "removable_nodes", "replay", "rerun", "save_figure", "schedule", "score_nodes", "score_plugin", "simulation",
+    "suite_from_loads", "sweep", "taint", "what_if",
 ]  # fmt: skip
 
 

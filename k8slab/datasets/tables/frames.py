@@ -12,8 +12,10 @@ import numpy as np
 
 from k8slab.datasets import _parts
 from k8slab.datasets.json_values import to_json
-from k8slab.datasets.tables import job_cells, openb_columns, spot_columns
+from k8slab.datasets.tables import headings, job_cells, openb_columns, spot_columns
 from k8slab.datasets.tables.added_cells import skip_cells
+from k8slab.datasets.tables.advice import TableAdvice
+from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.headings import (
     ARRAY,
     FOREIGN,
@@ -25,6 +27,7 @@ from k8slab.datasets.tables.headings import (
     squash,
 )
 from k8slab.datasets.tables.reader import FrameReader
+from k8slab.datasets.tables.table import Table
 from k8slab.datasets.taints import (
     TAINTS_EXPECTED,
     TOLERATIONS_EXPECTED,
@@ -37,6 +40,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names
 from k8slab.domain.manifest_taints import taints_as_text, tolerations_as_text
 from k8slab.domain.models import NODE_STATES
+from k8slab.domain.notices import emit_warnings
 from k8slab.domain.pod_spec import PLAIN, ZONE, Images, PodSpec
 from k8slab.domain.resources import GPU, PODS, ResourceSchema
 from k8slab.errors import InputError
@@ -55,16 +59,40 @@ SPEC_EXPECTED: Final = "a pod's spec as `Workload.to_frame` writes it"
 IMAGES_EXPECTED: Final = "a node's images as `Cluster.to_frame` writes them"
 
 
-def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workload:
-    """See `Workload.from_frame`."""
-    names = reader.names
+def read_requests(frame: pd.DataFrame, schema: ResourceSchema, origin: str) -> tuple[ResourceSchema, Ints]:
+    """Read only the resources of a table of pods. Return `schema` with them added, and int64[rows, R] of requests."""
+    table = Table(frame.reset_index(drop=True), headings.PODS, origin, mapping=ColumnMapping.of({"pod": ""}, None))
+    table.advice = TableAdvice(table.written, 0, "", None)  # The caller has no argument that maps columns.
+    if missing := sorted({"cpu", "memory"} - set(map(headings.field_of, table.headings))):
+        raise InputError(
+            f"{origin} has no column {missing[0]!r}. {table.advice.found}. Rename one, or add one of zeros"
+        )
+    found, by_pod = _requests(FrameReader(table))
+    emit_warnings(table.notices)
+    schema = schema.union(found)
+    requests = np.zeros((len(frame), len(schema)), dtype=np.int64)
+    for resource, amounts in zip(found.names, by_pod.T, strict=True):
+        # A row with a count stands for several pods.
+        np.add.at(requests[:, schema.index(resource)], table.frame.index.to_numpy(), amounts)
+    return schema, requests
+
+
+def _requests(reader: FrameReader) -> tuple[ResourceSchema, Ints]:
+    """Return the resources, and the requests as int64[P, R]."""
     schema, amounts = reader.resources(max_pods=None)
     if reader.table.layout is OPENB_PODS:
         amounts[GPU] = openb_columns.read_gpu_requests(reader)
-    arrival, duration = _read_times(reader)
-    requests = np.empty((len(names), len(schema)), dtype=np.int64)
+    requests = np.empty((len(reader.names), len(schema)), dtype=np.int64)
     for index, resource in enumerate(schema.names):
         requests[:, index] = amounts.get(resource, 1)  # Only "pods" has no amounts, and each pod counts as 1.
+    return schema, requests
+
+
+def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workload:
+    """See `Workload.from_frame`."""
+    names = reader.names
+    schema, requests = _requests(reader)
+    arrival, duration = _read_times(reader)
     namespaces = None
     tolerations = None
     priority = None
@@ -82,7 +110,7 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         specs = reader.json_values("spec", PodSpec, SPEC_EXPECTED, PLAIN)
     for resource, heading in LIMIT_COLUMNS.items():
         if heading in reader:
-            specs = _with_limits(reader, specs, resource, amounts[resource])
+            specs = _with_limits(reader, specs, resource, requests[:, schema.index(resource)])
     if "leaving" in reader:
         column = reader.parsed("leaving", _leaving_code, f"one of {', '.join(LEAVING)}")
         leaving = np.array(column.values, dtype=np.int8)[column.codes]

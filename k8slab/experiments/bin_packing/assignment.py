@@ -6,10 +6,12 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Names, NodeColumns, PodColumns
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.bin_packing.instance import Instance
@@ -40,16 +42,20 @@ def read_assignment(cluster: Cluster, workload: Workload, assignment: Any) -> tu
         assignment = assignment.sort_values("arrival") if "arrival" in assignment else assignment
         assignment = assignment.set_index("pod")["node"]
     elif isinstance(assignment, pd.Series) and assignment.index.dtype.kind in "iu":
-        assignment = assignment.sort_index().tolist()
+        assignment = assignment.sort_index().to_numpy()
     if isinstance(assignment, Mapping | pd.Series):
-        pods = np.array([_row(workload.names, pod, "pod") for pod, _ in assignment.items()], dtype=np.int64)
+        if isinstance(assignment, Mapping):
+            keys, cells = (np.fromiter(part, dtype=object) for part in (assignment.keys(), assignment.values()))
+        else:
+            keys, cells = assignment.index.to_numpy(), assignment.to_numpy()
+        pods = _rows(workload.names, keys, "pod")
         if (pods < 0).any():
             raise InputError("the assignment has an entry without a pod")
         for pod in np.flatnonzero(np.bincount(pods) > 1)[:1].tolist():
             raise InputError(f"the assignment lists pod {workload.names[pod]!r} more than once")
         rows = np.full(len(workload), -1)
-        rows[pods] = [_row(cluster.names, node, "node") for _, node in assignment.items()]
-        return rows, np.concatenate([pods, np.setdiff1d(order, pods)])
+        rows[pods] = _rows(cluster.names, cells, "node")
+        return rows, np.concatenate([pods, np.delete(order, pods)])
     cells = np.asarray(assignment, dtype=object)
     if cells.shape != (len(workload),):
         hint = " For a 0/1 matrix x, use np.where(x.any(axis=1), x.argmax(axis=1), -1)." if cells.ndim == 2 else ""
@@ -57,7 +63,23 @@ def read_assignment(cluster: Cluster, workload: Workload, assignment: Any) -> tu
             f"the assignment has shape {cells.shape}; expected a node for each of {counted(len(workload), 'pod')}, or "
             f"a mapping from pods to nodes.{hint}"
         )
-    return np.array([_row(cluster.names, node, "node") for node in cells.tolist()], dtype=np.int64), order
+    return _rows(cluster.names, cells, "node"), order
+
+
+def _rows(names: Names, cells: npt.NDArray[Any], kind: str) -> Ints:
+    """Return `_row` of each cell, but look up all valid names, or all valid row numbers, at once."""
+    import pandas as pd
+
+    rows = np.full(len(cells), -1)
+    content = pd.api.types.infer_dtype(cells)
+    if content == "string":
+        rows = pd.Index(names.to_array(), dtype=object).get_indexer(pd.Index(cells, dtype=object))
+    elif content in ("integer", "floating", "mixed-integer-float"):
+        numbers = np.where(pd.isna(cells), -1, cells).astype(np.float64)
+        if ((numbers >= -1) & (numbers < len(names)) & (numbers == np.floor(numbers))).all():
+            return numbers.astype(np.int64)
+    rows[rows < 0] = [_row(names, cell, kind) for cell in cells[rows < 0].tolist()]
+    return rows
 
 
 def _row(names: Names, cell: Any, kind: str) -> int:
@@ -82,7 +104,12 @@ def feasible_order(policy: Policy, nodes: NodeColumns, pods: PodColumns, rows: I
     assigned = order[rows[order] >= 0]
     if not gpu_filters(policy) and not pods.specs.values and not nodes.bound_specs:
         # Only node states and taints remain, which depend on no other pod.
-        first = np.unique(rows[assigned] * len(pods.tolerations.values) + pods.tolerations.codes[assigned], True)[1]
+        kinds = (nodes.taints.codes.astype(np.int64) + 1) * len(NODE_STATES) + nodes.state
+        if nodes.nominated is not None:  # Nominated pods take room, so no node stands for another.
+            kinds = np.arange(len(nodes))
+        first = np.unique(
+            kinds[rows[assigned]] * len(pods.tolerations.values) + pods.tolerations.codes[assigned], True
+        )[1]
         _, failures = _replay(policy, nodes, pods, rows, assigned[np.sort(first)])
         placed = assigned
     else:
@@ -102,7 +129,8 @@ def feasible_order(policy: Policy, nodes: NodeColumns, pods: PodColumns, rows: I
 
 def _check_capacity(nodes: NodeColumns, pods: PodColumns, rows: Ints) -> None:
     added = np.zeros_like(nodes.requested)
-    np.add.at(added.T, rows[rows >= 0], pods.requests[rows >= 0])
+    for amounts, requests in zip(added, pods.requests.T, strict=True):
+        np.add.at(amounts, rows[rows >= 0], requests[rows >= 0])
     excess = (added > 0) & (added + nodes.requested > nodes.allocatable)
     for node, resource in np.argwhere(excess.T)[:1].tolist():
         name = nodes.schema.names[resource]
@@ -119,14 +147,15 @@ def _replay(
     policy: Policy, nodes: NodeColumns, pods: PodColumns, rows: Ints, waiting: Ints
 ) -> tuple[Ints, dict[int, str]]:
     """Place the pods, and retry the rejected ones while that helps. Return the order, and why the others failed."""
-    snapshot, classes = policy.snapshot(nodes, pods), filter_classes(pods)
+    snapshot = policy.snapshot(nodes, pods)
+    classes = dict(zip(waiting.tolist(), filter_classes(pods.take(waiting)).tolist(), strict=True))
     snapshot.clear_nominations(np.arange(len(pods)))
     placed: list[int] = []
     while True:
         failures: dict[int, str] = {}
         rejected: dict[tuple[int, int], str] = {}  # an equal pod is not tried on the same node until the next pass
         for pod in waiting.tolist():
-            key = int(classes[pod]), int(rows[pod])
+            key = classes[pod], int(rows[pod])
             if reason := rejected.get(key) or _rejection(policy, snapshot, pod, key[1]):
                 failures[pod] = rejected[key] = reason
             else:

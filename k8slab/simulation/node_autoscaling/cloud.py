@@ -30,7 +30,7 @@ from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTempl
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import is_gpu
 from k8slab.errors import InputError
-from k8slab.simulation.distributions import as_distribution
+from k8slab.simulation.distributions import as_distribution, draw_durations
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, NodeGroup, check_groups
 from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns, format_amount
@@ -93,7 +93,7 @@ class _LaunchSampler:
     def take(self) -> tuple[int, bool]:
         """Return the boot time of the next launch, and whether it fails."""
         if not len(self._boot_ns):
-            self._boot_ns = np.asarray(self._boot.draw(_DRAW_BATCH, self._rng))
+            self._boot_ns = draw_durations(self._boot, _DRAW_BATCH, self._rng)
             self._fails = self._rng.random(_DRAW_BATCH) < self._failure
         draw = self._boot_ns.item(0), self._fails.item(0)
         self._boot_ns = self._boot_ns[1:]

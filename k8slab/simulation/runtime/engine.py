@@ -23,6 +23,7 @@ from k8slab.application.workloads.controller import WorkloadController, Workload
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects
+from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.ports import UsagePort
@@ -40,7 +41,7 @@ from k8slab.policies.filtering import FilterResult
 from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.plugins import Decision, NodePorts, PodTopologySpread
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.simulation.distributions import as_distribution
+from k8slab.simulation.distributions import as_distribution, draw_durations
 from k8slab.simulation.jobs.building import (
     DEFAULT_QUEUE,
     QueueSettings,
@@ -337,8 +338,9 @@ class _BarePods:
             for purpose in ("arrivals", "shapes", "lifetimes")
         }
         arrival_ns = stream.arrivals.times(self._until_ns, rngs["arrivals"])
+        arrival_ns = as_integers(arrival_ns, f"the result of {type(stream.arrivals).__name__}.times", (None,), 0)
         shapes = rngs["shapes"].integers(len(stream.pods), size=len(arrival_ns))
-        lifetime_ns = as_distribution(stream.lifetimes).draw(len(arrival_ns), rngs["lifetimes"])
+        lifetime_ns = draw_durations(stream.lifetimes, len(arrival_ns), rngs["lifetimes"])
         return stream.pods.take(shapes, Names(prefix=f"{stream.name}-", count=len(arrival_ns))), arrival_ns, lifetime_ns
 
     def _read_trace(self, workload: Workload) -> tuple[Workload, Ints, Ints]:
@@ -408,7 +410,7 @@ class _PodInitializer:
             if len(lost):
                 self._kubelets.set_lifetime(rows[: len(lost)], self._kubelets.lifetime(lost))
             if len(new := rows[len(lost) :]):
-                self._kubelets.set_lifetime(new, as_distribution(part.durations).draw(len(new), lifetimes))
+                self._kubelets.set_lifetime(new, draw_durations(part.durations, len(new), lifetimes))
         # Read the requests at pod creation, because admission may have filled in defaults.
         self.usage.set_share(rows, part.usage, self._usage_stream(part))
         if self.workloads.rollout(owner) is None:

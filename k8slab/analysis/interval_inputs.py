@@ -1,0 +1,112 @@
+"""Converts the arguments of `utilization_over_time`, which may be pandas data, to checked arrays."""
+
+from __future__ import annotations
+
+import warnings
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pandas as pd
+
+from k8slab._suggestions import caller_level
+from k8slab.datasets.tables.frames import read_requests
+from k8slab.domain.array_inputs import as_integers, as_numbers, checked_codes
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.resources import LARGEST_AMOUNT, ResourceSchema
+from k8slab.errors import InputError, InputWarning
+
+Numbers = npt.NDArray[Any]
+
+
+def checked_requests(requests: Any, schema: ResourceSchema | None) -> tuple[ResourceSchema, Numbers]:
+    """Return the resources and the requests, [P, R]. A frame's further resources follow those of `schema`."""
+    schema = ResourceSchema() if schema is None else schema
+    if not isinstance(schema, ResourceSchema):
+        raise InputError(f"schema has type {type(schema).__name__}; expected a k8slab.ResourceSchema")
+    if isinstance(requests, pd.DataFrame) and requests.columns.inferred_type != "integer":
+        return read_requests(requests, schema, "requests")
+    name = f"requests (one column for each of {', '.join(schema.columns)})"
+    return schema, as_numbers(requests, name, (None, len(schema)), 0, LARGEST_AMOUNT)
+
+
+def checked_times(start: Any, end: Any, edges: Any, pods: int) -> tuple[Numbers, Numbers, Ints]:
+    """Return the starts, ends and edges in nanoseconds. A missing start or end is later than all edges."""
+    kinds = {}
+    start_ns, kinds["start_ns"] = _nanoseconds(start, "start_ns", pods)
+    end_ns, kinds["end_ns"] = _nanoseconds(end, "end_ns", pods)
+    edges_ns, kinds["edges_ns"] = _nanoseconds(edges, "edges_ns", None)
+    if len(set(kinds.values()) - {"numbers"}) > 1:
+        found = ", ".join(f"{name} has {kind}" for name, kind in kinds.items())
+        raise InputError(f"{found}; expected one kind of time")
+    if np.any(pd.isna(edges)):
+        raise InputError("edges_ns has a missing value; expected increasing window edges")
+    edges_ns = as_integers(edges_ns, "edges_ns", None)
+    # The difference is negative if a window's length overflows.
+    if len(edges_ns) < 2 or not ((edges_ns[1:] > edges_ns[:-1]) & (np.diff(edges_ns) > 0)).all():
+        raise InputError(f"edges_ns: expected at least two increasing window edges, got {edges_ns.tolist()[:6]}")
+    if count := np.count_nonzero((end_ns < start_ns) & (start_ns < edges_ns[-1])):
+        message = f"end_ns is before start_ns for {count:,} of {pods:,} pods, which are not counted"
+        warnings.warn(message, InputWarning, stacklevel=caller_level())
+    return start_ns, end_ns, edges_ns
+
+
+def _nanoseconds(values: Any, name: str, count: int | None) -> tuple[Numbers, str]:
+    """Return times as int64 or float64, with the largest value for a missing one, and the kind of these times."""
+    try:
+        times = pd.Series(values)
+        if times.dtype == object or isinstance(values, list | tuple):
+            # Unlike a Series, this keeps integers exact beside a missing value.
+            times = pd.Series(pd.array(list(values)))
+        if times.dtype.kind in "mM":
+            times = times.dt.as_unit("ns")
+    except (TypeError, ValueError, OverflowError) as error:
+        raise InputError(f"{name} is not a sequence of times: {error}") from None
+    if count is not None and len(times) != count:
+        raise InputError(f"{name} has length {len(times):,}; expected a time for each of {count:,} rows of requests")
+    is_known = times.notna().to_numpy()
+    result = np.full(len(times), NEVER)
+    if not is_known.any():
+        return result, "numbers"
+    if times.dtype.kind == "f":
+        return times.to_numpy(dtype=np.float64, na_value=np.inf), "numbers"
+    if times.dtype.kind in "iu":
+        result[is_known] = as_integers(times[is_known], name, None)
+        return result, "numbers"
+    if times.dtype.kind not in "mM":
+        expected = "nanoseconds, datetimes or timedeltas. Convert text with pandas.to_datetime or pandas.to_timedelta"
+        raise InputError(f"{name} has dtype {times.dtype}; expected {expected}")
+    result[is_known] = times[is_known].astype(np.int64)
+    if times.dtype.kind == "m":
+        return result, "timedeltas"
+    return result, "datetimes without a time zone" if times.dt.tz is None else "datetimes with a time zone"
+
+
+def checked_groups(group: Any, pods: int) -> Codes[Any]:
+    """Return the group of each pod. Plain values are sorted, and a categorical keeps its categories."""
+    if not isinstance(group, Codes):
+        try:
+            column = pd.Categorical(pd.Series(group))
+        except (TypeError, ValueError) as error:
+            raise InputError(f"group is not a sequence of names: {error}") from None
+        group = Codes(column.codes.astype(np.int32), tuple(column.categories))
+    return Codes(checked_codes(group, "group", pods), group.values)
+
+
+def checked_capacities(allocatable: Any, resources: int, groups: int) -> Numbers:
+    """Return the capacities as [R, G]. For one group, they may be flat."""
+    if isinstance(allocatable, pd.DataFrame):
+        raise InputError("allocatable is a frame; expected an array with a row per resource and a column per group")
+    amounts = as_numbers(allocatable, "allocatable", None, 0, LARGEST_AMOUNT)
+    return as_numbers(amounts[:, None] if amounts.ndim == 1 else amounts, "allocatable", (resources, groups))
+
+
+def warn_if_misaligned(**arguments: Any) -> None:
+    """Warn if two pandas arguments have the same index in different orders, because pandas would align them."""
+    indexes = {name: value.index for name, value in arguments.items() if isinstance(value, pd.Series | pd.DataFrame)}
+    for (first, index), (second, other) in pairwise(indexes.items()):
+        if not index.equals(other) and set(index) == set(other):
+            message = f"{first} and {second} have their index in different orders, but rows are matched by position"
+            warnings.warn(message, InputWarning, stacklevel=caller_level())

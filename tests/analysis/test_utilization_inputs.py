@@ -1,0 +1,90 @@
+"""Utilization of a user's own frames, arrays and clusters."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab import Cluster, Workload, analysis
+from k8slab.analysis import utilization_over_time
+from k8slab.errors import InputError, InputWarning
+
+REQUESTS = [[500, 2**30, 1], [1500, 2**30, 1]]
+
+
+def cpu(*arguments, **options):
+    return utilization_over_time(*arguments, **options)["cpu_requested_milli"].tolist()
+
+
+@pytest.mark.parametrize("missing", [np.nan, None, pd.NA, np.inf])
+def test_missing_end_is_running_and_missing_start_never_ran(missing):
+    assert cpu(REQUESTS, [0, 10], np.array([20, missing]), [0, 10, 20]) == [500, 2000]
+    assert cpu(REQUESTS, [0, missing], [15, 20], [0, 10, 20]) == [500, 250]
+    assert cpu(REQUESTS, [0, 10], [missing, missing], [0, 10, 20]) == [500, 2000]
+
+
+def test_large_times_stay_exact_beside_a_missing_one():
+    now = 1_800_000_000 * 10**9
+    assert cpu(REQUESTS, [now, now + 1], [now + 1, None], [now, now + 2]) == [1000]
+
+
+def test_fractions_are_summed_and_leave_no_remainder():
+    means = cpu([[0.1, 0, 1], [0.2, 0, 1]], [0, 0], [30, 40], range(0, 60, 10))
+    assert means == pytest.approx([0.3, 0.3, 0.3, 0.2, 0], abs=0, rel=1e-12)
+    assert cpu(REQUESTS, [0, 0], [0.5, 0], [0, 1]) == [250]
+    assert cpu([[2**62, 0, 1]] * 4, [0] * 4, [3] * 4, range(4)) == [2.0**64] * 3
+
+
+@pytest.mark.parametrize(
+    "origin", [pd.Timedelta(0), pd.Timestamp("2026-03-01"), pd.Timestamp("2026-03-01T00:00+02:00")]
+)
+def test_frame_matches_pandas(origin):
+    draw = np.random.default_rng(0)
+    pods = pd.DataFrame({"Memory (GiB)": draw.integers(1, 9, 60), "cpu": draw.integers(1, 9, 60) / 4})
+    pods["team"] = draw.choice(["b", "a", None], 60)
+    pods["replicas"] = draw.integers(1, 4, 60)
+    start = pd.Series(draw.integers(-20, 100, 60)).mask(draw.random(60) < 0.2)
+    end = (start + draw.integers(0, 80, 60)).mask(draw.random(60) < 0.2)
+    edges = pd.Series([0, 30, 60, 90])
+    times = ((origin + pd.to_timedelta(seconds, unit="s")).dt.as_unit("ms") for seconds in (start, end, edges))
+    frame = utilization_over_time(pods, *times, group=pods["team"], by="team")
+    assert frame["team"].tolist() == ["a", "b"] * 3
+    assert frame["start_ns"][0] == origin.value
+    shares = [(end.fillna(90).clip(at, at + 30) - start.clip(at, at + 30)) / 30 for at in (0, 30, 60)]
+    for column, amount in (
+        ("cpu_requested_milli", pods["cpu"] * 1000),
+        ("memory_requested_bytes", pods["Memory (GiB)"] * 2**30),
+    ):
+        expected = pd.concat((amount * pods["replicas"] * share).groupby(pods["team"]).sum() for share in shares)
+        np.testing.assert_allclose(frame[column], expected)
+
+
+def test_frame_without_a_required_resource_is_refused():
+    with pytest.raises(InputError, match="requests has no column 'memory'"):
+        cpu(pd.DataFrame({"cpu": [1], "size": [2]}), [0], [1], [0, 1])
+
+
+def test_doubtful_times_are_reported():
+    dates = pd.to_datetime(["2026-01-01", "2026-01-02"])
+    for edges in dates.tz_localize("UTC"), dates - dates[0]:
+        with pytest.raises(InputError, match="one kind of time"):
+            cpu(REQUESTS, dates, dates, edges)
+    with pytest.warns(InputWarning, match="before start_ns for 1 of 2 pods"):
+        assert cpu(REQUESTS, [0, 5], [10, 0], [0, 10]) == [500]
+    with pytest.warns(InputWarning, match="different orders"):
+        cpu(REQUESTS, pd.Series([0, 5]), pd.Series([9, 8]).sort_values(), [0, 10])
+
+
+def test_cluster_has_the_utilization_of_its_running_pods():
+    pods = Workload.from_frame(
+        {"pod": list("xyz"), "cpu": [1, 2, 4], "memory": "1Gi", "namespace": ["a", "a", "default"]}
+    )
+    nodes = ["n0", "n1"], [[8000] * 2, [2**33] * 2, [9] * 2]
+    cluster = Cluster.of(*nodes, bound=pods, bound_node=[0, 1, 1])
+    assert analysis.utilization(cluster)["cpu_utilization_percent"].tolist() == [12.5, 75]
+    assert analysis.utilization(cluster, by="namespace")["cpu_requested_milli"].tolist() == [3000, 4000]
+    assert analysis.utilization(Cluster.of(*nodes), by="zone")["cpu_requested_milli"].tolist() == [0]
+    placement = k8slab.Placement.from_assignment(Cluster.of(*nodes), pods, [0, 1, 1])
+    pd.testing.assert_frame_equal(analysis.stranded(cluster), analysis.stranded(placement))
+    with pytest.raises(InputError, match="expected a Placement or a Cluster"):
+        analysis.utilization("dump.json")

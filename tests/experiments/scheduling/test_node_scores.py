@@ -1,0 +1,41 @@
+"""`score_nodes` gives the totals of `explain`, without binding a pod."""
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab import Cluster, Placement, Workload
+from k8slab.errors import InputError
+
+NODES = Cluster.from_frame(
+    {"node": list("abc"), "cpu": [4, 16, 16], "memory": "32Gi", "taints": ["", "", "t=1:NoSchedule"]}
+)
+PODS = Workload.from_frame({"pod": ["web", "db", "huge"], "cpu": [2, 8, 99], "memory": "8Gi"})
+
+
+def test_scores_match_a_worked_example_even_with_sampling():
+    for policy in "most-allocated", k8slab.policy("most-allocated").sampled(1, at_least=1):
+        frame = k8slab.score_nodes(NODES, PODS, policy)
+        assert (list(frame.index), list(frame.columns)) == (["web", "db", "huge"], ["a", "b", "c"])
+        assert frame.fillna(-1).to_numpy().tolist() == [[37, 18, -1], [-1, 37, -1], [-1, -1, -1]]
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("policy", ["kube-default", "best-fit", "least-used"])
+def test_each_row_equals_the_explanation_of_that_pod_arriving_first(policy):
+    frame = k8slab.score_nodes(NODES, PODS, policy)
+    for row, pod in enumerate(PODS.names):
+        explained = k8slab.schedule(NODES, PODS.take([row]), policy).explain(pod).to_frame()
+        np.testing.assert_array_equal(frame.loc[pod, explained["node"]], explained["total"])
+
+
+def test_frame_above_the_limit_is_refused():
+    with pytest.raises(InputError, match="5,000 pods on 5,000 nodes: 25,000,000 scores exceed"):
+        k8slab.score_nodes(Cluster.synthetic(5000), Workload.synthetic(5000))
+
+
+def test_best_nodes_are_a_valid_assignment_and_a_rejected_node_is_not():
+    best = k8slab.score_nodes(NODES, PODS, "most-allocated").dropna(how="all").idxmax(axis=1)
+    assert Placement.from_assignment(NODES, PODS, best).node_rows.tolist() == [0, 1, -1]
+    with pytest.raises(InputError, match="'db' cannot run on node 'c'"):
+        Placement.from_assignment(NODES, PODS, ["a", "c", None])

@@ -1,0 +1,138 @@
+"""The public calls and hooks whose arrays reach a kernel refuse a damaged array, and name it.
+
+The results of array plugins and of failure detectors raise PluginError, and have tests of their own.
+"""
+
+from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab import Cluster, Workload, analysis
+from k8slab import simulation as sim
+from k8slab.domain.columns import Codes
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.errors import InputError
+from k8slab.experiments.scheduling.placement_inputs import build_columns
+
+REQUESTS = [[1, 1, 1], [2, 1, 1]]
+ALLOCATABLE = [[9, 9], [9, 9], [9, 9]]
+NODES = Cluster.of(["a", "b"], ALLOCATABLE)
+PODS = Workload.of(["p", "q"], REQUESTS)
+
+
+def apply_events(**arrays):
+    state = NODES.new_state()
+    PODS.add_to(state)
+    state.apply_events(verbs=[EVENT_TYPES.index("BOUND")] * 2, **arrays)
+
+
+def simulate(draw, times=(0, 1)):
+    hooks = SimpleNamespace(times=lambda until_ns, rng: times, draw=lambda count, rng: draw)
+    k8slab.Simulation(NODES, sim.PodStream("s", PODS, hooks, hooks)).run("1s", progress=False)
+
+
+# Each call, with valid values for its arrays.
+CALLS = {
+    "Cluster.of": (
+        partial(Cluster.of, ["a", "b"], bound=PODS, nominated=PODS),
+        {
+            "allocatable": ALLOCATABLE,
+            "unattributed": ALLOCATABLE,
+            "states": [0, 1],
+            "bound_node": [0, 1],
+            "nominated_node": [0, 1],
+        },
+    ),
+    "Workload.of": (
+        partial(Workload.of, ["p", "q"]),
+        {"requests": REQUESTS, "priority": [0, 1], "terminating": [0, 1], "started_ns": [0, 1], "arrival_ns": [0, 1]},
+    ),
+    "codes": (lambda labels: replace(NODES, labels={"k": Codes(labels, ("x", "y"))}), {"labels": [0, 1]}),
+    "with_times": (PODS.with_times, {"arrival_ns": [0, 1], "duration_ns": [1, 1]}),
+    "add_nodes": (
+        lambda **arrays: k8slab.ClusterState().add_nodes(["a", "b"], **arrays),
+        {"allocatable": ALLOCATABLE, "states": [0, 1]},
+    ),
+    "add_pods": (
+        lambda **arrays: k8slab.ClusterState().add_pods(["p", "q"], **arrays),
+        {"requests": REQUESTS, "priority": [0, 1]},
+    ),
+    "apply_events": (
+        apply_events,
+        {"at_ns": [0, 1], "pod_rows": [0, 1], "node_rows": [0, 1], "shared_devices": [-1, -1]},
+    ),
+    "schedule": (partial(k8slab.schedule, NODES, PODS), {"order": [0, 1], "departures": [1, -1]}),
+    "place": (partial(k8slab.policy("best-fit").place, *build_columns(NODES, PODS)), {"departures": [1, -1]}),
+    "Placement": (
+        lambda **arrays: replace(k8slab.schedule(NODES, PODS), **arrays).utilization(),
+        {"node_rows": [0, 1]},
+    ),
+    "utilization_over_time": (
+        partial(analysis.utilization_over_time, start_ns=[0, 1], end_ns=[2, 3], edges_ns=[0, 5], group=["x", "y"]),
+        {"requests": REQUESTS, "allocatable": ALLOCATABLE},
+    ),
+    "Distribution": (simulate, {"draw": [1, 2]}),
+}
+
+
+def damaged(values, draw):
+    """Yield copies of an array with a wrong shape, type or value."""
+    array = np.array(values)
+    for axis in range(array.ndim):
+        yield array.repeat(draw.integers(2, 5), axis=axis)
+    yield np.stack([array, array])
+    yield array[:0]
+    yield array + 1j
+    if array.ndim == 2:
+        yield array.T
+    for value in np.nan, np.inf, 1e30, None, "text", 2**70:
+        copy = array.astype(float if isinstance(value, float) else object)
+        copy.flat[draw.integers(array.size)] = value
+        yield copy
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("name", CALLS)
+def test_damaged_array_is_refused_by_name(name):
+    call, arrays = CALLS[name]
+    call(**arrays)
+    draw = np.random.default_rng(0)
+    for argument, values in arrays.items():
+        for array in damaged(values, draw):
+            with pytest.raises(InputError, match=argument):
+                call(**arrays | {argument: array})
+
+
+@pytest.mark.parametrize(
+    ("name", "argument", "values"),
+    [
+        ("Cluster.of", "bound_node", [0, 2]),
+        ("Cluster.of", "states", [0, 256]),
+        ("Workload.of", "priority", [0, 2**31]),
+        ("codes", "labels", [0, 2]),
+        ("apply_events", "shared_devices", [-1, 0]),
+        ("Placement", "node_rows", [0, 2]),
+        ("Distribution", "draw", [1, -1]),
+        ("Distribution", "times", [0, np.nan]),
+        ("utilization_over_time", "requests", [[1, 1, 1], [-1, 1, 1]]),
+        ("utilization_over_time", "start_ns", [0]),
+        ("utilization_over_time", "start_ns", np.zeros((2, 2))),
+        ("utilization_over_time", "end_ns", ["soon", "late"]),
+        ("utilization_over_time", "edges_ns", [0, None]),
+        ("utilization_over_time", "edges_ns", [-(2**62), 2**62]),
+        ("utilization_over_time", "group", ["x"]),
+        ("utilization_over_time", "group", Codes(np.array([0, 2]), ("x", "y"))),
+    ],
+)
+def test_invalid_value_is_refused_by_name(name, argument, values):
+    call, arrays = CALLS[name]
+    with pytest.raises(InputError, match=argument):
+        call(**arrays | {argument: values})
+
+
+def test_timedeltas_keep_their_unit():
+    assert PODS.with_times(np.array([0, 2], dtype="m8[s]")).arrival_ns.tolist() == [0, 2 * 10**9]
