@@ -61,8 +61,8 @@ class RoutedScan(Scan):
 
     def _select_profile(self, start: int, end: int) -> None:
         scan = self._scans[self._profile[start]]
-        self._problem, self._classes, self._static = scan._problem, scan._classes, scan._static
-        self._encoder, self._inter_pod, self._sample = scan._encoder, scan._inter_pod, scan._sample
+        tables = scan.profile_tables()
+        self._problem, self._classes, self._static, self._encoder, self._inter_pod, self._sample = tables
         # All profiles continue from the same position in the node list.
         if self._sample is not None:
             self._sample.next[0] = self._snapshot.search_start

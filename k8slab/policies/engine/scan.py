@@ -153,6 +153,10 @@ class Scan:
         row: Mask = self._static.allowed[allowed_row]
         return row
 
+    def profile_tables(self) -> tuple[Any, ...]:
+        """Return the tables that differ between the profiles of a policy, for `RoutedScan`."""
+        return self._problem, self._classes, self._static, self._encoder, self._inter_pod, self._sample
+
     def place(self, span: tuple[int, int]) -> None:
         """Place the pods in the range (start, stop)."""
         start, stop = span

@@ -39,3 +39,12 @@ def test_best_nodes_are_a_valid_assignment_and_a_rejected_node_is_not():
     assert Placement.from_assignment(NODES, PODS, best).node_rows.tolist() == [0, 1, -1]
     with pytest.raises(InputError, match="'db' cannot run on node 'c'"):
         Placement.from_assignment(NODES, PODS, ["a", "c", None])
+
+
+@pytest.mark.long
+def test_scores_follow_an_edited_value():
+    weight = 1
+    score = k8slab.node_score(lambda node, pod: weight * node.free_cpu_milli, name="free")
+    assert k8slab.score_nodes(NODES, PODS, score).loc["web", "a"] == 4000
+    weight = 2
+    assert k8slab.score_nodes(NODES, PODS, score).loc["web", "a"] == 8000
