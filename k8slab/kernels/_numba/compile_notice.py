@@ -11,6 +11,8 @@ MESSAGE: Final = "compiling kernels for the first time (5 to 90 s, once)"
 _listeners: list[Callable[[], None]] = []
 # Whether `notify` has been called in this process. Only its first call may print MESSAGE.
 _notified = False
+# The handles of the notices that a notebook shows.
+_shown_lines: list[Any] = []
 # Each receives the number of finished kernels and their total, in a thread that waits for them.
 progress_listeners: list[Callable[[int, int], None]] = []
 
@@ -40,16 +42,15 @@ def show() -> None:
     """Print MESSAGE. A notebook would draw stderr in red, so it gets a line that disappears when the cell ends."""
     if not in_notebook():
         print(MESSAGE, file=sys.stderr, flush=True)
-        return
-    ipython: Any = sys.modules["IPython"]
-    events = ipython.get_ipython().events
-    line = ipython.display.display({"text/plain": MESSAGE}, raw=True, display_id=True)
+    elif not _shown_lines:
+        ipython: Any = sys.modules["IPython"]
+        _shown_lines.append(ipython.display.display({"text/plain": MESSAGE}, raw=True, display_id=True))
+        ipython.get_ipython().events.register("post_run_cell", _remove_lines)
 
-    def remove(_result: object) -> None:
-        events.unregister("post_run_cell", remove)
-        line.update({}, raw=True)
 
-    events.register("post_run_cell", remove)
+def _remove_lines(_result: object) -> None:
+    while _shown_lines:
+        _shown_lines.pop().update({}, raw=True)
 
 
 def in_notebook() -> bool:
