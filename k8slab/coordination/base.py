@@ -63,7 +63,7 @@ class Coordinator:
 
     @contextmanager
     def _stepping(self) -> Iterator[None]:
-        """Run all of a control step. If any part fails, the next step gives each node a full timeout.
+        """Run all of a control step. If any part fails, the step does not count toward the timeouts of nodes.
 
         A leader that no majority confirms fails here too. It may be cut off from its nodes as well.
         """
@@ -80,6 +80,7 @@ class Coordinator:
             raise
         if not services.has_failed_step:
             services.reports.confirm()
+            services.listening.confirm()
 
     def tracks_quotas(self) -> bool:
         """Return whether this process has charged the quotas for every change of the pods."""

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
+from k8slab.application.health.listening import ListeningTime
 from k8slab.application.health.monitor import HEARTBEAT_TIMEOUT_NS, HealthMonitor
 from k8slab.application.health.pauses import PauseDetector
 from k8slab.application.health.retained_reports import RetainedReports
@@ -99,8 +100,12 @@ class Services:
         failures: dict[str, object] = {}
         if not always_leads and type(self.health) is ReportedHealth:
             failures = self.health.uncommitted_failures
-        self.reports = RetainedReports(self.health, self.pods, HEARTBEAT_TIMEOUT_NS, failures, self._resume_after_pause)
+        self.reports = RetainedReports(self.health, self.pods, HEARTBEAT_TIMEOUT_NS, failures, self._before_poll)
         self.pauses = PauseDetector(clock, options.interval_s)
+        self.listening = ListeningTime(clock, options.interval_s)
+        # When `heartbeats`, which a rollback replaces, last heard each node, and the term of the last resumption.
+        self._heard_ns: dict[str, int] = {}
+        self._term = 0
         # Whether a step has failed since the last `resume_listening`.
         self.has_failed_step = False
         # The names of the user's controllers that implement `ControllerPort`.
@@ -130,6 +135,7 @@ class Services:
             nodes,
             health=self.reports,
             clock=clock,
+            listening=self.listening,
             on_pod_failure=self.healer.heal_failed_pod,
             on_node_failure=self.replicated("healer.node_failed", self.healer._evacuate),
             columns=self._health_columns,
@@ -241,6 +247,7 @@ class Services:
     def remove_node(self, node_id: str) -> None:
         """Remove a node. With peers, this is a command."""
         self.live.remove_node(node_id)
+        self._heard_ns.pop(node_id, None)
         self.added_nodes.set_heartbeats(node_id, automatic=None)
 
     def warn_of_unused_rules(self, name: str) -> None:
@@ -285,6 +292,8 @@ class Services:
         live = self.live
         assert self.state is not None, "controllers without a state"
         heartbeats = ReportedHeartbeats(self.state, self.nodes, self.reports, detector, self.event_clock.now())
+        heartbeats.heard_ns = self._heard_ns
+        heartbeats.timeout_start = self.listening.timeout_start
         if self._health_columns is not None:
             heartbeats.list_nodes = self._health_columns.nodes
         period_ns = round(self.options.interval_s * SECOND_NS)
@@ -301,20 +310,25 @@ class Services:
         self.heartbeats = heartbeats
 
     def resume_listening(self) -> None:
-        """Give each node a full timeout, and repeat the reports whose effects were not committed.
+        """Extend the timeouts of the nodes, and repeat the reports whose effects were not committed.
 
         It follows any time in which this process could not listen: a start, an election, a failed step or a pause.
         """
         self.has_failed_step = False
         self.pauses.restart(expects_checks=self.pauses.expects_checks)
         self.reports.repeats_failures = self.reports.repeats_heartbeats = True
-        self.monitor.restart_timeouts()
+        self.monitor.resume()
+        term = self.consensus.standing[1]
+        if term > self._term + 1:  # Another leader may have heard the nodes in between.
+            self._heard_ns.clear()
+        self._term = term
         if self.heartbeats is not None:
             self.heartbeats.reset()
 
-    def _resume_after_pause(self) -> None:
+    def _before_poll(self) -> None:
         if self.pauses.record_check():
             self.resume_listening()
+        self.listening.record_poll()
 
     def _on_controller_failure(self, name: str, error: Exception) -> None:
         # A mistake of the user is no outage. It can recur in every step, and would then hide all dead nodes.

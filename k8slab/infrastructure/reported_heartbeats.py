@@ -25,7 +25,9 @@ class ReportedHeartbeats:
 
     A heartbeat gets the time of the poll that receives it. The first poll of a new node counts as a heartbeat.
 
-    list_nodes : returns the nodes for the health source
+    list_nodes    : returns the nodes for the health source
+    heard_ns      : the time of the last heartbeat by node ID, which `reset` keeps
+    timeout_start : maps such a time to the start of the node's timeout after a `reset`, or to None for the next poll
     """
 
     def __init__(
@@ -39,6 +41,8 @@ class ReportedHeartbeats:
     ) -> None:
         self._state = state
         self.list_nodes: Callable[[], Sequence[Node]] = nodes.list_nodes
+        self.heard_ns: dict[str, int] = {}
+        self.timeout_start: Callable[[int], int | None] = lambda heard_ns: None
         self._health = health
         self._detector = detector
         self._poll_ns = poll_ns
@@ -64,23 +68,26 @@ class ReportedHeartbeats:
         # Most nodes have the same recent heartbeats, so the detector is asked once for all of them.
         deadlines: dict[tuple[int, ...], int] = {}
         for row, node_id in sorted(known.items()):
-            if node_id in heard or row not in self._arrivals:
+            if node_id in heard:
+                self.heard_ns[node_id] = now_ns
                 self._record_heartbeat(row, now_ns, deadlines)
+            elif row not in self._arrivals:
+                start_ns = self.timeout_start(self.heard_ns.setdefault(node_id, now_ns))
+                self._record_heartbeat(row, now_ns if start_ns is None else start_ns, deadlines)
             suspected = now_ns >= self._deadline[row]
             if suspected != (row in self._suspected):
                 changed.append((row, suspected))
         for row in self._arrivals.keys() - known.keys():
             del self._arrivals[row], self._deadline[row]
+        for node_id in self.heard_ns.keys() - known.values():
+            del self.heard_ns[node_id]
         self._suspected = {row for row in known if now_ns >= self._deadline[row]}
         rows = [row for row, _ in changed]
         suspected_now = [flag for _, flag in changed]
         return np.array(rows, dtype=np.int64), np.array(suspected_now, dtype=np.bool_)
 
     def reset(self) -> None:
-        """Reset after a leader change: treat every node as just heard from, except nodes in the Unknown state.
-
-        A newly elected node lifecycle controller does the same, because it has not observed any leases.
-        """
+        """After an interruption, treat every node as heard from at its `timeout_start`, unless it is Unknown."""
         state = self._state
         unknown = np.flatnonzero(state.node_alive & (state.node_state == UNKNOWN)).tolist()
         # The next poll treats every node without an entry as new. The Unknown nodes get a deadline that has passed.

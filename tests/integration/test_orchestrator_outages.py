@@ -71,6 +71,53 @@ def test_node_gets_one_full_timeout_after_postgres_was_stopped(postgres, postgre
         assert seconds_until_failure(service) == 35
 
 
+@pytest.mark.parametrize("outage", ["fail_commits", "cut_off"])
+@pytest.mark.parametrize("listening_s", [5, 25])
+def test_recurring_outage_hides_no_dead_node(mode, outage, listening_s):
+    assert_timeout_counts_listening_time(mode, outage, listening_s, 35)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", [Sqlite, Raft], indirect=True)
+def test_recurring_outage_hides_no_dead_node_from_kubernetes_healing(mode):
+    mode.leader.heal_as_kubernetes(detector=FixedTimeout("30s"))
+    assert_timeout_counts_listening_time(mode, "cut_off", 10, 30)
+
+
+def assert_timeout_counts_listening_time(mode, outage, listening_s, timeout_s):
+    for _ in range(2):  # The second silence gets a full timeout again.
+        mode.health.report_heartbeat("worker")
+        mode.wait(20)
+        for listened_s in range(0, timeout_s + 5, 5):
+            assert not mode.failed_nodes()
+            if listened_s % listening_s == 0:
+                getattr(mode, outage)(10)
+            mode.wait(5)
+        assert mode.failed_nodes() == {"worker"}
+
+
+@pytest.mark.servers
+def test_recurring_crash_of_postgres_hides_no_dead_node(postgres, postgres_url):
+    clock = VirtualClock()
+    with SqlStorage(postgres_url) as storage, with_worker(storage=storage, clock=clock) as service:
+        service.add_node(Node("alive", "alive", NodeState.READY), heartbeats=False)
+        failed = []
+        for _ in range(3):
+            postgres.crash()
+            try:
+                clock.advance(5)
+                with pytest.raises(StoreUnavailable):
+                    service.step()
+            finally:
+                postgres.start()
+            service.health.report_heartbeat("alive")
+            for _ in range(3):
+                clock.advance(5)
+                service.step()
+            failed.append([one.node_id for one in service.nodes.list_nodes() if one.state is not NodeState.READY])
+        assert failed == [[], [], ["worker"]]
+
+
 def with_worker(**options):
     service = KubernetesOrchestrator(background=False, **options)
     service.add_node(Node("worker", "worker", NodeState.READY), heartbeats=False)
@@ -157,6 +204,20 @@ def test_node_gets_one_full_timeout_after_an_overdue_step(detector, expected_s):
         service.heal_as_kubernetes(detector=detector)
     service.run(20)
     assert seconds_until_failure(service) == expected_s
+
+
+@pytest.mark.parametrize("detector", [None, FixedTimeout("30s")])
+@pytest.mark.parametrize("period_s", [5, 30])
+def test_recurring_pause_hides_no_dead_node(detector, period_s):
+    class SlowClock(PausedClock):
+        def sleep_until(self, at_ns):
+            self.now_ns = max(self.now_ns, at_ns + (0 if at_ns % (period_s * 10**9) else 15 * 10**9))
+
+    service = with_worker(clock=SlowClock())
+    if detector:
+        service.heal_as_kubernetes(detector=detector)
+    service.run(200)
+    assert [one.node_id for one in service.nodes.list_nodes() if one.state is not NodeState.READY] == ["worker"]
 
 
 def test_pause_within_a_background_step_fails_no_node():

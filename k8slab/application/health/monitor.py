@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.health.lazy_pods import LazyPods
+from k8slab.application.health.listening import ListeningTime
 from k8slab.application.health.pauses import PauseDetector
 from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.application.runtime.ledger import lock_of, state_of
@@ -62,6 +63,8 @@ class HealthMonitor:
         Faster reads of the built-in repositories, which an orchestrator passes. They need the default detector.
     labels_failures : bool, default False
         Whether cordoned nodes can fail too, and failed nodes get a label with which they reopen, as in an orchestrator.
+    listening : ListeningTime, optional
+        An orchestrator's record of its interruptions. By default, the monitor records its own.
     """
 
     def __init__(
@@ -76,6 +79,7 @@ class HealthMonitor:
         detector: FailureDetector | None = None,
         columns: ColumnReadsPort | None = None,
         labels_failures: bool = False,
+        listening: ListeningTime | None = None,
     ) -> None:
         self._pods = pod_repo
         self._nodes = node_repo
@@ -91,7 +95,8 @@ class HealthMonitor:
         self._clock = clock if clock is not None else UtcTime()
         self._detector = detector if detector is not None else FixedTimeout(HEARTBEAT_TIMEOUT_NS)
         self._arrivals: dict[str, list[int]] = {}
-        self._earliest_deadline_ns = -(2**63)
+        self._listening = listening or ListeningTime(self._clock, INTERVAL_S)
+        self._owns_listening = listening is None
         self._notified: set[tuple[str, int]] = set()
         self._reported: set[tuple[str, int]] = set()
         self._loop = BackgroundLoop(self.check, INTERVAL_S, "k8slab-health")
@@ -130,15 +135,19 @@ class HealthMonitor:
 
     def restart_timeouts(self) -> None:
         """Give every node a full timeout from now, because nothing listened for heartbeats before."""
-        now = np.array([self._clock.now()], dtype=np.int64)
-        self._earliest_deadline_ns = int(self._detector.deadlines(now)[-1])
+        self._listening.forget()
+        self.resume()
+
+    def resume(self) -> None:
+        """Continue after an interruption. A node gets a full timeout, unless it has had one in its current silence."""
+        self._listening.resume()
         self._failed_labels = {}
 
     def start_monitoring(self) -> None:
         """Run `check` every 10 s in a daemon thread.
 
         The thread ends when `stop_monitoring` is called or the monitor is garbage-collected. After a pause of the
-        process, each node gets a full timeout.
+        process, it calls `resume`.
         """
         self._pauses.restart(expects_checks=True)
         self._loop.start()
@@ -199,10 +208,13 @@ class HealthMonitor:
         with self._lock:
             now = self._clock.now()
             if self._pauses.record_check() or self._was_interrupted:
-                self.restart_timeouts()
+                self.resume()
+            self._listening.record_poll()
             self._was_interrupted = True
             failed = self._mark_on_entities(now) if self._columns is None else self._mark_on_columns(self._columns, now)
             self._was_interrupted = False
+            if self._owns_listening:
+                self._listening.confirm()
             return failed
 
     def _mark_on_entities(self, now_ns: int) -> list[Node]:
@@ -253,7 +265,10 @@ class HealthMonitor:
             can_fail = node.state is not NodeState.CORDONED or bool(node.pods)  # The healer has yet to evacuate it.
         else:
             can_fail = node.state is NodeState.READY or (self._labels_failures and node.state is NodeState.CORDONED)
-        if is_alive or not can_fail or now_ns <= self._earliest_deadline_ns:
+        if is_alive or not can_fail:
+            return False
+        start_ns = self._listening.timeout_start(to_ns(node.last_heartbeat))
+        if start_ns is not None and now_ns <= self._detector.deadlines(np.array([start_ns], dtype=np.int64))[-1]:
             return False
         if self._labels_failures and node.state in (NodeState.READY, NodeState.CORDONED):
             node.labels = {**node.labels, RETURNS_AS: node.state.value}

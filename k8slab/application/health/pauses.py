@@ -34,5 +34,5 @@ class PauseDetector:
         elapsed_s = (self._last_ns - before_ns) / SECOND_NS
         is_overdue = self.expects_checks and elapsed_s > max(2 * self._period_s, _LEAST_PAUSE_S)
         if is_overdue:
-            logging.getLogger("k8slab").warning("no node was checked for %.0f s; each gets a full timeout", elapsed_s)
+            logging.getLogger("k8slab").warning("no node was checked for %.0f s; timeouts are extended", elapsed_s)
         return is_overdue

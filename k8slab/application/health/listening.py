@@ -1,0 +1,58 @@
+"""Count a node's silence only while this process listens for heartbeats."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import Final
+
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.ports import TimePort
+
+# One resumption is kept for each second of listening, so these cover more than any timeout.
+_MAX_RESUMPTIONS: Final = 10_000
+
+
+class ListeningTime:
+    """The first interruption in a node's silence restarts its timeout. Later ones only do not count as silence.
+
+    A poll in a step that succeeds counts as one period of listening, so time passes however often steps fail.
+    """
+
+    def __init__(self, clock: TimePort, period_s: float) -> None:
+        self._clock = clock
+        self._period_ns = round(period_s * SECOND_NS)
+        self._polled_until_ns = self._counted_until_ns = self._lost_ns = 0
+        # For each resumption, the time of the clock and the listening time, which is that minus the time lost.
+        self._resumptions: list[tuple[int, int]] = []
+
+    def record_poll(self) -> None:
+        """Record that the heartbeats are read now."""
+        self._polled_until_ns = self._clock.now() + self._period_ns
+
+    def confirm(self) -> None:
+        """Count the last poll, because its step has succeeded."""
+        self._counted_until_ns = self._polled_until_ns
+
+    def resume(self) -> None:
+        """End an interruption, which began one period after the last confirmed poll."""
+        now_ns = self._clock.now()
+        self._lost_ns += max(now_ns - self._counted_until_ns, 0)
+        self._polled_until_ns = self._counted_until_ns = max(now_ns, self._counted_until_ns)
+        listened_ns = now_ns - self._lost_ns
+        if self._resumptions and self._resumptions[-1][1] // SECOND_NS == listened_ns // SECOND_NS:
+            self._resumptions.pop()
+        self._resumptions.append((now_ns, listened_ns))
+        del self._resumptions[:-_MAX_RESUMPTIONS]
+
+    def forget(self) -> None:
+        """Let the next resumption restart every timeout."""
+        self._resumptions.clear()
+
+    def timeout_start(self, heard_ns: int) -> int | None:
+        """Return when the timeout starts for a node that was last heard then, or None if no interruption followed."""
+        if not self._resumptions or self._resumptions[-1][0] < heard_ns:
+            return None
+        # A heartbeat gets the time at which its step began, which can be just before a resumption in that step.
+        first = bisect_right(self._resumptions, heard_ns + SECOND_NS, key=lambda times: times[0])
+        _, listened_ns = self._resumptions[min(first, len(self._resumptions) - 1)]
+        return listened_ns + self._lost_ns
