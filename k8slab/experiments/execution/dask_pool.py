@@ -6,6 +6,8 @@ restart later. Scattered data would instead be lost with the workers that hold i
 
 from __future__ import annotations
 
+import os
+import platform
 import time
 import uuid
 from collections.abc import Sequence
@@ -15,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.errors import InputError, K8slabError
 from k8slab.experiments.execution.job import Job, ReceivedJob
+from k8slab.experiments.execution.run_warnings import THREAD_RECORDER
 from k8slab.extras import install_hint
 
 if TYPE_CHECKING:
@@ -149,6 +152,7 @@ def _job_plugin(payload: bytes) -> Any:
     class JobPlugin(WorkerPlugin):
         def __init__(self, payload: bytes) -> None:
             self.payload = payload
+            self.caller = platform.node(), os.getpid()
 
         def setup(self, worker: object) -> None:
             self.job, self.payload = ReceivedJob(self.payload), b""
@@ -163,7 +167,9 @@ def k8slab_tasks(plugin: str, indices: Sequence[int]) -> tuple[list[Any], float]
     """
     from distributed import get_worker
 
-    job, results, started = get_worker().plugins[plugin].job, [], time.perf_counter()
+    received = get_worker().plugins[plugin]
+    THREAD_RECORDER.is_enabled = received.caller != (platform.node(), os.getpid())
+    job, results, started = received.job, [], time.perf_counter()
     for index in indices:
         results.append(job.run(index))
         if time.perf_counter() - started > _BATCH_S:

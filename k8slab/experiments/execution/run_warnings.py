@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 import warnings
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
-from typing import NamedTuple
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from typing import Final, NamedTuple
 
 
 class RunWarning(NamedTuple):
@@ -18,14 +18,47 @@ class RunWarning(NamedTuple):
     line: int
 
 
+class _SharedRecorder:
+    """One `catch_warnings` block for all threads, which is open while any of them makes a run."""
+
+    def __init__(self) -> None:
+        self.is_enabled = False
+        self._lock = threading.Lock()
+        self._block = ExitStack()
+        self._caught: list[warnings.WarningMessage] = []
+        self._runs = 0
+
+    @contextmanager
+    def recording(self, recorded: list[RunWarning]) -> Iterator[None]:
+        """Record during a run. The run that ends next gets a warning, whichever thread has issued it."""
+        with self._lock:
+            if not self._runs:
+                self._caught = self._block.enter_context(warnings.catch_warnings(record=True))
+            self._runs += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._runs -= 1
+                if not self._runs:
+                    self._block.close()
+                while self._caught:
+                    recorded.append(_portable(self._caught.pop(0)))
+
+
+# A worker enables it if the caller is in another process, and so cannot see the warnings of its threads.
+THREAD_RECORDER: Final = _SharedRecorder()
+
+
 @contextmanager
 def recorded_warnings(recorded: list[RunWarning]) -> Iterator[None]:
     """Append the warnings that pass the current filters to a list, instead of showing them.
 
-    Only the main thread records, because `catch_warnings` in several threads can leave its state in place for good.
+    Only the main thread has its own `catch_warnings`, because overlapping blocks can leave their state in place.
     """
     if threading.current_thread() is not threading.main_thread():
-        yield
+        with THREAD_RECORDER.recording(recorded) if THREAD_RECORDER.is_enabled else nullcontext():
+            yield
         return
     with warnings.catch_warnings(record=True) as caught:
         try:

@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 import time
+import warnings
 
 import numpy as np
 import pandas as pd
@@ -194,3 +195,28 @@ def test_run_that_always_kills_its_worker_fails_alone(client):
     with pytest.warns(RuntimeWarning, match="1 of 4 runs failed.*the worker process died"):
         swept = k8slab.sweep(lambda x, seed: {"value": x} if x else os._exit(1), {"x": range(4)}, 1, client=client)
     assert swept.frame["value"].tolist()[1:] == [1, 2, 3]
+
+
+def assert_warnings_reach_the_caller(client):
+    def run(size, seed):
+        warnings.warn(f"size {size} is doubtful", UserWarning, stacklevel=1)
+        time.sleep(0.01 * size)
+        return k8slab.simulation.RecordedLoad(pd.Series([1, None, 1], index=[0, 60, 120])).duration_ns
+
+    with pytest.warns(UserWarning, match="doubtful|1 gap") as warned:
+        k8slab.sweep(run, {"size": [1, 2, 3]}, 3, client=client, progress=False)
+    assert sorted(str(one.message)[:6] for one in warned) == ["The lo", "size 1", "size 2", "size 3"]
+
+
+def test_each_warning_of_a_sweep_reaches_the_caller_once(client):
+    assert_warnings_reach_the_caller(client)
+
+
+def test_warnings_of_a_worker_with_several_threads_reach_the_caller(tmp_path):
+    options = {"host": "127.0.0.1", "dashboard_address": None, "memory_limit": None, "local_directory": str(tmp_path)}
+    scheduler = {"dashboard": False, "dashboard_address": "127.0.0.1:0"}
+    with (
+        distributed.LocalCluster(n_workers=1, threads_per_worker=3, scheduler_kwargs=scheduler, **options) as cluster,
+        distributed.Client(cluster, set_as_default=False) as threaded,
+    ):
+        assert_warnings_reach_the_caller(threaded)
