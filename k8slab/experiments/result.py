@@ -54,6 +54,7 @@ class TrialResult(FrameResult, TextFromAnswer):
             that only one parameter has. The other parameters are conditions, within which the runs are paired.
         better : {"higher", "lower"} or mapping, optional
             The direction of those metrics that have none, or else of the first. A mapping gives it by metric.
+            One direction that reaches a later metric gives a warning.
             Your own metrics have none until then, so the text favors both ends and is about the largest difference.
 
         Returns

@@ -115,7 +115,8 @@ def test_both_ends_are_favored_without_a_direction():
 def test_name_gives_no_direction_to_a_metric_of_the_user(name):
     result = k8slab.sweep(lambda x, seed: {name: x, "other": x}, {"x": [1, 2]}, 1, **QUIET)
     assert (result.trials.record(name).direction, result.trials.record(name).is_users) == (None, True)
-    focused = result.focus(["other", name], better="higher")
+    with pytest.warns(k8slab.errors.InputWarning, match=f"applied to other and {name}"):
+        focused = result.focus(["other", name], better="higher")
     assert [focused.trials.record(one).direction for one in (name, "other")] == ["higher", "higher"]
     assert result.trials.record(name).direction is None
 

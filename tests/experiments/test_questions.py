@@ -177,3 +177,14 @@ def test_text_says_why_an_incomplete_mean_is_not_ranked():
 
     result = k8slab.sweep(gaps, {"design": ["a", "b"]}, metric="cost", **QUIET)
     assert "but these means cannot be ranked.\nNote: 1 of 10 runs with design=b has no value" in result.text
+
+
+@pytest.mark.long
+def test_one_direction_warns_if_it_reaches_a_later_metric():
+    inputs = k8slab.Cluster.synthetic(3), k8slab.Workload.synthetic(3), ["best-fit", "worst-fit"]
+    options = {"metrics": {"cost": lambda one: one.metrics["nodes_used"]}, "seeds": 1, "workers": 1, "progress": False}
+    with pytest.warns(k8slab.errors.InputWarning, match="applied to cost,.*better={'cost': 'higher'}") as warned:
+        result = k8slab.compare(*inputs, metric=["placed", "cost"], better="higher", **options)
+    assert len(warned) == 1
+    for focused in (result.focus(better={"cost": "lower"}), result.focus(["cost", "placed"], better="lower")):
+        assert focused.trials.record("cost").direction == "lower"

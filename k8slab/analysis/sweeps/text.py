@@ -27,6 +27,7 @@ from k8slab.analysis.trials.guardrails import guardrail_sentence
 from k8slab.analysis.trials.impossible import impossible_text
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
+from k8slab.analysis.trials.workload_nodes import with_workload_nodes
 from k8slab.domain.directions import as_cost
 from k8slab.units import counted, joined
 
@@ -52,7 +53,8 @@ def answer(sweep: Sweep, metric: str | None) -> str:
     violations = violation_sentences(sweep)
     cautions = [sweep.failure_summary(), _unfinished(sweep), *sweep.answer_cautions[:_MAX_CAUTIONS]]
     if question_of(sweep):
-        return focused_answer(sweep.focus(metric), notes=[violations, *cautions])
+        asked, note = with_workload_nodes(sweep.focus(metric))
+        return focused_answer(asked, notes=[note, violations, *cautions])
     if effects and violations:
         return paragraph(violations, *cautions)
     built_in = set(sweep.metrics) - set(sweep._subjects)

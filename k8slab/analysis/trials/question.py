@@ -8,7 +8,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, K8slabError, UnknownName
+from k8slab.units import joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
@@ -101,4 +103,11 @@ def _directions(
             raise InputError(f"better is {direction!r}; expected {HIGHER!r} or {LOWER!r}")
     if directed is None or _UNASSIGNED not in directions:
         return directions
-    return dict.fromkeys([name for name in metrics if name not in directed] or metrics[:1], directions[_UNASSIGNED])
+    direction = directions[_UNASSIGNED]
+    assigned = dict.fromkeys([name for name in metrics if name not in directed] or metrics[:1], direction)
+    if list(assigned) != [metrics[0]]:
+        warn_of_input(
+            f"better={direction!r} was applied to {joined(list(assigned))}, as to every metric without a direction of "
+            f"its own. To confirm or change this, pass a mapping: better={assigned}."
+        )
+    return assigned

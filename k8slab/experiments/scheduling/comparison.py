@@ -31,6 +31,7 @@ from k8slab.analysis.trials.focused import focused_answer
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, question_of
 from k8slab.analysis.trials.records import records_of
+from k8slab.analysis.trials.workload_nodes import with_workload_nodes
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.domain.study_metrics import LESS_ALLOCATED, NODE_COUNTS, VIOLATIONS
@@ -416,7 +417,8 @@ class Comparison(TrialResult):
 
         caution = earlier_score_sentence(self.policies)
         if question_of(self):
-            return focused_answer(self, () if question_of(self).metrics else self.ranked(), [caution])
+            asked, note = with_workload_nodes(self)
+            return focused_answer(asked, () if question_of(self).metrics else self.ranked(), [note, caution])
         return paragraph(answer(self), caution)
 
     @property
