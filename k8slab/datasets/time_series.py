@@ -20,6 +20,7 @@ from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_c
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Where, holds_data, selected_rows
 from k8slab.datasets.tables.column_units import any_unit, heading_unit, resource_units, unit_size, unknown_unit
 from k8slab.datasets.tables.headings import USAGE, squash
+from k8slab.datasets.tables.request_log import sums_by_step
 from k8slab.datasets.tables.series_file import TIME_HEADING, is_time_heading, read_series_frame
 from k8slab.datasets.tables.series_labels import is_identifier, selecting_values, separates_series
 from k8slab.datasets.tables.times import INSTANT_UNITS, MAX_SECONDS, TIME_UNITS, read_times, same_time_unit
@@ -79,7 +80,7 @@ def other_unit(heading: str, *, is_large: bool = False) -> str:
 
 
 def read_series(
-    content: bytes, name: str, column: str | None = None, time_unit: str | None = None, **options: Any
+    content: bytes | pd.DataFrame, name: str, column: str | None = None, time_unit: str | None = None, **options: Any
 ) -> pd.Series[Any]:
     """Return the values of a table's series in the unit of its name, indexed by seconds. Missing samples are NaN.
 
@@ -89,8 +90,8 @@ def read_series(
     """
     table = SeriesTable.read(content, name, time_unit, **options)
     cells = table.select(column)
-    (series,) = table.series({str(cells.name): cells}).values()
-    series = table.one_value_per_time(series, cells)
+    columns = {str(cells.name): cells}
+    (series,) = table.combined(table.series(columns), columns).values()
     emit_warnings(table.notices)
     return series
 
@@ -118,9 +119,7 @@ def read_each_series(
     is_label = [heading not in columns or is_identifier(cells) for heading, cells in table.labels.items()]
     table = table._replace(labels=table.labels.loc[:, is_label])
     earlier = len(table.notices)
-    # A column of identifiers is read last, so that the error of another column can name it as the cause.
-    for column in sorted(found, key=lambda column: column in table.labels):
-        found[column] = table.one_value_per_time(found[column], columns[column])
+    found = table.combined(found, columns)
     # Many series can have the same kind of notice, so only the first of each kind is shown.
     notices = table.notices[:earlier]
     for code in dict.fromkeys(notice.code for notice in table.notices[earlier:]):
@@ -164,6 +163,8 @@ class SeriesTable(NamedTuple):
     where     : the values by which the caller has selected the rows
     repeats   : "merge" or "sum" for the rows of one time, or None to merge them with a notice
     is_load   : whether the table is read as loads, and not as usage
+    step_ns   : the step in which the rows of a log are added up, if the caller gave one
+    empty     : the value of such a step without a row
     """
 
     name: str
@@ -178,11 +179,13 @@ class SeriesTable(NamedTuple):
     where: Where
     repeats: str | None
     is_load: bool
+    step_ns: int | None
+    empty: float
 
     @classmethod
     def read(
         cls,
-        content: bytes,
+        content: bytes | pd.DataFrame,
         name: str,
         time_unit: str | None,
         mapping: ColumnMapping = UNMAPPED,
@@ -190,6 +193,7 @@ class SeriesTable(NamedTuple):
         where: Where | None = None,
         step: str | float | None = None,
         repeats: str | None = None,
+        empty: float = 0.0,
         has_cpu_per_unit: bool = False,
         resource: str = CPU,
         label_fields: Collection[str] = ("series",),
@@ -198,7 +202,7 @@ class SeriesTable(NamedTuple):
         for given, known in ((mapping.columns, ("time", "value", *label_fields)), (mapping.units, ("time", "value"))):
             if unknown := [field for field in given if field not in known]:
                 raise UnknownName("field", unknown[0], known, likely="value" if unknown[0] == resource else None)
-        if sum((time_unit is not None, "time" in mapping.units, step is not None)) > 1:
+        if sum((time_unit is not None, "time" in mapping.units, step is not None and repeats != "sum")) > 1:
             raise InputError(f"{name}: expected only one of time_unit, units['time'] and step")
         time_unit = mapping.units.get("time", time_unit)
         if time_unit and time_unit not in INSTANT_UNITS:
@@ -207,12 +211,23 @@ class SeriesTable(NamedTuple):
         advice = TableAdvice(list(frame.columns), header.line if header else 0, given=mapping.columns)
         mapped = mapping.positions(list(frame.columns), name)
         timed = _time_columns(frame, name, mapping, advice, has_step=step is not None)
+        step_ns = None
+        if step is not None and repeats == "sum" and (timed or time_unit):  # The step groups the times.
+            timed = _time_columns(frame, name, mapping, advice, has_step=False)
+            step_ns = duration_ns(step, "step", least_ns=1000)
+            step = None
         if step is not None and len(np.unique(np.diff(frame.index))) > 1:
             message = f"{name}: empty and skipped lines take no step. Write NaN for a missing sample."
             notices.append(Notice("skipped-rows", message))
         frame, selecting = selected_rows(frame, name, where or {})
         taken = {*timed, *mapped.values(), *selecting}
         others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
+        if repeats == "sum" and _counts_rows(others, mapping):
+            unused = [] if "value" in mapping.columns else [str(one) for one in others if one not in label_fields]
+            notices += unused_columns(f"{name}:", unused, "They hold no numbers, so the rows were counted.")
+            mapped["value"] = frame.shape[1]
+            frame = frame.copy(deep=False)
+            frame.insert(frame.shape[1], "rows", 1, allow_duplicates=True)
         values = _value_columns(frame, others, mapped, label_fields)
         if values is None:
             raise InputError(f"{name}: the table has no column of values. {advice.for_missing(['value'])}")
@@ -247,6 +262,8 @@ class SeriesTable(NamedTuple):
             where=where or {},
             repeats=repeats,
             is_load="series" in label_fields,
+            step_ns=step_ns,
+            empty=empty,
         )
 
     def columns(self) -> dict[str, pd.Series[Any]]:
@@ -296,7 +313,29 @@ class SeriesTable(NamedTuple):
                 self.notices.append(Notice("doubtful-unit", message))
         return {name: found[name] for name in columns}
 
-    def one_value_per_time(self, series: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
+    def combined(
+        self, found: Mapping[str, pd.Series[Any]], columns: Mapping[str, pd.Series[Any]]
+    ) -> dict[str, pd.Series[Any]]:
+        """Return the series of these cells with one value for each time, or for each step of a log."""
+        if self.repeats == "sum" and (sums := sums_by_step(found, self.name, self.step_ns, self.empty)):
+            for name, series in found.items():
+                self._report_valueless(series, columns[name])
+            return sums
+        result = dict(found)
+        # A column of identifiers is read last, so that the error of another column can name it as the cause.
+        for name in sorted(found, key=lambda name: name in self.labels):
+            series = result[name] = self._one_value_per_time(found[name], columns[name])
+            if self.step_ns and not np.isclose(np.diff(series.index), self.step_ns / 1e9, rtol=0.05).any():
+                result[name] = series.set_axis(np.arange(len(series)) * (self.step_ns / 1e9))
+                message = f"{self.name}: step replaced the times of {name!r}, whose rows are evenly spaced samples."
+                self.notices.append(Notice("doubtful-time", message))
+        return result
+
+    def _report_valueless(self, series: pd.Series[Any], cells: pd.Series[Any]) -> None:
+        empty = [(line, str(cell)) for line, cell in cells[series.isna().to_numpy()].items()]
+        self.notices.extend(skipped_rows(self.name, "valueless", empty))
+
+    def _one_value_per_time(self, series: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
         """Return the series of these cells with its distinct times in order, by the rule `repeats`.
 
         Raises InputError if the values of one time differ, unless they are summed. Adds a notice if equal rows are
@@ -311,8 +350,7 @@ class SeriesTable(NamedTuple):
             if self.repeats != "sum":
                 self._reject_different(series, cells, separating)
             else:
-                empty = [(line, str(cell)) for line, cell in cells[~is_valid].items()]
-                self.notices.extend(skipped_rows(self.name, "valueless", empty))
+                self._report_valueless(series, cells)
             series = by_time.sum(min_count=1) if self.repeats == "sum" else by_time.first()
         if is_repeat.any() and self.repeats is None:
             where = self._cells(cells, NumberFormat()).locate(int(is_repeat.argmax()))
@@ -406,6 +444,8 @@ class SeriesTable(NamedTuple):
         shown = ", ".join(repr(series[:200]) for series in choices[:40]) + (", ..." if choices[40:] else "")
         likely = TableAdvice(choices).likely_heading(CPU)
         remedy = f"Choose one with column={likely!r}, or export their sum."
+        if self.repeats == "sum":
+            remedy += f" To count the rows, pass {self.advice.call({'value': ''})}."
         if not _is_long(self.values) and self.values.columns.is_unique:
             labels = self.labels.loc[:, ~self.labels.columns.isin(choices)]
             values = self.values[likely if likely in choices else choices[0]]
@@ -489,6 +529,13 @@ def _value_columns(
         return None
     labels = {field: columns[field] for field in label_fields if field in columns}
     return pd.DataFrame(labels | {"value": columns["value"]}) if labels else columns["value"].to_frame()
+
+
+def _counts_rows(others: pd.DataFrame, mapping: ColumnMapping) -> bool:
+    """Return whether each row of a sum is 1, because the caller says so, or the columns without a role hold text."""
+    if "value" in mapping.columns:
+        return mapping.columns["value"] == ""
+    return all(cells.notna().any() and not _has_numbers(cells) for _, cells in others.items())
 
 
 def _is_long(frame: pd.DataFrame) -> bool:

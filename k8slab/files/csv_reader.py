@@ -7,7 +7,7 @@ import io
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, islice, repeat
 from statistics import median_high
 from typing import TYPE_CHECKING, Any, Final
@@ -17,6 +17,7 @@ import numpy.typing as npt
 
 from k8slab.errors import InputError
 from k8slab.files.chunks import ChunkStream
+from k8slab.files.csv_writer import quoted_line
 from k8slab.limits import PODS
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ _PIECE: Final = 2**18
 # The start of a cell that is no number, no boolean and not "inf" or "nan".
 _WORD: Final = re.compile(r"(?!true|false|inf|nan)[a-z]|[0-9]+[-/:][0-9]", re.IGNORECASE | re.ASCII)
 _DIGIT_FIRST: Final = re.compile(r"\s*[-+.]?[0-9]")
+_ALIGNED_CELL: Final = re.compile(r"[^ \r\n]+(?: [^ \r\n]+)*")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?[,;\s]*', re.IGNORECASE | re.ASCII)
 
 
@@ -49,6 +51,8 @@ class Header:
         The offset in the text at which the data rows start.
     titles : list of (int, str)
         The number and text of each line above the header that has content.
+    is_aligned : bool
+        Whether it takes two or more spaces to separate cells.
     """
 
     cells: list[str]
@@ -56,6 +60,7 @@ class Header:
     line: int
     end: int
     titles: list[tuple[int, str]] = field(default_factory=list)
+    is_aligned: bool = False
 
 
 @dataclass(frozen=True)
@@ -103,7 +108,25 @@ def find_header(text: str, name: str, is_heading: Callable[[str], int]) -> Heade
         raise InputError(f"{name}: the file is empty; expected a header row and at least one data row")
     if best.end >= _MAX_HEADER_CHARACTERS:
         raise InputError(f"{name}, line {best.line}: the line is too long for a header row; expected a CSV table")
-    return best if best_score else _below_titles(text, best, separators.replace(" ", "") or " ")
+    header = best if best_score else _below_titles(text, best, separators.replace(" ", "") or " ")
+    return _as_aligned(text, header, is_heading) if header.separator == " " or len(header.cells) == 1 else header
+
+
+def _as_aligned(text: str, header: Header, is_heading: Callable[[str], int]) -> Header:
+    """Return the header with single spaces as part of the cells, if the rows fit that better."""
+    lines = islice(_LINE.finditer(text, 0, _MAX_HEADER_CHARACTERS), header.line - 1, header.line + _HEADER_SEARCH_LINES)
+    first, *others = (line[0] for line in lines)
+    rows = [line for line in others if line.strip() and not line.startswith("#")]
+    cells = _ALIGNED_CELL.findall(first)
+    fitting = sum(len(_ALIGNED_CELL.findall(row)) == len(cells) for row in rows)
+    if len(cells) < 2 or fitting <= len(rows) / 2 or any('"' in line for line in (first, *rows)):
+        return header
+    fitting_words = sum(len(row.split()) == len(header.cells) for row in rows)
+    # "CPU REQUESTS" above "2 cores" fits either way.
+    joins_known_words = any(" " in cell and is_heading(cell) for cell in cells)
+    if fitting > fitting_words or (fitting == fitting_words and joins_known_words):
+        return replace(header, cells=cells, separator=" ", is_aligned=True)
+    return header
 
 
 def _below_titles(text: str, first: Header, separators: str) -> Header:
@@ -142,6 +165,8 @@ def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], boo
     body = text[header.end : end].rstrip("\r\n")
     if "\r" in body and ('"' not in body or text[header.end - 1] == "\r"):
         body = body.replace("\r\n", "\n").replace("\r", "\n")
+    if header.is_aligned:
+        body = "\n".join(quoted_line(_ALIGNED_CELL.findall(line), " ") for line in body.split("\n"))
     line_count, width = body.count("\n") + 1, len(header.cells)
     PODS.check(line_count, name)
 

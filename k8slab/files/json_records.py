@@ -1,4 +1,4 @@
-"""Recognize and parse a JSON list of flat records, which is a table with one row for each record."""
+"""Recognize and parse flat records in a JSON list or in JSON Lines, which are a table with one row for each record."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from k8slab.errors import InputError
-from k8slab.files.documents import parse_json
+from k8slab.files.documents import parse_documents, parse_json
 from k8slab.files.text import decode
 from k8slab.limits import PODS
 
@@ -15,26 +15,32 @@ if TYPE_CHECKING:
     import pandas as pd
 
 SNIFFED_BYTES: Final = 2**16
-_LIST_START: Final = re.compile(r"\s*\[\s*(?=\{)")
+_START: Final = re.compile(r"\s*(\[\s*)?(?=\{)")
+# Kubernetes objects and the errors of Prometheus can be flat too.
+_OTHER_KEYS: Final = frozenset({"apiVersion", "errorType"})
 
 
 def holds_records(content: bytes) -> bool:
-    """Return whether a file starts with a list whose first item is an object without lists and objects in it."""
+    """Return whether a file has a list or a sequence of objects, the first without lists and objects in it."""
     try:
         start = decode(content[:SNIFFED_BYTES], "", errors="replace")
-        opening = _LIST_START.match(start)
-        first = json.JSONDecoder().raw_decode(start, opening.end())[0] if opening else {}
+        opening = _START.match(start)
+        if opening is None:
+            return False
+        first, end = json.JSONDecoder().raw_decode(start, opening.end())
     except (ValueError, RecursionError):
         return False
     is_flat = not any(isinstance(value, list | dict) for value in first.values())
-    return bool(first) and is_flat and "apiVersion" not in first
+    has_rows = bool(opening[1]) or start[end:].lstrip().startswith("{")
+    return bool(first) and is_flat and has_rows and _OTHER_KEYS.isdisjoint(first)
 
 
 def records_frame(content: bytes, name: str) -> pd.DataFrame:
     """Return the records as rows. A missing key, null and "" are empty cells."""
     import pandas as pd
 
-    records = parse_json(decode(content, name), name)
+    text = decode(content, name)
+    records = parse_json(text, name) if text.lstrip().startswith("[") else parse_documents(text, name)
     PODS.check(len(records), name)
     for row, record in enumerate(records):
         if not isinstance(record, dict) or any(isinstance(value, list | dict) for value in record.values()):

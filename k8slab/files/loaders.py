@@ -38,7 +38,7 @@ def is_manifest_file(source: object) -> bool:
 
 
 def is_records_file(source: object) -> bool:
-    """Return whether an input is the path of a file with a JSON list of flat records."""
+    """Return whether an input is the path of a file with flat JSON records."""
     return isinstance(source, str | os.PathLike) and os.path.isfile(source) and holds_records(_first_chunk(source))
 
 

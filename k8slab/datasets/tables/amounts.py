@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from statistics import median_high
 from typing import Any, Final
 
 import numpy as np
@@ -41,7 +42,8 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
     quantities: list[Quantity] = []
     # The position in `quantities` of each distinct cell, or -1. The extra last entry serves the empty cells.
     quantity_of_cell = np.full(len(cells) + 1, -1, dtype=np.int32)
-    warning_of_cell: dict[int, str] = {}
+    # For each cell with an implausible quantity: the cell, the quantity as it is written, and its value.
+    doubtful: dict[int, tuple[Any, str, float]] = {}
     # An Index would widen float32, and its 0.1 would no longer be a tenth.
     for code, cell in enumerate(np.asarray(cells) if cells.dtype == np.float32 else cells):
         if isinstance(cell, str):
@@ -57,12 +59,16 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
             problem = f"{table.origin}, {where}, column {heading}: {error}"
             raise QuantityError(table.cells(column).advised(problem)) from None
         written = str(quantity) if isinstance(cell, str) else f"{cell_text(cell)}{suffix or ''}"
-        if not states_base_unit and (warning := _unit_warning(table, resource, written, value)):
-            warning_of_cell[code] = f"{heading} {cell_text(cell)!r} means {warning}"
+        if not states_base_unit and _unit_warning(table, resource, written, value, value):
+            doubtful[code] = cell, written, value
         quantity_of_cell[code] = len(quantities)
         quantities.append(quantity)
-    if warning_of_cell:
-        _report_doubtful_units(table, codes, warning_of_cell)
+    if doubtful:
+        rows = np.flatnonzero(np.isin(codes, list(doubtful)))
+        cell, written, value = doubtful[codes[rows[0]]]
+        median = median_high(doubtful[code][2] for code in codes[rows].tolist())
+        warning = _unit_warning(table, resource, written, value, median)
+        _report_doubtful_units(table, rows, f"{heading} {cell_text(cell)!r} means {warning}")
     return Codes(quantity_of_cell[codes], tuple(quantities))
 
 
@@ -81,13 +87,11 @@ def report_rounding(table: Table, column: str, resource: str, found: Codes[Quant
             return
 
 
-def _report_doubtful_units(table: Table, codes: np.ndarray[Any, Any], warning_of_cell: dict[int, str]) -> None:
-    """Add one notice, with the warning of the first row that has one. `codes` has the cell of each row."""
-    rows = np.flatnonzero(np.isin(codes, list(warning_of_cell)))
-    first = int(rows[0])
+def _report_doubtful_units(table: Table, rows: np.ndarray[Any, Any], warning: str) -> None:
+    """Add one notice for these rows, with the warning of the first."""
     count = table.frame.index[rows].nunique()  # A count column repeats the rows, but not their labels in the index.
     more = f" The same applies to {counted(count - 1, 'more row')}." if count > 1 else ""
-    message = f"{table.origin}, {table.locate(first)}: {warning_of_cell[codes[first]]}{more}"
+    message = f"{table.origin}, {table.locate(int(rows[0]))}: {warning}{more}"
     table.notices.append(Notice("doubtful-unit", message, count))
 
 
@@ -108,14 +112,14 @@ def _check_cell(table: Table, column: str, cell: Any, resource: str, suffix: str
         raise ValueError(cell)
 
 
-def _unit_warning(table: Table, resource: str, quantity: str, value: float) -> str:
-    """Return the meaning of an implausible quantity and the remedy, or ""."""
+def _unit_warning(table: Table, resource: str, quantity: str, value: float, median: float) -> str:
+    """Return the meaning of an implausible quantity and the remedy, or "". The column's `median` suggests a unit."""
     is_bare = quantity.replace(".", "").isdigit()
     if unit_of(resource) == "bytes" and 0 < value < _MIN_PLAUSIBLE_BYTES:
         if quantity.endswith("m"):
             return f"{value:,.10g} bytes, because the unit m is milli. Did you mean '{quantity[:-1]}Mi'?"
         if is_bare:
-            unit = "Gi" if value < 100 else "Mi"
+            unit = "Gi" if median < 100 else "Mi"
             argument = f", or pass units={{{resource!r}: {unit!r}}}" if table.layout.flag else ""
             return f"{value:,.10g} bytes. Add a unit to the cell or the heading, as in '{quantity}{unit}'{argument}."
     max_cores = MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES

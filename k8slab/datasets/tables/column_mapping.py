@@ -74,9 +74,8 @@ class ColumnMapping:
             # A comma in a row of data may be a decimal mark, and a space may be part of a date.
             line = text[: header.end].splitlines()[-1]
             separator = next((mark for mark in "\t;|, " if line.count(mark) >= last), header.separator)
-            header = replace(
-                header, cells=next(csv.reader([line], delimiter=separator, skipinitialspace=True)), separator=separator
-            )
+            cells = next(csv.reader([line], delimiter=separator, skipinitialspace=True))
+            header = replace(header, cells=cells, separator=separator, is_aligned=False)
         mapped = [cell for position, cell in enumerate(header.cells) if position in self.columns.values()]
         is_from_pandas = header.cells[:2] == ["", "0"]  # pandas numbers the columns that have no name.
         if holds_data(mapped) and not is_from_pandas and not any(map(self.names, header.cells)):

@@ -13,6 +13,7 @@ from k8slab.datasets.tables.files import parquet_frame
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, check_extra_cells, read_rows
 from k8slab.files.json_records import holds_records, records_frame
 from k8slab.units import counted
@@ -28,11 +29,13 @@ _SEARCHED_CELLS: Final = 200
 
 
 def read_series_frame(
-    content: bytes, name: str, mapping: ColumnMapping
+    content: bytes | pd.DataFrame, name: str, mapping: ColumnMapping
 ) -> tuple[pd.DataFrame, Header | None, list[Notice]]:
     """Return the cells by heading and line, the header if the table is text, and notices of what was skipped."""
     import pandas as pd
 
+    if isinstance(content, pd.DataFrame):
+        return content, None, []
     if content.startswith(b"PAR1"):
         frame = parquet_frame(content, name, "a time series")
         return frame.reset_index(drop=frame.index.name is None).rename(columns=str), None, []
@@ -58,6 +61,8 @@ def read_series_frame(
         rows = rows.drop(index=[line for line, _ in found], errors="ignore")
         notices += skipped_rows(name, kind, found)
     check_extra_cells(rows, name, header)
+    if header.is_aligned and (is_short := rows[1].notna() & rows[len(headings) - 1].isna()).any():
+        raise InputError(f"{name}, line {is_short.idxmax()}: a cell is missing. Write NaN for a missing sample.")
     frame = rows.iloc[:, : len(headings)].set_axis(headings, axis="columns")
     above = lines[: max(start, header.line - 1)]
     if titles := [line for line in above if line.strip(',;\t" ') and "sep=" not in line]:

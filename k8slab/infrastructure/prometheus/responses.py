@@ -61,7 +61,7 @@ def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
         shown = ", ".join(list(samples_by_labels)[:_SERIES_SHOWN])
         raise InputError(
             f"{origin}: the result has {len(samples_by_labels):,} series, such as {shown}; expected one. "
-            "Wrap the query in sum(...), or select one series by its labels."
+            "Wrap the query in sum(...), or select one series in it, or with where= of RecordedLoad.from_file."
         )
     ((labels, samples),) = samples_by_labels.items()
     return _series(samples, origin).rename(_metric_name(json.loads(labels)))
@@ -78,7 +78,7 @@ def workloads_of(responses: Iterable[Any], origin: str) -> pd.DataFrame:
 
     columns = {}
     for labels, samples in _samples_by_labels(responses, origin).items():
-        name = _workload_name(json.loads(labels), origin)
+        name = workload_name(json.loads(labels), origin)
         if name in columns:
             raise InputError(f"{origin}: several series are of {name!r}. Use sum by (namespace, workload) (...).")
         if (metric := _metric_name(json.loads(labels)) or "").endswith("_total{}"):
@@ -113,6 +113,18 @@ def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]
         seconds, values = np.concatenate(parts.pop(key)).T  # `pop` frees the parts once they are joined.
         found.append(LabeledSeries(json.loads(key), seconds, values))
     return found
+
+
+def samples_table(responses: Iterable[Any], origin: str) -> pd.DataFrame:
+    """Return a row for each distinct sample, with a column for each label, the Unix time and the value."""
+    import pandas as pd
+
+    parts = [
+        pd.DataFrame({**{key: str(text) for key, text in labels.items()}, "time": seconds, "value": values})
+        for labels, seconds, values in labeled_series(responses, origin)
+    ]
+    # The answers for adjacent ranges both have the sample at their boundary.
+    return pd.concat([part.drop_duplicates(["time", "value"]) for part in parts], ignore_index=True)
 
 
 def listed_series(responses: Iterable[Any], origin: str) -> list[Mapping[str, Any]]:
@@ -189,7 +201,8 @@ def _metric_name(labels: Any) -> str | None:
     return f"{labels['__name__']}{{}}" if isinstance(labels, dict) and labels.get("__name__") else None
 
 
-def _workload_name(labels: Any, origin: str) -> str:
+def workload_name(labels: Any, origin: str) -> str:
+    """Return the workload that the labels of a series name, as [NAMESPACE/]NAME."""
     names = [labels[key] for key in WORKLOAD_LABELS if labels.get(key)] if isinstance(labels, dict) else []
     if not names:
         raise InputError(
@@ -241,7 +254,7 @@ def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
             raise InputError(f"{origin}: this is the result of an instant query; {_EXPECTED}")
         response = data.get("result") if kind == "matrix" else None
     if not isinstance(response, list) or not all(isinstance(series, Mapping) for series in response):
-        raise InputError(f"{origin}: this is not the result of a range query; {_EXPECTED}")
+        raise InputError(f"{origin}: this is not the result of a range query; {_EXPECTED}, or flat records")
     return response
 
 

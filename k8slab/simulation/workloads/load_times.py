@@ -36,10 +36,11 @@ def with_missing_samples(times_ns: Ints, values: Floats, step_ns: int) -> Sample
     return Samples(np.insert(times_ns, positions, missing_ns), np.insert(values, positions, np.nan))
 
 
-def with_gaps_of_table(series: Mapping[str, Samples]) -> dict[str, Samples]:
+def with_gaps_of_table(series: Mapping[str, Samples], *, expects_gaps: bool) -> dict[str, Samples]:
     """Insert NaN where each series of one table lacks a sample, also before its first sample and after its last.
 
-    A series keeps its own times. It takes those of the others only if it has no regular step and all share one clock.
+    A series keeps its own times. If all share one clock, it takes those of the others, unless it has a regular step
+    and the caller expects no gaps.
     """
     all_ns = np.unique(np.concatenate([samples.at_ns for samples in series.values()]))
     if all(len(samples.at_ns) == len(all_ns) for samples in series.values()):
@@ -54,7 +55,7 @@ def with_gaps_of_table(series: Mapping[str, Samples]) -> dict[str, Samples]:
         has_own_step = len(times_ns) >= SAMPLES_FOR_OWN_STEP
         step_ns = median_step(times_ns) if has_own_step else table_step_ns
         is_regular = has_own_step and np.isclose(np.diff(times_ns), step_ns, rtol=0.25).mean() >= _REGULAR_SHARE
-        if shares_clock and not is_regular:
+        if shares_clock and (expects_gaps or not is_regular):
             completed[name] = Samples(all_ns, np.full(len(all_ns), np.nan))
             completed[name].value[np.searchsorted(all_ns, times_ns)] = values
             continue

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 
 import numpy as np
 
-from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Columns, Units, selected_rows
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.notices import Notice, emit_warnings, warn_of_input
 from k8slab.errors import InputError, UnknownName
@@ -199,8 +199,8 @@ class RecordedLoad:
         Parameters
         ----------
         file : str, Path or open file
-            A CSV, Parquet, JSON or .xlsx table with a column named Time and one column per series, or with the
-            columns Series, Time and Value.
+            A CSV, Parquet, JSON, JSON Lines or .xlsx table with a column named Time and one column per series, or with
+            the columns Series, Time and Value. A range query has the columns time and value, and one for each label.
         column : str, optional
             The series to read, if the table has several.
         time_unit : str, optional
@@ -216,10 +216,14 @@ class RecordedLoad:
         where : mapping, optional
             Read only the rows that have these values, by heading, such as ``{"pod": "web-0"}``.
         step : str or float, optional
-            The time between the rows of a series, such as "5m". It replaces any time column.
+            The time between the rows of a series, such as "5m". It replaces any time column, except in a log.
         repeats : {"merge", "sum"}, optional
             How to combine the rows of one time. "merge" counts equal rows once, and refuses different ones. "sum" adds
-            them up, as a table with one row per request needs. The default is "merge" with a warning.
+            them up. The default is "merge" with a warning.
+
+            In a log with one row per request, "sum" gives the total of each `step`, by default of each second.
+            A step without a row is 0, unless `gaps` fills it. ``columns={"value": ""}`` counts each row as 1. Evenly
+            spaced samples keep their values, unless all are 1 and either a step is given or several share a second.
 
         Returns
         -------
@@ -241,21 +245,21 @@ class RecordedLoad:
 
         name = source_name(file)
         content = read_bytes(file, "a load")
-        options = _table_options(columns, units, where, step, repeats, cpu_per_unit)
+        options = _table_options(columns, units, where, step, repeats, cpu_per_unit, gaps)
         if not is_range_query(content, name):
             series = read_series(content, name, column, time_unit, **options)
-            series = named_as_cores(series) if "value" in (units or {}) else series
-            load = cls(series, cpu_per_unit=cpu_per_unit, gaps=gaps)
-            if cpu_per_unit == 1 and series.name is not None and cores_per_unit(str(series.name)) == 1:
-                warn_if_rounded(series.to_numpy())
-            return load
-        if column is not None or time_unit is not None or options:
-            raise InputError(
-                f"{name}: {_OPTIONS}, column and time_unit apply to tables, not to the result of a range query"
-            )
-        stream = io.BytesIO(content)
-        stream.name = name
-        return cls.from_json(stream, cpu_per_unit=cpu_per_unit, gaps=gaps)
+        elif column is None and time_unit is None and not options:
+            stream = io.BytesIO(content)
+            stream.name = name
+            return cls.from_json(stream, cpu_per_unit=cpu_per_unit, gaps=gaps)
+        else:
+            table, options, metric = _query_table(_responses(content, name), name, time_unit, options, each=False)
+            series = read_series(table, name, column, **options).rename(metric)
+        series = named_as_cores(series) if "value" in (units or {}) else series
+        load = cls(series, cpu_per_unit=cpu_per_unit, gaps=gaps)
+        if cpu_per_unit == 1 and series.name is not None and cores_per_unit(str(series.name)) == 1:
+            warn_if_rounded(series.to_numpy())
+        return load
 
     @classmethod
     def by_workload(
@@ -274,7 +278,8 @@ class RecordedLoad:
         """Create the loads of several workloads, for the argument `loads` of `Simulation`.
 
         The earliest sample of any series is at time 0 for all of them. In a table with a row for each sample, every
-        series keeps its own times.
+        series keeps its own times. But if they share one clock and `gaps` is given, each time that a series lacks
+        is a gap.
 
         Parameters
         ----------
@@ -307,7 +312,8 @@ class RecordedLoad:
         >>> RecordedLoad.by_workload(export)["shop/web"].cpu_milli.tolist()
         [1500, 2000]
         """
-        found = _series_of(source, time_unit, _table_options(columns, units, where, step, repeats, cpu_per_unit))
+        options = _table_options(columns, units, where, step, repeats, cpu_per_unit, gaps)
+        found = _series_of(source, time_unit, options, gaps)
         incomplete = [name for name, (series, _) in found.items() if series.hasnans]
         loads = {}
         for name, (series, start_ns) in found.items():
@@ -377,7 +383,13 @@ def is_range_query(content: bytes, name: str) -> bool:
 
 
 def _table_options(
-    columns: Columns, units: Units, where: object, step: object, repeats: Repeats | None, cpu_per_unit: Quantity
+    columns: Columns,
+    units: Units,
+    where: object,
+    step: object,
+    repeats: Repeats | None,
+    cpu_per_unit: Quantity,
+    gaps: Gaps | None,
 ) -> dict[str, Any]:
     """Return the given arguments for `SeriesTable.read`."""
     mapping = ColumnMapping.of(columns, units)
@@ -386,13 +398,47 @@ def _table_options(
     if repeats is not None and repeats not in get_args(Repeats):
         raise UnknownName("rule for repeats", repeats, get_args(Repeats))
     options = {"mapping": mapping or None, "where": where, "step": step, "repeats": repeats}
+    if repeats == "sum" and gaps in ("hold", "interpolate"):
+        options["empty"] = np.nan
     if mapping:
         options["has_cpu_per_unit"] = cpu_per_unit != 1
     return {name: value for name, value in options.items() if value is not None}
 
 
+def _responses(content: bytes, name: str) -> list[Any]:
+    return parse_documents(read_text(io.BytesIO(content), "a range query"), name)
+
+
+def _query_table(
+    responses: list[Any], name: str, time_unit: str | None, options: Mapping[str, Any], *, each: bool
+) -> tuple[pd.DataFrame, dict[str, Any], str | None]:
+    """Return the selected samples of a range query, the arguments for reading them, and their metric as NAME{}.
+
+    With `each`, the series are named after their workloads, unless the caller has chosen a label.
+    """
+    from k8slab.infrastructure.prometheus.responses import samples_table, workload_name
+
+    table, _ = selected_rows(samples_table(responses, name), name, options.get("where", {}))
+    mapping = options.get("mapping", UNMAPPED)
+    if time_unit is not None or "time" in mapping.units:
+        raise InputError(f"{name}: time_unit and units['time'] apply to tables, not to the result of a range query")
+    columns = {"time": "time", "value": "value", **mapping.columns}
+    metrics = table["__name__"].dropna().unique().tolist() if "__name__" in table else []
+    counters = [metric for metric in metrics if metric.endswith("_total")]
+    if counters and (each or len(metrics) > 1 or options.get("repeats") == "sum"):
+        raise InputError(f"{name}: {counters[0]} is a counter. Query its rate(...).")
+    if each and "series" not in columns:
+        labels = table.drop(columns=["time", "value"]).assign(series="").fillna("")
+        table = table.assign(series=[workload_name(row, name) for row in labels.to_dict("records")])
+    options = {**options, "mapping": ColumnMapping.of(columns, mapping.units)}
+    return table, options, f"{metrics[0]}{{}}" if len(metrics) == 1 else None
+
+
 def _series_of(
-    source: pd.DataFrame | TextSource | Mapping[str, Any], time_unit: str | None, options: Mapping[str, Any]
+    source: pd.DataFrame | TextSource | Mapping[str, Any],
+    time_unit: str | None,
+    options: Mapping[str, Any],
+    gaps: Gaps | None,
 ) -> dict[str, tuple[pd.Series[Any], int]]:
     """Return each series of a source by name, with the nanoseconds by which it starts after the earliest one."""
     import pandas as pd
@@ -400,24 +446,33 @@ def _series_of(
     from k8slab.datasets.time_series import SeriesTable, read_each_series
     from k8slab.infrastructure.prometheus.responses import workloads_of
 
+    has_options = time_unit is not None or bool(options)
     if isinstance(source, pd.DataFrame):
-        frame = source
-    elif isinstance(source, Mapping):
-        frame = workloads_of([source], "the response")
+        if has_options:
+            raise InputError(f"loads: each of {_OPTIONS} and time_unit applies to table files, not to a frame")
+        return _series_of_frame(source)
+    if isinstance(source, Mapping):
+        name = "the response"
+        responses = [source]
     else:
         name = source_name(source)
         content = read_bytes(source, "loads")
         if not is_range_query(content, name):
-            return _on_one_clock(read_each_series(SeriesTable.read(content, name, time_unit, **options)))
-        frame = workloads_of(parse_documents(read_text(io.BytesIO(content), "a range query"), name), name)
-    if time_unit is not None or options:
-        raise InputError(f"loads: each of {_OPTIONS} and time_unit applies to table files, not to a frame or a query")
+            return _on_one_clock(read_each_series(SeriesTable.read(content, name, time_unit, **options)), gaps)
+        responses = _responses(content, name)
+    if not has_options:
+        return _series_of_frame(workloads_of(responses, name))
+    table, options, _ = _query_table(responses, name, time_unit, options, each=True)
+    return _on_one_clock(read_each_series(SeriesTable.read(table, name, None, **options)), gaps)
+
+
+def _series_of_frame(frame: pd.DataFrame) -> dict[str, tuple[pd.Series[Any], int]]:
     if frame.columns.has_duplicates or not len(frame.columns):
         raise InputError(f"loads: the columns are {frame.columns.tolist()}; expected one per workload")
     return {str(name): (series, 0) for name, series in frame.items()}
 
 
-def _on_one_clock(series: Mapping[str, pd.Series[Any]]) -> dict[str, tuple[pd.Series[Any], int]]:
+def _on_one_clock(series: Mapping[str, pd.Series[Any]], gaps: Gaps | None) -> dict[str, tuple[pd.Series[Any], int]]:
     """Return the result of `_series_of` for the series of a table, which are indexed by ascending seconds."""
     import pandas as pd
 
@@ -428,7 +483,7 @@ def _on_one_clock(series: Mapping[str, pd.Series[Any]]) -> dict[str, tuple[pd.Se
     }
     return {
         name: (pd.Series(values, times_ns.astype("timedelta64[ns]"), name=name), int(times_ns[0]))
-        for name, (times_ns, values) in with_gaps_of_table(samples).items()
+        for name, (times_ns, values) in with_gaps_of_table(samples, expects_gaps=gaps is not None).items()
     }
 
 

@@ -1,5 +1,6 @@
 """A load reader drops no rows silently, invents no gaps, and refuses only rows that contradict each other."""
 
+import json
 from io import StringIO
 
 import numpy as np
@@ -162,3 +163,106 @@ def test_selection_reports_values_that_differ_only_in_spelling():
 def test_sum_reports_rows_without_a_value():
     with pytest.warns(InputWarning, match="skipped 1 valueless row: line 3"):
         assert RecordedLoad.from_file(csv({"time": [0, 0], "cpu": [1, None]}), repeats="sum").at(0) == 1000
+
+
+@pytest.mark.parametrize("first", ["a", ""])
+def test_advice_selects_the_label_of_the_first_row(first):
+    table = {"time": [0, 60, 120, 180], "cpu": [1, 2, 3, 4], "pod": [first, "b", first, "b"]}
+    with pytest.warns(InputWarning, match=f"Select one with where={{'pod': '{first}'}}"):
+        RecordedLoad.from_file(csv(table), column="cpu")
+    assert RecordedLoad.from_file(csv(table), where={"pod": first}).cpu_milli.tolist() == [1000, 3000]
+
+
+@pytest.mark.parametrize(("gaps", "core_hours"), [("zero", 2 * 7), ("hold", 2 * 168)])
+def test_rule_for_gaps_applies_between_the_runs_of_a_nightly_job(gaps, core_hours):
+    hours = np.arange(168) * 3600
+    loads = RecordedLoad.by_workload(long_table(web=hours, backup=hours[2::24]), columns=LONG, gaps=gaps)
+    assert loads["backup"].at(hours * SECOND_NS).sum() == core_hours * 1000
+
+
+def summed(table, **options):
+    return (RecordedLoad.from_file(csv(table), repeats="sum", **options).cpu_milli / 1000).tolist()
+
+
+@pytest.mark.parametrize(
+    ("times_ms", "options", "counts"),
+    [
+        ([*range(0, 2000, 100), *range(3000, 4000, 10)], {}, [10, 10, 0, 100]),
+        ([*range(0, 2000, 100), *range(3000, 4000, 10)], {"gaps": "hold"}, [10, 10, 10, 100]),
+        ([*range(0, 2000, 100), *range(3000, 4000, 10)], {"step": "2s", "time_unit": "ms"}, [20, 100]),
+        (range(0, 2000, 100), {}, [10, 10]),
+        ([5900, 20, 1700], {}, [1, 1, 0, 0, 0, 1]),
+        ([0, 0, 1000, 2000, 3000], {"step": 2}, [3, 2]),
+        ([0, 0, 60_000, 240_000], {}, [2, 1, 0, 0, 1]),
+    ],
+)
+def test_requests_of_a_log_are_counted_in_each_step(times_ms, options, counts):
+    log = {"timestamp": np.array(times_ms) + 1_780_000_000_000}
+    assert summed(log | {"requests": 1}, **options) == summed(log, **options) == counts
+    assert summed(log | {"status": 200}, columns={"value": ""}, **options) == counts
+
+
+def test_values_of_a_log_are_added_up_with_a_warning_unless_a_step_is_given():
+    log = {"time": [0.1, 0.2, 0.9, 2.5], "tokens": [1, 2, 3, 4]}
+    with pytest.warns(InputWarning, match="values of each second were added up"):
+        assert summed(log) == [6, 0, 4]
+    assert summed(log, step="1s") == [6, 0, 4]
+
+
+def test_workloads_of_a_log_share_their_steps():
+    log = {"time": [0.1, 0.2, 1.5, 2.5], "path": [*"aaba"]}
+    loads = RecordedLoad.by_workload(csv(log), columns={"series": "path"}, repeats="sum")
+    assert {name: load.cpu_milli.tolist() for name, load in loads.items()} == {"a": [2000, 0, 1000], "b": [0, 1000, 0]}
+
+
+@pytest.mark.parametrize("times", [[0, 0.25, 0.5, 0.75], [0.003, 0.998, 2.001, 2.999], [0.1, 15.2, 30.1, 45.3]])
+def test_evenly_spaced_samples_keep_their_values(times):
+    assert summed({"time": times, "cpu": [2, 5, 3, 1]}) == [2, 5, 3, 1]
+    assert summed({"time": times * 2, "cpu": [2, 5, 3, 1] * 2}) == [4, 10, 6, 2]
+    with pytest.warns(InputWarning, match="step replaced the times"):
+        assert summed({"time": times, "cpu": [2, 5, 3, 1]}, step="1m") == [2, 5, 3, 1]
+
+
+def range_query(**labels):
+    result = [
+        {
+            "metric": {"job": job, "workload": job[0], **labels},
+            "values": [[1_780_000_000 + 60 * i, str(one)] for i, one in enumerate(values)],
+        }
+        for job, values in {"web": [1, 2, 1], "api": [0, 60, 180]}.items()
+    ]
+    return StringIO(json.dumps({"status": "success", "data": {"resultType": "matrix", "result": result}}))
+
+
+def test_range_query_takes_the_options_of_a_table():
+    with pytest.raises(InputError, match="where="):
+        RecordedLoad.from_file(range_query())
+    web = RecordedLoad.from_file(range_query(), where={"job": "web"})
+    assert (web.cpu_milli.tolist(), web.duration_ns) == ([1000, 2000, 1000], 180 * SECOND_NS)
+    assert RecordedLoad.from_file(range_query(), columns={"series": "job"}, column="web") == web
+    assert RecordedLoad.by_workload(range_query(), columns={"series": "job"})["web"] == web
+    assert RecordedLoad.by_workload(range_query(namespace="shop"), where={"job": "web"}) == {"shop/w": web}
+    assert RecordedLoad.from_file(range_query(), repeats="sum").cpu_milli.tolist() == [1000, 62_000, 181_000]
+
+
+def test_selected_counter_remains_a_counter():
+    with pytest.warns(InputWarning, match="is a counter"):
+        load = RecordedLoad.from_file(range_query(__name__="requests_total"), where={"job": "api"})
+    assert load.cpu_milli.tolist() == [1000, 2000, 2000]
+    with pytest.raises(InputError, match="is a counter"):
+        RecordedLoad.by_workload(range_query(__name__="requests_total"), columns={"series": "job"})
+
+
+def test_json_lines_take_the_options_of_a_table():
+    lines = pd.DataFrame({"at": [0, 0, 60], "job": [*"aba"], "cpu": [2, 3, 5]}).to_json(orient="records", lines=True)
+    load = RecordedLoad.from_file(StringIO(lines), columns={"time": "at", "value": "cpu"}, where={"job": "a"})
+    assert load.cpu_milli.tolist() == [2000, 5000]
+
+
+def test_rows_of_a_log_without_numbers_are_counted():
+    with pytest.warns(InputWarning, match="the rows were counted"):
+        assert summed({"time": [0.1, 0.3, 1.7], "path": "/cart"}) == [2, 1]
+
+
+def test_step_of_the_samples_keeps_their_gaps():
+    assert summed({"time": [0, 60, 120, 240], "cpu": [2, 3, 4, 5]}, step="1m", gaps="zero") == [2, 3, 4, 0, 5]

@@ -1,0 +1,72 @@
+"""Tell a log with one row per request from a table of samples, and add up its rows in each step."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.notices import warn_of_input
+from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_SECOND_US: Final = 10**6
+# The intervals of evenly spaced samples may differ from their median by this share.
+_JITTER: Final = 0.25
+_MAX_SUMS: Final = 5 * 10**7
+
+
+def sums_by_step(
+    found: Mapping[str, pd.Series[Any]], name: str, step_ns: int | None, empty: float
+) -> dict[str, pd.Series[Any]] | None:
+    """Return the sum of each series in each step, or None for a table of samples. All are indexed by seconds.
+
+    The steps start at multiples of their length, and one without a row gets the value `empty`.
+    """
+    import pandas as pd
+
+    rows = {key: series.dropna() for key, series in found.items()}
+    times_us = {key: np.rint(series.index.to_numpy() * _SECOND_US).astype(np.int64) for key, series in rows.items()}
+    are_ones = all((series == 1).all() for series in rows.values())
+    if not _is_log(max(times_us.values(), key=len), are_ones=are_ones, has_step=step_ns is not None):
+        return None
+    all_us = np.concatenate(list(times_us.values()))
+    resolution_us = int(np.gcd.reduce(all_us - all_us[0]))
+    if step_ns is not None:
+        step_us = step_ns // 1000
+    elif resolution_us % (60 * _SECOND_US) == 0:  # The times do not say in which second a request came.
+        step_us = resolution_us
+    else:
+        step_us = _SECOND_US
+    if step_ns is None and not are_ones:
+        warn_of_input(
+            f"{name}: the rows are unevenly spaced, so the values of each second were added up. Confirm this with "
+            "step='1s', or count the rows with columns={'value': ''}."
+        )
+    steps = pd.RangeIndex(all_us.min() // step_us, all_us.max() // step_us + 1)
+    if len(steps) * len(rows) > _MAX_SUMS:
+        raise InputError(f"{name}: the log covers {len(steps):,} steps. Check its times, or pass a longer step.")
+    seconds = np.arange(len(steps)) * (step_us / _SECOND_US)
+    return {
+        key: series.groupby(times_us[key] // step_us).sum().reindex(steps, fill_value=empty).set_axis(seconds)
+        for key, series in rows.items()
+    }
+
+
+def _is_log(times_us: Ints, *, are_ones: bool, has_step: bool) -> bool:
+    """Return whether rows at these times are events. `are_ones` says that every value is 1."""
+    distinct_us, rows_per_time = np.unique(times_us, return_counts=True)
+    intervals_us = np.diff(distinct_us)
+    if not len(intervals_us):
+        return False
+    spacing_us = np.quantile(intervals_us, 0.5, method="lower")
+    is_even = np.isclose(intervals_us, spacing_us, rtol=_JITTER).mean() > 0.5
+    if are_ones:  # A load generator spaces its requests evenly too.
+        return bool(has_step or not is_even or intervals_us.min() < (1 - _JITTER) * max(spacing_us, _SECOND_US))
+    if is_even and np.bincount(rows_per_time).max() >= len(distinct_us) / 2:  # Each time has a row for each source.
+        return False
+    return bool(has_step or intervals_us.min() < (1 - _JITTER) * _SECOND_US)

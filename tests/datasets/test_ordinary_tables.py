@@ -1,0 +1,36 @@
+"""Aligned text and JSON Lines are tables, and the advice on a unit follows the whole column."""
+
+from io import StringIO
+
+import pytest
+
+import k8slab
+from k8slab.errors import InputError, InputWarning
+from k8slab.simulation import RecordedLoad
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "POD   CPU REQUESTS   MEMORY REQUESTS\nweb   100m           1Gi\napi   2              2Gi\n",
+        "POD   CPU REQUESTS   MEMORY REQUESTS\r\nweb   0.1 cores      1 GiB\r\napi   2 cores        2 GiB\r\n",
+        "  pod name  cpu (m)  memory (GiB)\n       web      100             1\n       api     2000             2\n",
+        "pod cpu  memory\nweb 0.1  1Gi\napi 2    2Gi\n",
+        '{"pod": "web", "cpu": 0.1, "memory": "1Gi"}\n{"pod": "api", "cpu": 2, "memory": "2Gi"}\n',
+    ],
+)
+def test_pods_are_read(text):
+    assert k8slab.Workload.load(StringIO(text)).requests[:, :2].tolist() == [[100, 2**30], [2000, 2**31]]
+
+
+def test_aligned_load_may_have_spaces_but_no_empty_cell():
+    text = "Time               web app   db\n2026-01-01 10:00   1         3\n2026-01-01 10:01   2         4\n"
+    assert RecordedLoad.from_file(StringIO(text), column="web app").cpu_milli.tolist() == [1000, 2000]
+    with pytest.raises(InputError, match="line 4: a cell is missing"):
+        RecordedLoad.from_file(StringIO(text + "2026-01-01 10:02             5\n"), column="web app")
+
+
+@pytest.mark.parametrize(("memory", "unit"), [([1, 2, 64000, 64000, 64000], "Mi"), ([512, 64, 64, 64, 32], "Gi")])
+def test_suggested_unit_follows_the_median(memory, unit):
+    with pytest.warns(InputWarning, match=f"units={{'memory': '{unit}'}}"):
+        k8slab.Cluster.from_frame({"node": list("abcde"), "cpu": 16, "memory": memory})
