@@ -72,7 +72,8 @@ def what_if_command(
     dump: Annotated[
         list[Path],
         typer.Argument(
-            metavar="DUMP...", help="The output of k8slab snapshot or kubectl get -o json, a folder, or - for stdin."
+            metavar="DUMP...",
+            help="The output of k8slab snapshot or kubectl get -o json, a table of nodes, a folder, or - for stdin.",
         ),
     ],
     drain: Annotated[

@@ -26,7 +26,7 @@ from k8slab.datasets.kubernetes.columns import node_table, pod_columns
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
-from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, PodReader, node_of
+from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, PodReader, is_finished, node_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.sources import (
     STREAM_BYTES,
@@ -128,7 +128,10 @@ def read_inputs(
         inputs = _Inputs(cluster, workload)
         nodes, pods = inputs.resolve((schedulers,) if isinstance(schedulers, str) else schedulers, place_again=True)
     if pods is None:
-        pipeline.raise_no_pods(inputs.dump, "pods to place", "Give pods or controllers as the workload.")
+        remedy = "Give pods or controllers as the workload."
+        if others := sorted(inputs.other_schedulers):
+            remedy = f"To place the pods of other schedulers, pass schedulers={others} to read_inputs."
+        pipeline.raise_no_pods(inputs.dump, "pods to place", remedy)
     emit_warnings(inputs.dump.report.notices())
     return nodes, pods
 
@@ -157,7 +160,7 @@ def read_cluster(source: Source) -> Cluster:
 
 def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
     """Read the pending pods of tables and manifests, without a cluster."""
-    sources = list(map(classify, _split(source)))
+    sources = list(map(classify, split_inputs(source)))
     manifests = [entry for is_table, entry in sources if not is_table]
     parts = [Workload.from_kubernetes(manifests, scheduler=schedulers)] if manifests else []
     return join_workloads(parts + [load_table(Workload, entry) for is_table, entry in sources if is_table])
@@ -179,7 +182,8 @@ def load_table(kind: type[T], source: Any) -> T:
     return source if isinstance(source, kind) else kind.load(source)
 
 
-def _split(source: Any) -> list[Any]:
+def split_inputs(source: Any) -> list[Any]:
+    """Return the separate inputs of an argument, which may include loaded tables."""
     has_tables = isinstance(source, list | tuple) and any(isinstance(part, Cluster | Workload) for part in source)
     return list(source) if has_tables else split_sources(source)
 
@@ -220,6 +224,7 @@ class _Inputs:
 
     def __init__(self, cluster: Source | Cluster, workload: Source | None) -> None:
         self.dump = Dump()
+        self.other_schedulers: set[str] = set()  # `resolve` sets them if it finds no pod to place.
         self._pod_tables: list[Workload] = []
         node_tables = [cluster] if isinstance(cluster, Cluster) else []
         cluster_sources = {} if isinstance(cluster, Cluster) else _distinct(cluster)
@@ -276,6 +281,8 @@ class _Inputs:
         cluster = self._cluster_with(pods, listed)
         report_missing_objects(chosen, cluster.objects.claims, dump.report)
         if not parts:
+            unfinished = (pod for pod in pods if pod.in_workload and not is_finished(pod))
+            self.other_schedulers = set(map(scheduler_of, unfinished)).difference(schedulers)
             return replace(cluster, notices=cluster.notices + dump.report.notices()), None
         workload = join_workloads(parts)
         _report_gpu_names(cluster, workload, dump.report)
@@ -326,7 +333,7 @@ def _distinct(source: Source) -> dict[object, Source]:
     """Return the inputs of an argument without duplicates. The key is the real path of a file, or an object's id."""
     if isinstance(source, list | tuple) and not source:
         return {}
-    parts = _split(source)
+    parts = split_inputs(source)
     return {os.path.realpath(part) if isinstance(part, str | os.PathLike) else id(part): part for part in parts}
 
 

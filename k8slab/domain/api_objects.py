@@ -30,6 +30,8 @@ class Controller:
     namespace: str
     owner: Owner
     selector: Selector | None
+    # Whether a reader has derived the selector. It is no field, because stored files and Raft logs fix those.
+    is_derived = False
 
 
 @dataclass(frozen=True)

@@ -59,9 +59,17 @@ def _without_gpus(data: Cluster | Workload) -> Cluster | Workload:
     )
 
 
+def _without_derived_controllers(data: Cluster | Workload) -> Cluster | Workload:
+    if isinstance(data, Workload):
+        return data
+    listed = tuple(controller for controller in data.objects.controllers if not controller.is_derived)
+    return replace(data, objects=replace(data.objects, controllers=listed))
+
+
 ADDED_PARTS: Final = (
     AddedPart((0, 4), "limits", _without_limits),
     AddedPart((0, 4), "accelerator counts", _without_gpus),
+    AddedPart((0, 10), "default spread constraints of pod owners", _without_derived_controllers),
 )
 
 

@@ -48,7 +48,7 @@ Columns: TypeAlias = dict[str, Any]
 
 _STATE: Final = {state: code for code, state in enumerate(NODE_STATES)}
 # (Ready condition status, matching taint) -> node state. kube-scheduler looks only at the taint.
-_UNREADY: Final = {
+UNREADY: Final = {
     ("False", "node.kubernetes.io/not-ready"): NodeState.NOT_READY,
     ("Unknown", "node.kubernetes.io/unreachable"): NodeState.UNKNOWN,
 }
@@ -173,7 +173,7 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
     ready_statuses = [condition.text("status") for condition in conditions if condition.text("type") == "Ready"]
     if ready_statuses:
         for taint in taints:
-            state = _UNREADY.get((ready_statuses[0], taint.key))
+            state = UNREADY.get((ready_statuses[0], taint.key))
             if state is not None:
                 return _STATE[state]
     return _STATE[NodeState.READY]

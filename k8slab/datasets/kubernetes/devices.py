@@ -17,34 +17,34 @@ from k8slab.domain.resources import GPU
 from k8slab.errors import InputError
 
 _PREFIX: Final = "alibabacloud.com/"
-_COUNT: Final = f"{_PREFIX}gpu-count"
+COUNT_RESOURCE: Final = f"{_PREFIX}gpu-count"
 _MILLI: Final = f"{_PREFIX}gpu-milli"
 _MEMORY: Final = f"{_PREFIX}gpu-mem"
 _MODEL: Final = f"{_PREFIX}gpu-card-model"
 _INDEX: Final = f"{_PREFIX}gpu-index"
 _MEMORY_INDEX: Final = "ALIYUN_COM_GPU_MEM_IDX"
 # The annotations that say how much of its node's GPUs a pod takes.
-SHARE_ANNOTATIONS: Final = (_COUNT, _MILLI)
+SHARE_ANNOTATIONS: Final = (COUNT_RESOURCE, _MILLI)
 
 
 def node_gpus(node: ApiObject, amounts: Amounts) -> Amounts:
     """Return a node's allocatable amounts, with open-gpu-share GPUs converted to the resource "gpu" in milli-GPU."""
-    if _COUNT not in amounts:
+    if COUNT_RESOURCE not in amounts:
         return amounts
-    count = amounts[_COUNT]
+    count = amounts[COUNT_RESOURCE]
     if count > MAX_DEVICES:
-        node.status.inside("allocatable").fail(_COUNT, count, f"at most {MAX_DEVICES} GPUs")
+        node.status.inside("allocatable").fail(COUNT_RESOURCE, count, f"at most {MAX_DEVICES} GPUs")
     # A node's gpu-milli is the capacity of one GPU, which is always 1000.
-    rest = {resource: value for resource, value in amounts.items() if resource not in (_COUNT, _MILLI)}
+    rest = {resource: value for resource, value in amounts.items() if resource not in (COUNT_RESOURCE, _MILLI)}
     return {**rest, GPU: count * MILLI_PER_GPU}
 
 
 def pod_gpus(pod: ApiObject) -> Amounts:
     """Return a pod's total milli-GPU request from its annotations, or {}. Raises InputError if they are invalid."""
     annotations = _annotations(pod)
-    if annotations is None or not (annotations.get(_MILLI) or annotations.get(_COUNT)):
+    if annotations is None or not (annotations.get(_MILLI) or annotations.get(COUNT_RESOURCE)):
         return {}
-    count = _integer_annotation(annotations, _COUNT, MAX_DEVICES, default=1)
+    count = _integer_annotation(annotations, COUNT_RESOURCE, MAX_DEVICES, default=1)
     if count and not annotations.get(_MILLI):
         hint = f". A share of GPU memory in {_MEMORY} is not modeled" if annotations.get(_MEMORY) else ""
         annotations.fail(_MILLI, annotations.get(_MILLI), f"milli-GPU per device, 1 to {MILLI_PER_GPU}{hint}")

@@ -233,9 +233,9 @@ class Dump:
         """The names of the inputs, for messages."""
         return ", ".join(dict.fromkeys(self._names))
 
-    def add_source(self, source: Source, *, in_cluster: bool = True, in_workload: bool = True) -> None:
+    def add_source(self, source: Source, *, in_cluster: bool = True, in_workload: bool = True, name: str = "") -> None:
         """Add the objects of one input. Inputs of the cluster must be added first."""
-        self._names.append(name_of(source))
+        self._names.append(name or name_of(source))
         for origin, items in read_source(source, self.report, API_VERSIONS):
             self.add_items(origin, items, in_cluster=in_cluster, in_workload=in_workload)
 

@@ -467,7 +467,7 @@ NOTICE_KINDS: Final = {
 # A what-if question words these notices itself, and does not count them in a `Report`.
 _CAVEATS_OF_QUESTIONS: Final = frozenset({
     "accepted", "accepts-nothing", "newer-kubernetes", "no-budgets", "no-validation", "node-autoscaler", "one-order",
-    "outage-by-chance", "pod-autoscaler",
+    "outage-by-chance", "pod-autoscaler", "unready-nodes",
 })  # fmt: skip
 
 

@@ -10,6 +10,8 @@ from typing import Final
 from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
+from k8slab.datasets.kubernetes.ownership import derived_selector
+from k8slab.datasets.kubernetes.pod_index import OwnerName, PodIndex
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.server_version import server_version
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
@@ -33,10 +35,11 @@ _WITHOUT_SCALE: Final = ("Job", "DaemonSet", "Node")
 def api_objects(dump: Dump) -> ApiObjects:
     """Convert the objects of a dump. Raises InputError, naming object and field, for an invalid object."""
     server = server_version(dump)
+    listed = [obj for kind in _SPREADING_KINDS for obj in dump.of(kind)]
     return ApiObjects(
         namespaces={obj.name: obj.labels for obj in dump.of("Namespace")},
         services=dump.summary("Service", _services),
-        controllers=dump.reused(_controllers, [obj for kind in _SPREADING_KINDS for obj in dump.of(kind)]),
+        controllers=dump.reused(_controllers, listed, _absent_controllers(dump)),
         budgets=tuple(_budgets(dump)),
         claims=claim_objects(dump),
         kubernetes_version=server.version,
@@ -48,8 +51,30 @@ def _services(services: list[ApiObject]) -> tuple[Service, ...]:
     return tuple(Service(obj.namespace, obj.name, _equality_selector(obj)) for obj in services)
 
 
-def _controllers(objects: list[ApiObject]) -> tuple[Controller, ...]:
-    return tuple(map(_controller, objects))
+def _controllers(objects: list[ApiObject], derived: list[Controller]) -> tuple[Controller, ...]:
+    return (*map(_controller, objects), *derived)
+
+
+def _absent_controllers(dump: Dump) -> list[Controller]:
+    """Return the controllers that pods name and the dump lacks. They exist, so kube-scheduler spreads their pods."""
+    absent = {
+        key: pods
+        for key, pods in dump.reused(PodIndex, dump.of("Pod")).by_owner.items()
+        if key.kind in _SPREADING_KINDS and not dump.get(key.kind, f"{key.namespace}/{key.name}")
+    }
+    return dump.reused(_derived_controllers, absent, dump.of("Deployment")) if absent else []
+
+
+def _derived_controllers(owned: Mapping[OwnerName, list[ApiObject]], deployments: list[ApiObject]) -> list[Controller]:
+    by_name = {obj.full_name: obj for obj in deployments}
+    controllers = []
+    for key, pods in owned.items():
+        owner = Owner(API_VERSIONS[key.kind], key.kind, key.name)
+        # Other API groups also have a StatefulSet, whose pods are not spread.
+        if owner_of(pods[0]) == owner and (selector := derived_selector(key, pods, by_name)):
+            controllers.append(Controller(key.namespace, owner, selector))
+            object.__setattr__(controllers[-1], "is_derived", True)
+    return controllers
 
 
 @once_per_object

@@ -19,6 +19,10 @@ from k8slab.domain.selectors import selects
 CONTROLLER_KINDS: Final = ("StatefulSet", "DaemonSet", "Deployment", "ReplicaSet", "ReplicationController", "Job")
 TEMPLATE_HASH: Final = "pod-template-hash"
 REVISION_HASH: Final = "controller-revision-hash"
+# The labels that Kubernetes gives to single pods or revisions, so that a later pod of the same owner may differ.
+_INDIVIDUAL_LABELS: Final = (
+    REVISION_HASH, "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "topology.kubernetes.io/"
+)  # fmt: skip
 
 
 def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, list[ApiObject]]:
@@ -90,6 +94,17 @@ def _match_deployments(replica_sets: list[ApiObject], deployments: list[ApiObjec
         if deployment is not None:
             matched[replica_set] = deployment
     return matched
+
+
+def derived_selector(owner: OwnerName, pods: list[ApiObject], deployments: Mapping[str, ApiObject]) -> Selector:
+    """Return the selector of an owner that the dump lacks, from its Deployment or else from the labels of its pods."""
+    shared = set(pods[0].labels.items()).intersection(*(pod.labels.items() for pod in pods))
+    labels = {key: value for key, value in sorted(shared) if not key.startswith(_INDIVIDUAL_LABELS)}
+    selector = parse_match_labels(labels, f"{pods[0]}: metadata.labels")
+    deployment = _deployment_by_name(deployments.get, owner.name, pods[0]) if owner.kind == "ReplicaSet" else None
+    if deployment and (stated := _selector(deployment)):
+        return (*stated, *(rule for rule in selector if rule.key == TEMPLATE_HASH))
+    return selector
 
 
 def _controller_of(

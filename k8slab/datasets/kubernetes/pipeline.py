@@ -149,7 +149,8 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     other_schedulers = ", ".join(sorted({scheduler_of(pod) for pod in candidates} - used)) if names else ""
     if not pods and other_schedulers:
         requested = " or ".join(map(repr, sorted(names)))
-        raise InputError(f"{dump.origin}: no {noun}s of scheduler {requested} in it, only of {other_schedulers}")
+        problem = f"no {noun}s of scheduler {requested} in it, only of {other_schedulers}"
+        raise InputError(f"{dump.origin}: {problem}. Choose with scheduler= of Workload.from_kubernetes.")
     if not pods:
         raise_no_pods(dump, f"{noun}s")
     skipped = _describe_skipped(

@@ -241,6 +241,10 @@ class Answer(LendsFrames, DropsCachedValues, ABC):
             return ["No value of --accept lets it pass."]
         return [f"To let it pass after a review, add --accept {','.join(self.accept_to_pass)}."]
 
+    def _describe_unready_nodes(self) -> list[str]:
+        """Return the caveat without which the verdict in a headline would mislead."""
+        return [notice.message for notice in self.notices if notice.code == caveats.UNREADY_NODES]
+
     def _with_verdict(self, text: str) -> str:
         """Return the result of a question that is not about safety, after the verdict if that limits it."""
         return text if self.ok else f"{self.verdict.capitalize()}. Apart from the parts below, {text}"
@@ -434,6 +438,7 @@ class ChangeAnswer(Answer):
             sentences = [f"Safe, except for an outage of {_listed(self.outages)}."]
         else:
             sentences = [f"{self.verdict.capitalize()}."]
+        sentences += self._describe_unready_nodes()
         if self._is_refused:
             sentences.append("The cluster refuses a part of the change.")
         if self.unevaluated and not any(item.finding in self.fail_on for item in self.untested_findings):

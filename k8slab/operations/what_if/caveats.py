@@ -6,11 +6,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.notice_kinds import Effect, effect_of
 from k8slab.domain.notices import Notice
 from k8slab.operations.what_if.checks.verdict import is_in_answer
 from k8slab.operations.what_if.pool_limits import full_pools
 from k8slab.simulation.adoption.node_autoscalers.cluster_autoscaler import has_cluster_autoscaler
+from k8slab.simulation.adoption.timers import is_unhealthy
 from k8slab.units import counted, joined
 
 NO_BUDGETS: Final = Notice("no-budgets", "The dump has no PodDisruptionBudget, so none limits the drain.")
@@ -19,6 +21,7 @@ NO_AUTOSCALER: Final = Notice(
     "node-autoscaler", "The dump has no NodePool or cluster-autoscaler that can be simulated, so no autoscaler acts."
 )
 NO_VALIDATION: Final = Notice("no-validation", "The API server's validation did not run; --server-dry-run includes it.")
+UNREADY_NODES: Final = "unready-nodes"
 _NODE_POOL_LABEL: Final = "karpenter.sh/nodepool"
 _MAX_NAMED: Final = 3
 
@@ -53,6 +56,19 @@ def node_autoscaler(dump: Dump) -> list[Notice]:
         reached = [f"{name} ({limits})" for name, limits in full.items()]
         message += f" But the limits of {_named(reached, 'NodePool')} are already reached."
     return [Notice("node-autoscaler", message, max(1, len(pools)))]
+
+
+def unready_nodes(dump: Dump) -> list[Notice]:
+    """Return the caveat for a cluster that is mostly down already, so that a change can do little further harm."""
+    count = dump.summary("Node", _count_unready)
+    if count <= dump.count("Node") / 2:
+        return []
+    share = f"{count:,} of {counted(dump.count('Node'), 'node')}"
+    return [Notice(UNREADY_NODES, f"In the dump, {share} {'is' if count == 1 else 'are'} already NotReady.", count)]
+
+
+def _count_unready(nodes: list[ApiObject]) -> int:
+    return sum(map(is_unhealthy, nodes))
 
 
 def outage_by_chance(workloads: list[str]) -> Notice:

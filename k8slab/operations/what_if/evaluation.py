@@ -650,6 +650,7 @@ class Evaluation:
         elif lacks_room:
             found += caveats.node_autoscaler(self._dump)
         found += caveats.applied_autoscalers(self._baseline.dump, self._dump)
+        found += caveats.unready_nodes(self._baseline.dump)
         found += self._acceptance.notices
         if self._change.apply is not None and not self._change.server_dry_run:
             found.append(caveats.NO_VALIDATION)

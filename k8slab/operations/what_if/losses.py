@@ -79,7 +79,7 @@ class LossAnswer(Answer):
         if outages := int(np.count_nonzero(self.losses["outages"])):
             of_all = f"the {total}" if unsafe else "them"
             sentences.append(f"The loss of {outages:,} of {of_all} causes an outage.")
-        return " ".join(sentences)
+        return " ".join([*sentences, *self._describe_unready_nodes()])
 
     @property
     def notes(self) -> list[str]:
@@ -88,7 +88,8 @@ class LossAnswer(Answer):
 
     @property
     def text(self) -> str:
-        return " ".join([self.headline, *self._caveats()])
+        said = self._describe_unready_nodes()
+        return " ".join([self.headline, *(sentence for sentence in self._caveats() if sentence not in said)])
 
 
 def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAnswer]]) -> LossAnswer:

@@ -11,6 +11,7 @@ from typing import Any, Final
 from k8slab._collector import gc_paused, promote_young_objects
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.sources import Source
+from k8slab.datasets.node_objects import read_dump
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.manifest_taints import taints_as_text
 from k8slab.domain.notices import emit_warnings
@@ -21,6 +22,7 @@ from k8slab.files.loaders import Content, advising_loader
 from k8slab.operations.plans.questions import PlanQuestions
 from k8slab.operations.removal.removable_nodes import removable_nodes
 from k8slab.operations.what_if.answers import ChangeAnswer, RemovalAnswer, ReplicasAnswer
+from k8slab.operations.what_if.caveats import unready_nodes
 from k8slab.operations.what_if.change import Change, Names, as_names
 from k8slab.operations.what_if.checks.platforms import findings_of_removals
 from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
@@ -50,7 +52,7 @@ class ClusterWhatIf(PlanQuestions):
     Parameters
     ----------
     source : path, open file, parsed objects, or a list of these
-        The dump, as written by `k8slab snapshot` or `kubectl get -o json`.
+        The dump, as written by `k8slab snapshot` or `kubectl get -o json`, or a table of nodes and manifests.
     policy : str, Policy or plugin, default "kube-default"
         A name from `policy_names()`, a KubeSchedulerConfiguration file, or a custom policy.
     seed : int, default 0
@@ -100,7 +102,7 @@ class ClusterWhatIf(PlanQuestions):
         self._baselines: dict[int, SteadyState] = {}
         with gc_paused(), progress_bar("reading the dump (%)", 100, show=progress, announce=False) as bar:
             with advising_loader(source, Content.MANIFESTS):
-                self._dump = Dump.read(source)
+                self._dump = read_dump(source)
             bar.set_completed(10)
             adopted = self._dump.copy()
             self._adoption = adopt_without_autoscalers(
@@ -450,7 +452,7 @@ class ClusterWhatIf(PlanQuestions):
         return RemovalAnswer(
             question="Which nodes can be removed?",
             inputs=self._baseline().inputs(),
-            notices=notices,
+            notices=(*notices, *unready_nodes(self._dump)),
             nodes=nodes,
             moves=result.moves,
             unevaluated=unevaluated_moves(result.moves, self._dump, self._adoption, scheduler_names([self._policy])),

@@ -33,6 +33,7 @@ from k8slab.datasets.kubernetes.pod_index import PodIndex
 from k8slab.datasets.kubernetes.pods import PodReader, nominated_node, owner_of
 from k8slab.datasets.kubernetes.replicas import is_not_ready
 from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.node_objects import read_dump
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.health.node_lifecycle import node_taints
@@ -222,7 +223,7 @@ def read_adoption(
 ) -> Adoption:
     """Read a dump and the manifests among `autoscalers`, and issue the warnings."""
     with gc_paused():
-        dump = Dump.read(source)
+        dump = read_dump(source)
     for manifest in filter(is_manifest, autoscalers):
         dump.add_source(manifest)
     adoption = adopt(
