@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -134,6 +135,8 @@ def _run_scenario(scenario: Mapping[str, Any], choices: CompiledChoices | None) 
     from k8slab.policies.profile import policy_from_configuration
 
     cluster = Cluster.from_kubernetes(_dump(scenario))
+    # A scenario lists all objects, so an owner that it lacks does not exist.
+    cluster = replace(cluster, objects=cluster.objects.without_derived_controllers())
     profile = {"pluginConfig": scenario.get("pluginConfig") or []}
     policy = policy_from_configuration(
         {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration", "profiles": [profile]}

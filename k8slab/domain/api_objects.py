@@ -85,5 +85,9 @@ class ApiObjects:
         vars(extended)["controllers_by_owner"] = self.controllers_by_owner | {(added.namespace, added.owner): added}
         return extended
 
+    def without_derived_controllers(self) -> ApiObjects:
+        """Return the objects with only the controllers that the input lists."""
+        return replace(self, controllers=tuple(one for one in self.controllers if not one.is_derived))
+
 
 NOTHING: Final = ApiObjects()

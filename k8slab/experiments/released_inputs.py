@@ -60,10 +60,7 @@ def _without_gpus(data: Cluster | Workload) -> Cluster | Workload:
 
 
 def _without_derived_controllers(data: Cluster | Workload) -> Cluster | Workload:
-    if isinstance(data, Workload):
-        return data
-    listed = tuple(controller for controller in data.objects.controllers if not controller.is_derived)
-    return replace(data, objects=replace(data.objects, controllers=listed))
+    return replace(data, objects=data.objects.without_derived_controllers()) if isinstance(data, Cluster) else data
 
 
 ADDED_PARTS: Final = (
