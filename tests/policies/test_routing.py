@@ -22,6 +22,7 @@ from tests.reference.kube import objects
 from tests.reference.kube.generate import FEATURES, ScenarioBuilder
 from tests.reference.kube.scenario import step
 from tests.support.scheduling.profiles import DEFAULT, PACKING, ZONES, pinned
+from tests.support.scheduling.scenarios import complete_cluster
 
 # A generated profile may ignore a resource.
 pytestmark = pytest.mark.filterwarnings("ignore:.*requests exceed the capacity of nodes")
@@ -65,7 +66,7 @@ def test_routing_matches_the_reference_scheduler(seed):
         expected.append(step(reference, objects.Pod(pod)).get("chosen", ""))
 
     kinds = sorted(case.keys() - {"category", "pending", "pluginConfig"})
-    cluster = Cluster.from_kubernetes([{"kind": f"{key[0].upper()}{key[1:-1]}List", **case[key]} for key in kinds])
+    cluster = complete_cluster([{"kind": f"{key[0].upper()}{key[1:-1]}List", **case[key]} for key in kinds])
     workload = assigned(Workload.from_kubernetes({"kind": "PodList", "items": pods}, which="given"), names)
     policy = routed(*({"schedulerName": key, "pluginConfig": args, **NO_PREEMPTION} for key, args in arguments.items()))
     for path in ("stepwise", "scan"):

@@ -39,6 +39,7 @@ from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod as ReferencePod
 from tests.support.kubernetes.dumps import changed, container, dump, node, pod
 from tests.support.scheduling.recorded_scenarios import RECORDED
+from tests.support.scheduling.scenarios import complete_cluster
 from tests.support.strategies import at_least
 
 # test_manifests.py checks the notices.
@@ -942,7 +943,7 @@ def test_recorded_objects_match_the_reference_reader(category):
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as lines:
         for scenario in map(json.loads, lines):
             cases += 1
-            cluster, reference = Cluster.from_kubernetes(scenario_dump(scenario)), ReferenceCluster(scenario)
+            cluster, reference = complete_cluster(scenario_dump(scenario)), ReferenceCluster(scenario)
             nodes = reference.nodes
             allocatable = [{**one.allocatable, "pods": one.allowed_pods} for one in nodes]
             assert cluster.allocatable.T.tolist() == [

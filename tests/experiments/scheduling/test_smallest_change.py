@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 import k8slab
-from k8slab import Cluster, Workload
+from k8slab import Workload
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.pod_spec import NodeTerm, Requirement, SpreadConstraint
 from k8slab.experiments.scheduling import smallest_change as module
@@ -27,6 +27,7 @@ from k8slab.policies import Policy
 from k8slab.policies.plugins import NodeAffinity, PodTopologySpread
 from tests.reference.kube.objects import REQUIRED
 from tests.reference.naive_smallest_change import Json, naive_smallest_changes
+from tests.support.scheduling.scenarios import complete_cluster
 from tests.support.scheduling.unschedulable_pods import (
     APPS,
     HOSTNAME,
@@ -388,7 +389,7 @@ def test_search_uses_the_current_snapshot_without_changing_it() -> None:
     apart = far(term("web", HOSTNAME))
     waiting = [pod("w0", cpu="1", port=80, affinity=apart), pod("w1", cpu="2", port=80, affinity=apart)]
     items = {"items": [node("a"), pod("q", "a", "1500m", app="db"), pod("r", "a", app="db", port=80)]}
-    cluster = Cluster.from_kubernetes({"kind": "List", "apiVersion": "v1", **items})
+    cluster = complete_cluster({"kind": "List", "apiVersion": "v1", **items})
     workload = Workload.from_kubernetes({"kind": "List", "apiVersion": "v1", "items": waiting}, "given")
     policy = k8slab.policy("kube-default")
     snapshot = policy.snapshot(*build_columns(cluster, workload))

@@ -9,6 +9,7 @@ only strategies that already exist.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import cache
 from typing import Any
 
@@ -339,7 +340,13 @@ def sequences(draw: st.DrawFn) -> Object:
 def cluster_of(scenario: Object) -> Cluster:
     """Build the Cluster from everything except the pending pods."""
     items = [{"kind": kind, **item} for key, kind in KINDS.items() for item in scenario[key]["items"]]
-    return Cluster.from_kubernetes({"kind": "List", "items": items})
+    return complete_cluster({"kind": "List", "items": items})
+
+
+def complete_cluster(objects) -> Cluster:
+    """Read all objects of a cluster. As for the reference scheduler, an owner that they lack does not exist."""
+    cluster = Cluster.from_kubernetes(objects)
+    return replace(cluster, objects=cluster.objects.without_derived_controllers())
 
 
 def workload_of(scenario: Object) -> Workload:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from k8slab import Cluster, Workload
+from k8slab import Workload
 from k8slab.experiments.scheduling.placement import build_columns
 from tests.reference.kube.objects import REQUIRED
 from tests.reference.naive_smallest_change import Json
+from tests.support.scheduling.scenarios import complete_cluster
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 
@@ -53,7 +54,7 @@ def spread(key: str = ZONE, skew: int = 1, app: str = "web", **more: Any) -> Jso
 def inputs(objects: list[Json], asked: Json) -> tuple[Any, Any]:
     items = {"kind": "List", "apiVersion": "v1", "items": objects}
     workload = Workload.from_kubernetes({"kind": "List", "apiVersion": "v1", "items": [asked]}, "given")
-    return build_columns(Cluster.from_kubernetes(items), workload)
+    return build_columns(complete_cluster(items), workload)
 
 
 APPS, KEYS = ("web", "db"), (ZONE, HOSTNAME)
