@@ -137,7 +137,7 @@ CLIFFS: Final = {
     # The first pods often renew the estimate of the workload, which takes a step in Python.
     "openb-fgd": Cliff(partial(openb, "fgd", 300), 60, (300, "159373e5749a")),
     # The kernel scans all nodes for each of 1,000 pods that are pinned to one.
-    "dump-schedule": Cliff(dump, 45, (2847, "8e8f26edbfd7")),
+    "dump-schedule": Cliff(dump, 45, (2847, "b64d8047c541")),
     "plugin-kernel-1k": Cliff(partial(plugin, tetris_kernel), 14, (3000, "5dd600393010")),
     "plugin-numpy-1k": Cliff(partial(plugin, tetris_numpy), 24, (3000, "5dd600393010")),
     # Ten times the nodes and pods, so a ratio of 10 is linear.
