@@ -197,3 +197,20 @@ def test_copy_of_a_detector_is_no_change():
     assert not cells["run.counterfactual(health=sim.Health(detector=Timeout(20))).changes"]
     changes = cells["run.counterfactual(health=sim.Health(detector=Timeout(30))).changes"]
     assert changes == {"health.detector.seconds": ("20", "30")}
+
+
+@pytest.mark.long
+def test_question_about_a_dump_follows_an_edited_filter():
+    cells = Cells("""
+        LIMIT = 0
+        mine = k8slab.node_filter(lambda node, pod: node.pod_count < LIMIT)
+        status = {"allocatable": {"cpu": "8", "memory": "8Gi", "pods": "9"}}
+        dump = [{"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": status} for name in "ab"]
+        dump += [dict(apiVersion="v1", kind="Pod", metadata={"name": "p"}, spec={"containers": [{"name": "c"}]})]
+        questions = k8slab.ClusterWhatIf(dump, policy=mine)
+    """)
+    before = cells["questions.drain('a').text"]
+    cells.run("LIMIT = 5")
+    assert (
+        before != cells["questions.drain('a').text"] == cells["k8slab.ClusterWhatIf(dump, policy=mine).drain('a').text"]
+    )

@@ -34,7 +34,9 @@ from k8slab.operations.what_if.scope import REMOVAL_SCOPE
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies import PolicyLike, as_policy
 from k8slab.policies.absent_resources import node_notices
+from k8slab.policies.fingerprint import Fingerprinter
 from k8slab.policies.routing import scheduler_names
+from k8slab.policies.user_values import code_in
 from k8slab.policies.versions import following_cluster, version_notices
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
@@ -91,6 +93,7 @@ class ClusterWhatIf(PlanQuestions):
     """
 
     _progress = True
+    _code_digest = ""
 
     def __init__(
         self, source: Source, *, policy: PolicyLike = "kube-default", seed: int = 0, progress: bool = True
@@ -469,6 +472,13 @@ class ClusterWhatIf(PlanQuestions):
         return Forks()
 
     def _baseline(self) -> Baseline:
+        # The simulations of earlier questions are outdated if the user has edited a plugin since.
+        code = code_in(as_policy(self._policy))
+        digest = Fingerprinter().digest(code) if code else ""
+        if digest != self._code_digest:
+            self._code_digest = digest
+            self._baselines = {}
+            vars(self).pop("_forks", None)
         return Baseline(
             dump=self._dump,
             adoption=self._adoption,
