@@ -1,24 +1,25 @@
-"""Choose the long tests for `.ci/run quick`, or record how long each test file takes.
+"""Choose the long tests for `.ci/run quick`, or record how long each slow test takes.
 
 python .ci/select_tests.py < CHANGED_PATHS    print pytest's arguments for the changed paths, one per line
-python .ci/select_tests.py --record JUNIT_XML  store the times of `pytest -m long --junitxml=JUNIT_XML`
+python .ci/select_tests.py --record JUNIT_XML  store the times of `pytest --junitxml=JUNIT_XML`
 """
 
 import argparse
 import json
 import sys
-from collections import Counter
 from collections.abc import Iterable, Mapping
 from pathlib import Path, PurePosixPath
 from xml.etree import ElementTree
 
 ROOT = Path(__file__).parents[1]
-SECONDS_FILE = Path(__file__).with_name("long_seconds.json")
+SECONDS_FILE = ROOT / "tests" / "seconds.json"
+# A test that takes longer gets a record, which makes it a long test.
+QUICK_S = 0.07
 NOTEBOOK_TEST = "tests/integration/test_notebooks.py::test_notebook_reproduces_committed_output"
 # The released results and the manual's examples.
 ALWAYS = ("tests/compat/", "tests/integration/test_documentation.py")
-# The stage `lint` runs the first folder, and the second needs servers.
-NEVER = ("tests/project/", "tests/servers/")
+# Other stages run these.
+NEVER = ("tests/project/", "tests/kernels/", "tests/servers/")
 _PLACEMENT = ("policies/**/test_*.py", "conformance/test_kube_scheduler.py")
 _ORCHESTRATOR = ("integration/test_orchestrator_*.py", "integration/test_facade.py")
 # The tests that folder names do not find. A key is a pattern under k8slab/, and its values are patterns under tests/.
@@ -34,7 +35,7 @@ ALSO = {
     "domain/ports/*": ("infrastructure/test_*.py", "**/test_*contract.py"),
     "domain/raft/*": ("conformance/test_raft.py",),
     "infrastructure/prometheus/*": ("infrastructure/test_prometheus_*.py",),
-    "kernels/_numba/*": ("kernels/test_*.py",),
+    "kernels/_numba/*": _PLACEMENT,
     "kernels/scheduling/*": _PLACEMENT,
     "kernels/utilization.py": ("analysis/test_utilization.py",),
     "policies/plugins/*": _PLACEMENT,
@@ -50,6 +51,7 @@ FIRST = (
 BUDGET_S = 450
 # The assumed time of a test file without a record.
 NEW_FILE_S = 5
+Seconds = dict[str, dict[str, float]]
 
 
 def affected_tests(changed: Iterable[str], root: Path) -> set[str]:
@@ -90,28 +92,34 @@ def cheapest(tests: Iterable[str], seconds: Mapping[str, float], budget_s: float
     return sorted(chosen), sorted(omitted)
 
 
-def recorded_seconds(report: Path, root: Path) -> dict[str, int]:
-    """Return the time of the long tests of each test file, and of each notebook, from a JUnit report."""
-    files = {".".join(file.relative_to(root).with_suffix("").parts): file for file in root.glob("tests/**/test_*.py")}
-    seconds: Counter[str] = Counter(dict.fromkeys((file.relative_to(root).as_posix() for file in files.values()), 0))
+def recorded_seconds(report: Path, root: Path, earlier: Seconds) -> Seconds:
+    """Update the times of the slow tests from a JUnit report. Tests that did not run keep their records."""
+    paths = [file.relative_to(root) for folder in ("tests", "k8slab") for file in root.glob(f"{folder}/**/*.py")]
+    files = {".".join(path.with_suffix("").parts): path.as_posix() for path in paths}
+    seconds = {file: dict(earlier.get(file, {})) for file in files.values()}
     for case in ElementTree.parse(report).iter("testcase"):
-        if file := files.get(case.attrib["classname"]):
-            name = file.relative_to(root).as_posix()
-            seconds[name] += float(case.attrib["time"])
-            if (test := f"{name}::{case.attrib['name']}").startswith(NOTEBOOK_TEST):
-                seconds[test] += float(case.attrib["time"])
-    return {test: round(value) for test, value in sorted(seconds.items())}
+        if (file := files.get(case.attrib["classname"])) and case.find("skipped") is None:
+            seconds[file][case.attrib["name"]] = round(float(case.attrib["time"]), 2)
+    slow = {file: {name: time for name, time in tests.items() if time > QUICK_S} for file, tests in seconds.items()}
+    return {file: tests for file, tests in slow.items() if tests}
+
+
+def total_seconds(seconds: Seconds) -> dict[str, float]:
+    """Return the time of each file and of each test, by its argument for pytest."""
+    by_test = {f"{file}::{name}": time for file, tests in seconds.items() for name, time in tests.items()}
+    return by_test | {file: sum(tests.values()) for file, tests in seconds.items()}
 
 
 def main() -> None:
     """Run the command."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--record", type=Path, metavar="JUNIT_XML")
+    seconds = json.loads(SECONDS_FILE.read_bytes())
     if report := parser.parse_args().record:
-        SECONDS_FILE.write_text(json.dumps(recorded_seconds(report, ROOT), indent=0) + "\n", encoding="utf-8")
+        text = json.dumps(recorded_seconds(report, ROOT, seconds), indent=0, sort_keys=True)
+        SECONDS_FILE.write_text(text + "\n", encoding="utf-8")
         return
-    seconds = json.loads(SECONDS_FILE.read_text(encoding="utf-8"))
-    chosen, omitted = cheapest(affected_tests(sys.stdin.read().splitlines(), ROOT), seconds, BUDGET_S)
+    chosen, omitted = cheapest(affected_tests(sys.stdin.read().splitlines(), ROOT), total_seconds(seconds), BUDGET_S)
     print(*ALWAYS, *chosen, sep="\n")
     if omitted:
         heading = "The long tests of these changed features DID NOT RUN. `.ci/run long` runs them:"

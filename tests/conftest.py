@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from tests.support.bytecode import import_share_of_modules
 from tests.support.kernel_cache import share_kernel_cache
+from tests.support.selection import mark_tests, missing_from_ci
 from tests.support.servers.control_plane import ControlPlane
 from tests.support.servers.databases import Postgres, Redis
 from tests.support.servers.prometheus import Prometheus
@@ -26,6 +27,12 @@ os.environ.setdefault("LOKY_MAX_CPU_COUNT", "1")
 share_kernel_cache()
 # A value from the caller applies to all tests. Otherwise, see `pytest_runtest_setup`.
 _CHOSEN_MODE = os.environ.get("K8SLAB_INTERPRET")
+_DEPRECATIONS = (
+    "DeprecationWarning",
+    "PendingDeprecationWarning",
+    "FutureWarning",
+    "numpy.exceptions.VisibleDeprecationWarning",
+)
 
 # No deadline: a kernel's first call compiles it. The default and CI profiles draw the same examples in every run.
 # `--hypothesis-profile=random` searches for new failures.
@@ -86,34 +93,35 @@ class _Doctests:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(_Doctests())
+    # k8slab deprecates nothing, so these come from a new release of a dependency. That must not fail a user's run.
+    if not os.environ.get("CI"):
+        for category in _DEPRECATIONS:
+            config.addinivalue_line("filterwarnings", f"default::{category}")
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the cases of a `mostly_long` test as `long`, except for the first. This runs before `-m` selects tests."""
-    seen = set()
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Add the markers that follow from others. This runs before `-m` selects tests."""
+    mark_tests(items)
+    if config.args_source is pytest.Config.ArgsSource.TESTPATHS and (missing := missing_from_ci(items)):
+        raise pytest.UsageError(f"These tests need a case without the marker release: {', '.join(missing)}")
     for item in items:
         # Hypothesis draws weights and requests without regard to the nodes.
         if hasattr(getattr(item, "function", None), "hypothesis"):
             item.add_marker(pytest.mark.filterwarnings("ignore:.*, which no node has"))
-        if item.get_closest_marker("mostly_long") and not item.get_closest_marker("long"):
-            test = item.nodeid.partition("[")[0]
-            if test in seen:
-                item.add_marker(pytest.mark.long)
-            seen.add(test)
-        # Long tests compile kernels, and CI runs them at a low priority.
         if item.get_closest_marker("long") or item.get_closest_marker("servers") or _CHOSEN_MODE == "0":
             item.add_marker(pytest.mark.timeout(1800))
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Compile all kernels in the tests that are not run every day. This covers their fixtures too.
+    """Choose whether a test and its fixtures compile all kernels, or interpret each kernel that allows it.
 
-    Everyday tests interpret each kernel that allows it, so neither the clock nor the cache decides what they run.
+    Neither the clock nor the cache decides. An everyday test always interprets, also in a file marked `compiled`.
     """
     markers = {marker.name for marker in item.iter_markers()}
-    os.environ["K8SLAB_INTERPRET"] = _CHOSEN_MODE or ("0" if markers & {"long", "servers"} else "always")
+    is_compiled = markers >= {"long", "compiled"} or markers & {"servers", "release"}
+    os.environ["K8SLAB_INTERPRET"] = _CHOSEN_MODE or ("0" if is_compiled else "always")
 
 
 @pytest.fixture(autouse=True)

@@ -52,7 +52,6 @@ def test_unknown_command_is_an_error():
 
 
 @pytest.mark.long
-@pytest.mark.release
 def test_command_compiles_nothing_after_its_warmup(tmp_path):
     (tmp_path / "dump.json").write_text(json.dumps(k8slab.datasets.example_snapshot()))
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "NUMBA_CACHE_DIR": "cache", "XDG_CACHE_HOME": str(tmp_path)}

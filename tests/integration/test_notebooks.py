@@ -14,10 +14,11 @@ from tests.support.paths import ROOT
 NOTEBOOKS = sorted((ROOT / "notebooks").glob("*.ipynb"))
 LOCAL_PATH = re.compile(rf"(?:{re.escape(str(ROOT))}|/home|/Users|/root|/tmp|/site-packages)/\S*")
 each_notebook = pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda path: path.stem)
-# Only the fastest notebook is executed without the long tests.
-each_notebook_mostly_long = pytest.mark.parametrize(
+# CI executes the tour, and the README's notebook for each of the four modules.
+IN_CI = ("00", "02", "06", "08", "13")
+each_notebook_mostly_for_release = pytest.mark.parametrize(
     "path",
-    [pytest.param(path, marks=[] if path.stem.startswith("03-") else [pytest.mark.long]) for path in NOTEBOOKS],
+    [pytest.param(path, marks=[] if path.stem.startswith(IN_CI) else [pytest.mark.release]) for path in NOTEBOOKS],
     ids=lambda path: path.stem,
 )
 # The tour invites readers to change its numbers, so its exact conclusions are checked here.
@@ -106,7 +107,8 @@ def test_index_lists_every_notebook_in_the_groups_of_the_gallery() -> None:
 
 
 @pytest.mark.long
-@each_notebook_mostly_long
+@pytest.mark.compiled
+@each_notebook_mostly_for_release
 def test_notebook_reproduces_committed_output(path: Path, tmp_path: Path) -> None:
     import nbclient
 

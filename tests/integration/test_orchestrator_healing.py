@@ -286,13 +286,13 @@ def test_drain_and_node_failure_survive_killed_leader(point):
 
 
 @pytest.mark.long
-@pytest.mark.release
-def test_drain_and_node_failure_survive_leader_killed_at_any_point():
+@pytest.mark.parametrize("step", [701, pytest.param(41, marks=pytest.mark.release)])
+def test_drain_and_node_failure_survive_leader_killed_at_any_point(step):
     trio = Trio(CrashingNetwork(), snapshot_every=60)
     trio.network.victim = trio.leader().consensus.member_id
     run_scenario(trio)
     assert trio.network.sent > 1500
-    for point in range(0, trio.network.sent, 41):
+    for point in range(0, trio.network.sent, step):
         check_leader_killed_at(point)
 
 

@@ -42,12 +42,29 @@ def compiled_here():
 
 expected = call()
 """
+# The child never returns from opening this named pipe, so only the end of its parent can end it.
+BLOCK_CHILD = """
+import os
+from k8slab.kernels._numba.compiler_process import CompilerProcess
+
+class Blocking:
+    argument_types = ()
+    kernel = property(lambda self: self)
+
+    def __reduce__(self):
+        return open, ("pipe",)
+
+os.mkfifo("pipe")
+send = CompilerProcess.send
+sent = []
+CompilerProcess.send = lambda self, work: sent.append(send(self, [Blocking()]))
+"""
 
 
-def start(code, folder, cores=2, **variables):
+def start(code, folder, cores=2, before="", **variables):
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "K8SLAB_INTERPRET": "", "LOKY_MAX_CPU_COUNT": str(cores)}
     environment |= {"NUMBA_CACHE_DIR": str(folder / "kernels"), "XDG_CACHE_HOME": str(folder), **variables}
-    command = [sys.executable, "-c", PRELUDE + code]
+    command = [sys.executable, "-c", before + PRELUDE + code]
     return subprocess.Popen(command, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True)
 
 
@@ -106,24 +123,25 @@ print(call() == expected, compiled_here())
 @pytest.mark.parametrize("ending", ["exit", "kill", "kill after a fork"])
 def test_child_ends_with_its_parent(tmp_path, ending):
     code = f"""
-wait_for(children)
+wait_for(lambda: sent and children())
 pid = children()[0]
 if {ending == "kill after a fork"} and os.fork() == 0:
-    time.sleep(20)
+    while not os.path.exists("done"):
+        time.sleep(0.05)
     os._exit(0)
 print(pid, flush=True)
 time.sleep({0 if ending == "exit" else 200})
 """
-    with start(code, tmp_path) as parent:
+    with start(code, tmp_path, before=BLOCK_CHILD) as parent:
         child = int(parent.stdout.readline())
         if ending != "exit":
             parent.send_signal(signal.SIGKILL)
     deadline = time.monotonic() + 100
-    while is_running(child):
-        assert time.monotonic() < deadline
+    while is_running(child) and time.monotonic() < deadline:
         time.sleep(0.05)
-    # A child that had outlived its parent would have saved the kernel.
-    assert [*tmp_path.rglob("*.nbc")] == []
+    has_ended = not is_running(child)
+    (tmp_path / "done").touch()
+    assert has_ended
 
 
 def test_child_does_not_read_its_standard_input(tmp_path):

@@ -8,6 +8,7 @@ import re
 import runpy
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -43,7 +44,10 @@ def run_ci(tmp_path):
         readme = f"python3 -m venv --help >/dev/null && {first}\n<!-- test command -->\n```\ntrue && {tests}\n```\n"
         (tmp_path / "README.md").write_text(readme, encoding="utf-8")
         subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
-        return subprocess.run([".ci/run", *stages], cwd=tmp_path, capture_output=True, text=True, check=False)
+        # With a Python of its own, the stage `everyday` downloads none.
+        environment = {**os.environ, "K8SLAB_NEWEST_PYTHON": sys.base_prefix}
+        command = [".ci/run", *stages]
+        return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
 
     return run
 
@@ -54,14 +58,14 @@ def results(done):
 
 def test_ci_runs_only_the_named_stage(run_ci):
     done = run_ci("everyday", first="false")
-    assert results(done) == {"install": "passed", "everyday": "passed", "total": "passed"}
+    assert results(done) == {"everyday": "passed", "total": "passed"}
     assert done.returncode == 0
 
 
 @pytest.mark.long
 def test_ci_goes_on_after_a_failed_stage_and_then_fails(run_ci):
     done = run_ci("example", "everyday", first="false")
-    assert results(done) == {"example": "FAILED", "install": "passed", "everyday": "passed", "total": "FAILED"}
+    assert results(done) == {"example": "FAILED", "everyday": "passed", "total": "FAILED"}
     assert done.returncode == 1
 
 
@@ -127,7 +131,7 @@ def test_changed_feature_selects_its_tests_in_every_layer(selection, tmp_path):
     ],
 )
 def test_change_of_the_core_selects_its_tests_in_other_folders(selection, changed, test):
-    seconds = json.loads(selection["SECONDS_FILE"].read_text(encoding="utf-8"))
+    seconds = selection["total_seconds"](json.loads(selection["SECONDS_FILE"].read_bytes()))
     affected = selection["affected_tests"]([f"k8slab/{changed}"], ROOT)
     chosen, _ = selection["cheapest"](affected, seconds, selection["BUDGET_S"])
     assert f"tests/{test}" in chosen
@@ -151,9 +155,12 @@ def test_selection_that_is_too_long_keeps_its_cheapest_files(selection):
     assert selection["cheapest"](["a", "b", "c", "new"], seconds, 60) == (["b", "c", "new"], ["a"])
 
 
-def test_recorded_times_add_up_by_file(selection, tmp_path):
-    touch(tmp_path, "tests/test_a.py", "tests/test_without_long_tests.py")
-    cases = "".join(f'<testcase classname="tests.test_a" name="test_{time}" time="{time}"/>' for time in (1.5, 2.5))
+def test_report_updates_the_times_of_the_slow_tests(selection, tmp_path):
+    touch(tmp_path, "tests/test_a.py")
+    times = {"slow": 1.5, "now_quick": 0.01}
+    cases = "".join(f'<testcase classname="tests.test_a" name="{name}" time="{time}"/>' for name, time in times.items())
     (tmp_path / "report.xml").write_text(f"<testsuites>{cases}</testsuites>")
-    seconds = selection["recorded_seconds"](tmp_path / "report.xml", tmp_path)
-    assert seconds == {"tests/test_a.py": 4, "tests/test_without_long_tests.py": 0}
+    earlier = {"tests/test_a.py": {"now_quick": 9, "not_run": 2.5}, "tests/test_deleted.py": {"slow": 1}}
+    seconds = selection["recorded_seconds"](tmp_path / "report.xml", tmp_path, earlier)
+    assert seconds == {"tests/test_a.py": {"slow": 1.5, "not_run": 2.5}}
+    assert selection["total_seconds"](seconds)["tests/test_a.py"] == 4

@@ -237,7 +237,6 @@ print(json.dumps([continue_after_failures(Path(folder)) for folder in sys.argv[2
 
 
 @pytest.mark.long
-@pytest.mark.release
 def test_renaming_private_attributes_loses_nothing(tmp_path):
     names = set(PRIVATE_NAME.findall(stored_text(LOGS / "format-1-failures/a.db")))
     folders = [shutil.copytree(folder, tmp_path / folder.name) for folder in sorted(LOGS.glob("*-failures"))]

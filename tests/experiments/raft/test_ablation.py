@@ -104,7 +104,7 @@ def object_leaders(runs, setup):
         *(("clock drift", 0.4, switches, 20) for switches in SWITCHES),
     ],
 )
-@pytest.mark.release
+@pytest.mark.ci_cases(1)
 def test_leader_counts_match_the_object_core(condition, level, switches, runs):
     """Two-sample Kolmogorov-Smirnov on the number of leaders."""
     pre_vote, check_quorum = SWITCHES[switches]

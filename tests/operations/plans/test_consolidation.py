@@ -54,9 +54,10 @@ def removable_by_enumeration(case):
 
 
 @pytest.mark.long
-@pytest.mark.release
-def test_recorded_clusters_reach_the_optimum_with_valid_plans():
-    for case in RECORDED:
+@pytest.mark.compiled
+@pytest.mark.parametrize("count", [1, pytest.param(len(RECORDED), marks=pytest.mark.release)])
+def test_recorded_clusters_reach_the_optimum_with_valid_plans(count):
+    for case in RECORDED[:count]:
         cluster = what_if(case)
         plan = cluster.consolidate()
         assert is_valid(case, destinations(plan.moves), nodes_of(case, plan.removed))

@@ -504,10 +504,10 @@ def test_invariants_hold_under_random_faults(case):
 
 @pytest.mark.long
 @settings(max_examples=at_least(8), phases=NO_SHRINKING)
-@given(CASES)
-@pytest.mark.release
-def test_invariants_hold_under_random_faults_in_long_runs(case):
-    check_history(case, hours=3)
+@given(case=CASES)
+@pytest.mark.parametrize("hours", [0.5, pytest.param(3, marks=pytest.mark.release)])
+def test_invariants_hold_under_random_faults_in_long_runs(case, hours):
+    check_history(case, hours=hours)
 
 
 def table_rows(world: World, *tables: str):

@@ -7,6 +7,6 @@ from tests.support.simulation.vpa_recordings import CASES, replay
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.release
+@pytest.mark.ci_cases(1)
 def test_updates_targets_and_bounds_equal_the_recording(name):
     assert replay(CASES[name]) == CASES[name]["recorded"]

@@ -38,14 +38,9 @@ def violations(seeds):
 
 
 @pytest.mark.long
-def test_random_schedules_have_no_violation():
-    assert violations(range(40)) == []
-
-
-@pytest.mark.long
-@pytest.mark.release
-def test_five_hundred_random_schedules_have_no_violation():
-    assert violations(range(10_000, 10_500)) == []
+@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(10_000, 10_500), marks=pytest.mark.release)])
+def test_random_schedules_have_no_violation(seeds):
+    assert violations(seeds) == []
 
 
 def test_same_schedule_gives_same_run():

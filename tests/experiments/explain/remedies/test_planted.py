@@ -14,9 +14,9 @@ MIN_HIT_RATE = 0.9
 
 
 @pytest.mark.long
-@pytest.mark.release
-def test_cause_and_remedy_match_the_planted_bottleneck():
-    first, last = map(int, os.environ.get("K8SLAB_PLANTED", f"0-{len(FAMILIES) - 1}").split("-"))
+@pytest.mark.parametrize("count", [1, pytest.param(len(FAMILIES), marks=pytest.mark.release)])
+def test_cause_and_remedy_match_the_planted_bottleneck(count):
+    first, last = map(int, os.environ.get("K8SLAB_PLANTED", f"0-{count - 1}").split("-"))
     verdicts = [verdict_of(seed) for seed in range(first, last + 1)]
     frame = pd.DataFrame(verdicts).assign(hit=[verdict.is_hit for verdict in verdicts])
     by_family = frame.groupby("family", sort=False).agg(

@@ -177,14 +177,15 @@ def test_line_break_does_not_end_a_comment():
 
 
 @pytest.mark.long
-@pytest.mark.release
-def test_printed_drain_of_a_mixed_cluster_fails_no_job():
+@pytest.mark.compiled
+@pytest.mark.parametrize("orders", [1, pytest.param(3, marks=pytest.mark.release)])
+def test_printed_drain_of_a_mixed_cluster_fails_no_job(orders):
     objects = json.loads(gzip.decompress((ROOT / "tests/recorded/plans/mixed_cluster.json.gz").read_bytes()))
     plan = k8slab.ClusterWhatIf(objects, progress=False).consolidate()
     assert (plan.ok, plan.to_dict()["orders"]) == (True, 7)
     assert len(plan.drainable) >= 16
     assert "one order" not in said(plan)
-    for seed in range(8, 11):
+    for seed in range(8, 8 + orders):
         cluster = k8slab.ClusterWhatIf(objects, seed=seed, progress=False)
         answer = cluster.change(cordon=plan.drainable, drain=plan.drainable, one_by_one=True)
         assert answer.ok

@@ -31,14 +31,16 @@ def cheapest(case, **options):
 
 @pytest.mark.long
 @pytest.mark.usefixtures("one_order")
-@pytest.mark.release
-def test_recorded_clusters_get_valid_plans_at_the_best_known_price():
-    plans = [what_if(case).cheapest_nodes(catalogue_of(case)) for case in RECORDED]
-    for case, plan in zip(RECORDED, plans, strict=True):
+@pytest.mark.compiled
+@pytest.mark.parametrize("count", [1, pytest.param(len(RECORDED), marks=pytest.mark.release)])
+def test_recorded_clusters_get_valid_plans_at_the_best_known_price(count):
+    cases = RECORDED[:count]
+    plans = [what_if(case).cheapest_nodes(catalogue_of(case)) for case in cases]
+    for case, plan in zip(cases, plans, strict=True):
         assert is_valid(case, destinations(plan.moves), new_nodes_of(case, plan))
         assert plan.cost_per_hour == pytest.approx(plan.nodes["price_per_hour"].sum())
         assert 0.8 * plan.cost_per_hour < plan.bound <= case["cheapest_known"] + 1e-6
-    assert sum(plan.cost_per_hour for plan in plans) <= 1.01 * sum(case["cheapest_known"] for case in RECORDED)
+    assert sum(plan.cost_per_hour for plan in plans) <= 1.01 * sum(case["cheapest_known"] for case in cases)
 
 
 @pytest.mark.long

@@ -1,0 +1,59 @@
+"""Which tests run every day, in CI, and before a release. Markers and recorded times decide, and never the clock."""
+
+import json
+import zlib
+from collections import defaultdict
+
+import pytest
+
+from tests.support.paths import ROOT
+
+# By file and test, the seconds of the tests that are too slow for every day. `.ci/select_tests.py --record` writes it.
+SECONDS_FILE = ROOT / "tests" / "seconds.json"
+
+
+def mark_tests(items):
+    """Add the markers `long` and `release` that follow from other markers and from the recorded times."""
+    for cases in _grouped(items, "[").values():
+        _mark_further_cases(cases)
+    recorded = json.loads(SECONDS_FILE.read_bytes())
+    for file, tests in _grouped(items, "::").items():
+        _mark_slow_tests(tests, recorded.get(file, {}))
+
+
+def missing_from_ci(items):
+    """Return the test functions of which every case is marked `release`."""
+    return [name for name, cases in _grouped(items, "[").items() if not _without(cases, "release")]
+
+
+def _mark_further_cases(cases):
+    """Apply the markers `mostly_long` and `ci_cases` of one test function."""
+    if cases[0].get_closest_marker("mostly_long"):
+        for case in _without(cases, "long")[1:]:
+            case.add_marker(pytest.mark.long)
+    if limit := cases[0].get_closest_marker("ci_cases"):
+        candidates = [case for case in _without(cases, "release") if case.get_closest_marker("long")]
+        # The first cases of a grid would all have the same value of its outer parameter.
+        candidates.sort(key=lambda case: zlib.crc32(case.name.encode()))
+        for case in candidates[limit.args[0] :]:
+            case.add_marker(pytest.mark.release)
+
+
+def _mark_slow_tests(tests, seconds):
+    """Mark the tests of one file that have a recorded time as `long`, but keep its quickest test."""
+    times = {test: seconds.get(test.nodeid.partition("::")[2], 0) for test in _without(tests, "long", "servers")}
+    for test in sorted(times, key=times.get)[1:]:
+        if times[test]:
+            test.add_marker(pytest.mark.long)
+
+
+def _without(items, *markers):
+    return [item for item in items if not any(map(item.get_closest_marker, markers))]
+
+
+def _grouped(items, separator):
+    """Group tests by the part of their ID before a separator."""
+    groups = defaultdict(list)
+    for item in items:
+        groups[item.nodeid.partition(separator)[0]].append(item)
+    return groups
