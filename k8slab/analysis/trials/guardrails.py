@@ -69,7 +69,8 @@ def with_guardrails(trials: Trials, metrics: Iterable[str]) -> list[str]:
         if trials.record(column).is_delay:
             differs = _delay_differs(trials, column, known)
         else:
-            differs = len(known) > 1 and np.ptp(known) > max(_TOLERANCE, guardrail.least_share * np.abs(known).max())
+            least = max(_TOLERANCE, guardrail.least_share * np.abs(known).max(initial=0))
+            differs = len(known) > 1 and bool(np.ptp(known) > least)
         # A newer guardrail needs no column if it only repeats a released one.
         same_work = [other for other in shown if _work(trials.record(other)) == guardrail.work]
         is_repeated = (column in LAST_METRICS or trials.record(column).is_delay) and any(
