@@ -16,7 +16,7 @@ import numpy as np
 
 from k8slab.policies.fingerprint import Fingerprinter
 from k8slab.policies.frozen_code import FunctionCopier, copy_of_data
-from k8slab.policies.source_code import is_helper_of, original_of, reloaded, values_read
+from k8slab.policies.source_code import is_helper_of, loaded_values, original_of, reloaded, values_read
 from k8slab.policies.user_values import is_users, variables_of
 
 # Numba unrolls the code for a tuple, so a longer list becomes an array.
@@ -173,16 +173,32 @@ def _refresh_one(value: Any) -> bool:
     """Update one object, and return whether it took a reloaded definition."""
     if hasattr(type(value), "__k8slab_refresh__"):
         return bool(value.__k8slab_refresh__())
-    if not hasattr(type(value), "recompile") or not CompiledCopy.of(value) or not is_users(value.py_func):
+    if isinstance(value, FunctionType) and is_users(value):
+        return _import_reloaded_helpers(value)
+    if not _is_users_dispatcher(value):
         return False
-    function = value.py_func
-    latest = getattr(reloaded(function), "py_func", function)
-    if latest.__code__ is not function.__code__:  # %autoreload does the same, but only for plain functions.
-        function.__code__, function.__defaults__ = latest.__code__, latest.__defaults__
-        return True
-    key = content_key(function)
+    key = content_key(value.py_func)
     if _REFRESHED.get(value) != key and (value.signatures or value in _REFRESHED):
         with suppress(Exception):  # If it no longer compiles, its next call reports that.
             value.recompile()
     _REFRESHED[value] = key
     return False
+
+
+def _import_reloaded_helpers(function: FunctionType) -> bool:
+    """Bind the names of imported Numba functions to their reloaded definitions, and return whether any changed.
+
+    %autoreload updates only the plain functions that were imported by name.
+    """
+    has_changed = False
+    for name, helper in loaded_values(function).items():
+        if _is_users_dispatcher(helper) and function.__globals__.get(name) is helper:
+            latest = reloaded(helper.py_func)
+            if latest is not helper and _is_users_dispatcher(latest):
+                function.__globals__[name] = latest
+                has_changed = True
+    return has_changed
+
+
+def _is_users_dispatcher(value: Any) -> bool:
+    return hasattr(type(value), "recompile") and CompiledCopy.of(value) is not None and is_users(value.py_func)
