@@ -25,6 +25,7 @@ _ORCHESTRATOR = ("integration/test_orchestrator_*.py", "integration/test_facade.
 # The tests that folder names do not find. A key is a pattern under k8slab/, and its values are patterns under tests/.
 ALSO = {
     "analysis/frames/*": ("analysis/test_frames.py", "analysis/test_run_metrics.py"),
+    "analysis/methods/*": ("**/test_methods*.py", "analysis/test_setting_clauses.py"),
     "application/*.py": _ORCHESTRATOR,
     "application/custom_controllers/*": ("simulation/test_custom_controllers.py", "*/test_controller_contract.py"),
     "cli/output/*": ("cli/test_*.py",),

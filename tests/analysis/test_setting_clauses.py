@@ -8,11 +8,11 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.clauses import clause_sentences
-from k8slab.analysis.methods import data_sentences
-from k8slab.analysis.setting_clauses import object_clauses
-from k8slab.analysis.setting_phrases import EFFECTS, WORDINGS
-from k8slab.analysis.size_text import cluster_clauses, demand_sentence, requests_text
+from k8slab.analysis.methods.clauses import clause_sentences
+from k8slab.analysis.methods.paragraphs import data_sentences
+from k8slab.analysis.methods.setting_clauses import object_clauses
+from k8slab.analysis.methods.setting_phrases import EFFECTS, WORDINGS
+from k8slab.analysis.methods.size_text import cluster_clauses, demand_sentence, requests_text
 from k8slab.simulation.health import fault_times
 from k8slab.simulation.pod_autoscaling.horizontal import Policy
 

@@ -39,6 +39,7 @@ def test_every_released_path_resolves_to_its_successor():
         "import k8slab; k8slab.simulation.drains.Drain",
         "from k8slab.simulation.health import Health",
         "from k8slab.kernels import course",
+        "from k8slab.analysis.methods import run_methods; from k8slab.analysis.clauses import Clause",
         "import k8slab; k8slab.experiments.conformance.runner.Conformance; k8slab.experiments.kueue.gating.Scope",
     ],
 )

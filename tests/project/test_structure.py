@@ -76,7 +76,7 @@ IMPORTS = {
     ),
     "workloads": "admission disruption jobs node_autoscaling pod_autoscaling prometheus readers runtime scheduling",
 }
-SHARED_PACKAGES = {"cli/output", "domain/ports", "kernels/_numba"}
+SHARED_PACKAGES = {"analysis/methods", "cli/output", "domain/ports", "kernels/_numba"}
 # These two modules write SIMD steps in LLVM IR.
 NUMBA_INTERNALS = ("kernels/_numba/", "kernels/scheduling/lanes.py", "kernels/scheduling/encoded_scores.py")
 

@@ -15,7 +15,7 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.methods import paragraph, seeds_text, software
+from k8slab.analysis.methods.paragraphs import paragraph, seeds_text, software
 from k8slab.analysis.page import Draw, embed_plot, template
 from k8slab.units import counted
 

@@ -17,7 +17,7 @@ from k8slab.analysis.jobs import job_plots
 from k8slab.analysis.jobs.sample_tables import MARK, OWN, narrow_table, ranking_table, table_note
 from k8slab.analysis.jobs.shown_waits import waits_again, with_total_wait
 from k8slab.analysis.kueue.reporter import kueue_sections
-from k8slab.analysis.methods import seeds_text
+from k8slab.analysis.methods.paragraphs import seeds_text
 from k8slab.analysis.page import embed_plot, folded, section
 from k8slab.analysis.runtime.input_summary import InputRow, completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.methods import paragraph
+from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label

@@ -18,9 +18,9 @@ import numpy as np
 from k8slab._aliases import TextFromAnswer
 from k8slab._collector import infrequent_gc
 from k8slab._results import LendsFrames, lent, unedited_frames
-from k8slab.analysis.clauses import Clause, clause_sentences
-from k8slab.analysis.input_sentences import run_clauses
 from k8slab.analysis.jobs.outcomes import JobOutcomes
+from k8slab.analysis.methods.clauses import Clause, clause_sentences
+from k8slab.analysis.methods.input_sentences import run_clauses
 from k8slab.analysis.runtime import reporter as reporting
 from k8slab.analysis.runtime.absent_resources import resource_notices
 from k8slab.analysis.runtime.input_summary import InputSummary, summarize_inputs

@@ -7,8 +7,8 @@ import re
 import textwrap
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.methods import has_earlier_score
-from k8slab.analysis.policy_text import is_built_in
+from k8slab.analysis.methods.paragraphs import has_earlier_score
+from k8slab.analysis.methods.policy_text import is_built_in
 from k8slab.analysis.trials.question import question_of
 from k8slab.policies import ALL_POLICY_NAMES, as_policy
 from k8slab.units import comment

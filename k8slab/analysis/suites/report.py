@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from k8slab.analysis.methods import seeds_text
+from k8slab.analysis.methods.paragraphs import seeds_text
 from k8slab.analysis.page import Draw, embed_plot, section
 from k8slab.analysis.suites import text
 from k8slab.analysis.trials.report import page

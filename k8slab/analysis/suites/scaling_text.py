@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import paragraph, seeds_text, software
+from k8slab.analysis.methods.input_sentences import checksum_sentence
+from k8slab.analysis.methods.paragraphs import paragraph, seeds_text, software
 from k8slab.analysis.suites import text
 from k8slab.units import joined
 

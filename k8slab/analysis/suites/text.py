@@ -6,9 +6,9 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software
+from k8slab.analysis.methods.input_sentences import checksum_sentence
+from k8slab.analysis.methods.paragraphs import data_sentences, paragraph, seeds_text, software
 from k8slab.analysis.outcomes import MAX_WORDS
 from k8slab.analysis.trials.guardrails import guardrail_sentence, with_guardrails
 from k8slab.analysis.trials.pairing import Favored, Pairing

@@ -7,8 +7,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from k8slab.analysis.frames.run_metrics import outcome_of
-from k8slab.analysis.input_sentences import checksum_sentence
-from k8slab.analysis.methods import (
+from k8slab.analysis.methods.input_sentences import checksum_sentence
+from k8slab.analysis.methods.paragraphs import (
     data_sentences,
     outage_sentence,
     paragraph,

@@ -9,7 +9,7 @@ from dataclasses import fields, is_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import changes_text, paragraph
+from k8slab.analysis.methods.paragraphs import changes_text, paragraph
 from k8slab.analysis.outcomes import shortened
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.effects import are_doubtful, chance_sentence

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from k8slab.analysis.jobs.sample_tables import format_ratio
 from k8slab.analysis.jobs.shown_waits import mean_wait, omitted_wait_sentence
 from k8slab.analysis.jobs.small_pool import is_pool_too_small
-from k8slab.analysis.methods import paragraph
+from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.outcomes import NO_EFFECT, shortened
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.metric_text import format_metric

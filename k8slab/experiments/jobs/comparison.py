@@ -29,7 +29,7 @@ from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.jobs.sample_tables import narrow_table, replay_cautions, table_note, wide_table
 from k8slab.analysis.jobs.shown_waits import mean_wait, waits_again, with_total_wait
 from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
-from k8slab.analysis.methods import replay_methods, replay_sentences
+from k8slab.analysis.methods.paragraphs import replay_methods, replay_sentences
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.input_summary import input_rows
 from k8slab.analysis.runtime.undelivered_work import GuardrailReporter

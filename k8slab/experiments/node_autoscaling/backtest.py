@@ -12,11 +12,12 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.clauses import Clause
 from k8slab.analysis.frames.added_metrics import LAST_METRICS, built_in_name, with_added_last, with_last_metrics
 from k8slab.analysis.frames.run_metrics import BACKTEST_OUTCOMES, RELEASED_DEFAULTS, is_reported
-from k8slab.analysis.input_sentences import length_sentence, merged_sentences
-from k8slab.analysis.methods import backtest_methods
+from k8slab.analysis.methods.clauses import Clause
+from k8slab.analysis.methods.input_sentences import length_sentence, merged_sentences
+from k8slab.analysis.methods.paragraphs import backtest_methods
+from k8slab.analysis.methods.varied_settings import Variant, varied_sentences
 from k8slab.analysis.node_autoscaling.backtest_metrics import (
     METRICS,
     OVERLOAD,
@@ -34,7 +35,6 @@ from k8slab.analysis.trials.guardrails import undone_work
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Better, MetricNames, Question, question_of
 from k8slab.analysis.trials.records import records_of
-from k8slab.analysis.varied_settings import Variant, varied_sentences
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.directions import as_cost

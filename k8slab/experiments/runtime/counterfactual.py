@@ -15,10 +15,10 @@ import pandas as pd
 from k8slab._html import without_math
 from k8slab.analysis.cautions import cautions_in
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS, is_reported, outcome_of
-from k8slab.analysis.input_sentences import length_sentence
 from k8slab.analysis.jobs.shown_waits import FIRST_WAITS, omitted_wait_sentence, waits_again
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import paragraph, run_methods
+from k8slab.analysis.methods.input_sentences import length_sentence
+from k8slab.analysis.methods.paragraphs import paragraph, run_methods
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials import counterfactual as text

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Never
 
 from k8slab._html import Code, plain_table, without_math
 from k8slab.analysis.cautions import cautions_in, with_cautions
-from k8slab.analysis.methods import run_methods
+from k8slab.analysis.methods.paragraphs import run_methods
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.record import RunFrames as RunFrames
 from k8slab.analysis.runtime.record import RunRecord

@@ -15,12 +15,12 @@ import pandas as pd
 from k8slab._aliases import FrameResult
 from k8slab._results import lent
 from k8slab._suggestions import MANY_NAMES, suggestion
-from k8slab.analysis.clauses import statements
 from k8slab.analysis.explain.checks import WaitChecks
 from k8slab.analysis.explain.evidence import Evidence, decode_evidence
 from k8slab.analysis.explain.reporter import WaitTables
-from k8slab.analysis.input_sentences import earlier_sentences
 from k8slab.analysis.jobs.share_curves import ShareCurves
+from k8slab.analysis.methods.clauses import statements
+from k8slab.analysis.methods.input_sentences import earlier_sentences
 from k8slab.analysis.runtime.headline import FailedWork
 from k8slab.analysis.runtime.input_summary import InputSummary
 from k8slab.errors import InputError, PluginError

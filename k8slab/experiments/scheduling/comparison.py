@@ -19,12 +19,12 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.clauses import clause_sentences
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.added_metrics import added_after
-from k8slab.analysis.input_sentences import placement_sentences, size_clauses
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph
+from k8slab.analysis.methods.clauses import clause_sentences
+from k8slab.analysis.methods.input_sentences import placement_sentences, size_clauses
+from k8slab.analysis.methods.paragraphs import comparison_methods, earlier_score_sentence, paragraph
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
 from k8slab.analysis.trials.contrast import Contrast, contrast_of
 from k8slab.analysis.trials.focused import focused_answer

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 
 from k8slab._results import DropsCachedValues
 from k8slab.analysis.cautions import cautions_in, with_cautions
-from k8slab.analysis.methods import placement_methods
+from k8slab.analysis.methods.paragraphs import placement_methods
 from k8slab.experiments.scheduling.placement_inputs import input_notices
 from k8slab.files.output import write_text
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from k8slab.analysis.frames import percent_column
-from k8slab.analysis.input_sentences import placement_sentences
+from k8slab.analysis.methods.input_sentences import placement_sentences
 from k8slab.analysis.runtime.overfilled_nodes import overfill_notice
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.datasets import Cluster, Workload

@@ -17,9 +17,9 @@ import pandas as pd
 
 from k8slab import limits
 from k8slab.analysis.frames.added_metrics import with_added_last, with_last_metrics
-from k8slab.analysis.input_sentences import merged_sentences
 from k8slab.analysis.jobs.shown_waits import OMITTED_WAIT
-from k8slab.analysis.methods import short_source
+from k8slab.analysis.methods.input_sentences import merged_sentences
+from k8slab.analysis.methods.paragraphs import short_source
 from k8slab.analysis.pod_autoscaling.decision_notices import CONFLICT
 from k8slab.analysis.runtime.overfilled_nodes import IMPOSSIBLE_PLACEMENT
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite

@@ -16,14 +16,14 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.cautions import cautions_in
-from k8slab.analysis.clauses import Clause, statements
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.frames.added_metrics import LAST_METRICS, last_metrics
 from k8slab.analysis.frames.run_metrics import AFTER_START, RELEASED_DEFAULTS
-from k8slab.analysis.input_sentences import preparation_sentences, size_clauses
-from k8slab.analysis.methods import procedure_sentences, short_source, study_clauses
+from k8slab.analysis.methods.clauses import Clause, statements
+from k8slab.analysis.methods.input_sentences import preparation_sentences, size_clauses
+from k8slab.analysis.methods.paragraphs import procedure_sentences, short_source, study_clauses
+from k8slab.analysis.methods.policy_text import policy_clauses
 from k8slab.analysis.pod_autoscaling.decision_notices import decision_cautions
-from k8slab.analysis.policy_text import policy_clauses
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.impossible import impossible_text

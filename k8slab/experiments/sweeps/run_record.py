@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from k8slab.analysis.clauses import Clause, statements
-from k8slab.analysis.seeded_clauses import SeededClauses
+from k8slab.analysis.methods.clauses import Clause, statements
+from k8slab.analysis.methods.seeded_clauses import SeededClauses
+from k8slab.analysis.methods.varied_settings import varied_sentences
 from k8slab.analysis.sweeps.labels import Label, label_text
-from k8slab.analysis.varied_settings import varied_sentences
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.sweeps.outcome import Outcome
 

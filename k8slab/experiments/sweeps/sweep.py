@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from k8slab._suggestions import caller_level
-from k8slab.analysis.methods import short_source
+from k8slab.analysis.methods.paragraphs import short_source
 from k8slab.analysis.sweeps.labels import Label
 from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.domain.notices import Notice, emit_warnings

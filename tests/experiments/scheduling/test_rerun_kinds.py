@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 import k8slab
-from k8slab.analysis.methods import has_earlier_score
+from k8slab.analysis.methods.paragraphs import has_earlier_score
 from k8slab.errors import InputError
 from tests.support.simulation.allocation_inputs import nodes_of, pods_of
 

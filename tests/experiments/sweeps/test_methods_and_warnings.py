@@ -11,10 +11,10 @@ import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.analysis import ResponseTime
-from k8slab.analysis.clauses import Clause, clause, statements
-from k8slab.analysis.policy_text import policy_sentence
-from k8slab.analysis.seeded_clauses import SeededClauses
-from k8slab.analysis.varied_settings import varied_sentences
+from k8slab.analysis.methods.clauses import Clause, clause, statements
+from k8slab.analysis.methods.policy_text import policy_sentence
+from k8slab.analysis.methods.seeded_clauses import SeededClauses
+from k8slab.analysis.methods.varied_settings import varied_sentences
 
 QUIET = {"workers": 1, "progress": False}
 

@@ -4,7 +4,7 @@ import pytest
 
 from k8slab import QueuePolicy
 from k8slab import simulation as sim
-from k8slab.analysis.policy_text import queue_sentence
+from k8slab.analysis.methods.policy_text import queue_sentence
 from tests.support.simulation.jobs import job, nodes, run, run_stepwise, starts, trace
 
 # The order of the first is fixed. The second reads the time, so the compiled loop sorts in each pass.

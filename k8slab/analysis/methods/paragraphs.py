@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.clauses import Clause, statements
-from k8slab.analysis.input_sentences import (
+from k8slab.analysis.methods.clauses import Clause, statements
+from k8slab.analysis.methods.input_sentences import (
     checksum_sentence,
     earlier_sentences,
     length_sentence,
@@ -15,7 +15,7 @@ from k8slab.analysis.input_sentences import (
     merged_sentences,
     placement_sentences,
 )
-from k8slab.analysis.policy_text import SCHEDULER, estimate_sentences, is_built_in, policy_clauses
+from k8slab.analysis.methods.policy_text import SCHEDULER, estimate_sentences, is_built_in, policy_clauses
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.analysis.clauses import Clause, statements
+from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QUEUES, QueuePolicy
 from k8slab.errors import InputError
 from k8slab.policies import FILTERS, policy

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from k8slab.analysis.clauses import AMOUNT, SINGLE_AMOUNT, Clause
+from k8slab.analysis.methods.clauses import AMOUNT, SINGLE_AMOUNT, Clause
 
 VARIED: Final = "varied by seed"
 FIRST_SEED: Final = "varied by seed, and shown for the first seed"

@@ -10,10 +10,10 @@ from numbers import Real
 from string import Formatter
 from typing import Any, Final
 
-from k8slab.analysis.clauses import Clause, clause, statements
-from k8slab.analysis.policy_text import checksum
-from k8slab.analysis.setting_phrases import EFFECTS, OVERRIDDEN_BY, WORDINGS, Wording
-from k8slab.analysis.size_text import in_cores, requests_text
+from k8slab.analysis.methods.clauses import Clause, clause, statements
+from k8slab.analysis.methods.policy_text import checksum
+from k8slab.analysis.methods.setting_phrases import EFFECTS, OVERRIDDEN_BY, WORDINGS, Wording
+from k8slab.analysis.methods.size_text import in_cores, requests_text
 from k8slab.datasets import Workload
 from k8slab.simulation.health.faults import DEFAULT_EFFECT, ListedFailures
 from k8slab.simulation.runtime.setting_text import (

@@ -5,10 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.clauses import Clause, clause_sentences, continued, statements
-from k8slab.analysis.policy_text import checksum, estimate_sentences, policy_clauses, policy_sentence, queue_sentence
-from k8slab.analysis.setting_clauses import all_clauses, object_clauses, with_si_units
-from k8slab.analysis.size_text import cluster_clauses, demand_sentence, requests_text
+from k8slab.analysis.methods.clauses import Clause, clause_sentences, continued, statements
+from k8slab.analysis.methods.policy_text import (
+    checksum,
+    estimate_sentences,
+    policy_clauses,
+    policy_sentence,
+    queue_sentence,
+)
+from k8slab.analysis.methods.setting_clauses import all_clauses, object_clauses, with_si_units
+from k8slab.analysis.methods.size_text import cluster_clauses, demand_sentence, requests_text
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
 from k8slab.datasets.traces.card import changes_in

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.analysis.clauses import Clause, statements
+from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
 from k8slab.units import counted, format_amount, joined
 

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
-from k8slab.analysis.clauses import AMOUNT, AMOUNT_PATTERN, SINGLE_AMOUNT, Clause, continued, listing
+from k8slab.analysis.methods.clauses import AMOUNT, AMOUNT_PATTERN, SINGLE_AMOUNT, Clause, continued, listing
 from k8slab.units import counted, joined
 
 # The value of each parameter, as text.
