@@ -1,4 +1,18 @@
-"""A column that an earlier release skipped breaks no table, program or manifest once it is read."""
+"""A column that an earlier release skipped breaks no table, program or manifest once it is read.
+
+Users' tables already have columns that k8slab skips, with any content. This file checks these steps:
+
+1. List a new column, or a new heading of a released one, as an `AddedColumn` in `added` of the table's `Layout`. Leave
+   its `fields` as they are.
+2. Before you read its cells, call `skip_unreadable` of `k8slab/datasets/tables/added_cells.py`, and `skip_cells` for a
+   check across columns. They empty the invalid cells, with a warning. `read_quantities` does so itself.
+3. If the column changes the content hash of a cluster or a workload, add its removal to `ADDED_PARTS` in
+   `k8slab/experiments/released_inputs.py`, for `rerun`.
+4. Add a heading and a valid cell to `EXAMPLES` in the test.
+
+A new trace format that is recognized by its headings sets `is_added`. The fields of a plain table of jobs have no such
+list: a new one must not fail on any cell, and then gets a new digest in the test.
+"""
 
 import hashlib
 import importlib
@@ -112,7 +126,7 @@ CASES = [(name, heading) for name in READERS for heading in added_examples(LAYOU
 def test_released_tables_get_new_headings_only_as_added_columns():
     current = current_headings()
     changed = [name for name, recorded in RELEASED_HEADINGS.items() if current[name] != recorded]
-    assert changed == [], "See 'Reading a new column' in docs/internals/contributing.md"
+    assert changed == [], "See the docstring of this file"
 
 
 def test_every_added_column_is_among_the_cases():

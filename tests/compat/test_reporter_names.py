@@ -1,4 +1,16 @@
-"""Later metrics, frames and hooks do not collide with the names in users' classes."""
+"""Later metrics, frames and hooks do not collide with the names in users' classes.
+
+Users' classes already have members and results of any name. This file checks these rules:
+
+- The lists in `k8slab/analysis/runtime/result_names.py` never grow, so a new metric or frame gives way to a user's.
+  Inside the package, read it as `run.built_in_metrics[name]` or `run.frames._built_in(name)`.
+- Give a new metric one record in `k8slab/domain/run_metrics.py`, with its direction, and run `python docs/metrics.py`.
+  A metric of undelivered work also needs a `Guardrail`.
+- A new column of a comparison or a backtest must also give way to a custom metric of its name.
+- `Reporter`, `Policy` and `QueuePolicy` gain no public members. Name a new hook `__k8slab_NAME__`, and do the same for
+  an optional member that you look for on a user's plugin or controller. `scaled_workloads` and `node_groups` are
+  released exceptions.
+"""
 
 import json
 import re
@@ -18,7 +30,7 @@ from k8slab.errors import InputError, InputWarning, PluginError
 from tests.compat import surface
 from tests.support.paths import ROOT
 
-RULE = "See 'Adding a metric, a frame or a hook' in docs/internals/contributing.md"
+RULE = "See the docstring of this file"
 RELEASED = json.loads((surface.FILE.with_name("8833b5fc") / "surface.json").read_bytes())
 NODES = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
 WEB = sim.Deployment("web", {"cpu": 1})

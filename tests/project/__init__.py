@@ -1,0 +1,18 @@
+"""The structure rules. The layer table and the feature map are in docs/internals/architecture.md.
+
+- A layer imports only the layers in the layer table, and only its own third-party packages at module level.
+- Every package belongs to a feature of the feature map, and a feature imports exactly the features in `IMPORTS`.
+- There are no import cycles, counting imports inside functions.
+- An optional dependency is imported inside functions. The exceptions are `infrastructure/sql/` and
+  `experiments/environments/`, which have no `__init__.py` so that `pkgutil.walk_packages` skips them.
+- Only `kernels/_numba/` and two SIMD modules import Numba's internals.
+- The package never imports a released alias path.
+- A module with lazy exports declares each of them once, in its stub file (`.pyi`), and calls `lazy_exports`. Another
+  public module has a literal `__all__`. The test's list `PUBLIC` holds the names in `k8slab.__all__`.
+- Only the clocks and the entities' default timestamps read the current time, and every random generator has a seed.
+- Only the command line, the progress bar and the compilation notice print.
+- Every result has `text`, and `to_frame()` if it has rows. It can inherit them from `TextFromAnswer` and `FrameResult`.
+- Results and their `plot` objects derive from `SuggestsNames`, so that an error names the nearest valid name.
+- Accesses to other objects' private members (ruff's SLF001) do not increase.
+- A warning takes `stacklevel=caller_level()`, so that it points at the user's line.
+"""
