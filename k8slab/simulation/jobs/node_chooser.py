@@ -190,7 +190,7 @@ class NodeChooser:
             draw=np.zeros(1),
             message=np.zeros(3, dtype=np.int64),
             # A job that fails may write beyond the last event.
-            devices=np.zeros(len(loop.events.pod) + len(loop.needs.trial_node), dtype=np.int64),
+            devices=np.full(len(loop.events.pod) + len(loop.needs.trial_node), -1, dtype=np.int64),
         )
         self._function = CFUNCTYPE(None)(partial(self._call, loop, chooser, scores, sample_of))
         return chooser._replace(address=cast(self._function, c_void_p).value or 0)

@@ -201,7 +201,7 @@ def test_sweep_counts_unfinished_recoveries_with_their_elapsed_time():
     assert result.answer("recovery_mean").endswith("unfinished at the end, and count with their elapsed time.")
     assert result.leading_metrics[0] == "recoveries_unfinished"
     assert "In 2 of 4 runs, a workload was still recovering at the end." in result.answer("pending_p95")
-    assert result.table("recovery_mean").iloc[1, 1] == "800"
+    assert result.table("recovery_mean").iloc[1, 1] == "800; unfinished, lower limit"
     for plot in (result.plot.line, result.plot.means):
         ax = plot("recovery_mean", ax=Figure().subplots())
         assert "left out" not in " ".join(ax.texts[-1].get_text().split())
@@ -211,7 +211,7 @@ def test_sweep_counts_unfinished_recoveries_with_their_elapsed_time():
 def test_counterfactual_gives_the_elapsed_time_of_the_side_that_was_still_recovering():
     repaired = sim.ListedFailures(events=[{**DOWN, "duration": 10}])
     result = incident([DOWN], web(cpu=4)).counterfactual(faults=[repaired], progress=False)
-    assert result.table("recovery_mean").iloc[0, 1:3].tolist() == ["13m 20s", "30s"]
+    assert result.table("recovery_mean").iloc[0, 1:3].tolist() == ["13m 20s (unfinished, lower limit)", "30s"]
 
 
 def shortfalls(run, workload, desired):
