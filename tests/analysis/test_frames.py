@@ -316,6 +316,7 @@ def health_frames() -> dict[str, Any]:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(29)
 @pytest.mark.parametrize("kind", FRAMES)
 def test_every_public_frame_matches_its_schema(kind: str) -> None:
     frame = public_frames()[kind]

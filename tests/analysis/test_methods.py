@@ -143,6 +143,7 @@ def words(result):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("experiment", VARIANTS, ids=lambda experiment: experiment.__name__)
 def test_experiments_that_differ_have_different_words(experiment):
     seen = {words(experiment()): "base"}
@@ -151,6 +152,7 @@ def test_experiments_that_differ_have_different_words(experiment):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("experiment", VARIANTS, ids=lambda experiment: experiment.__name__)
 def test_paragraph_is_repeatable_and_survives_saving(experiment, tmp_path, undrawn):
     settings = {"policy": packing(cpu=3)}

@@ -218,6 +218,7 @@ def planted(effect, size):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("seed", range(18))
 def test_random_study_leads_with_its_planted_effect(seed):

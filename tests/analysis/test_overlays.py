@@ -77,6 +77,7 @@ def test_runs_of_different_size_share_the_unit_and_stay_in_view(order):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("plots", [run_plots, placement_plots])
 def test_every_plot_with_a_label_tells_two_results_apart(plots):
     labeled = [plot for plot in plots() if "label" in inspect.signature(plot).parameters]

@@ -49,6 +49,8 @@ def grid_of(draws, **options):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("options", [{}, pytest.param({"figsize": (8, 6)}, marks=pytest.mark.release)], ids=str)
 @pytest.mark.parametrize(
     ("kind", "first"), [*product([run_plots, placement_plots], [0, 4, 8]), (other_plots, 0), (other_plots, 4)]

@@ -45,6 +45,8 @@ def clipped(figure):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", [run_plots, placement_plots, other_plots])
 def test_no_text_is_clipped_at_column_width_or_dark_on_a_dark_background(kind):
     for draw in kind():

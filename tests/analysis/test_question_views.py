@@ -111,6 +111,7 @@ def test_figure_marks_a_mean_with_a_failed_run():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("grid", [LOADS, {"policy": tuple(NAMES)}, {"policy": tuple(NAMES), "zone": ("a", "b")}])
 def test_exported_figure_names_its_baseline_and_leaves_room_for_its_data(grid, exported):
     result = swept(**grid)

@@ -108,6 +108,7 @@ RESULTS = {
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("kind", RESULTS)
 def test_warning_reaches_the_latex_once_also_after_saving(kind, tmp_path, undrawn):
     result = RESULTS[kind]()

@@ -358,6 +358,7 @@ def test_closed_stdout_is_not_an_error_and_warnings_omit_the_source(inputs: list
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs a device that is always full")
 @pytest.mark.parametrize("command", ["schedule", "policies"])
 def test_unwritable_stdout_gives_one_error(inputs: list[str], command: str) -> None:

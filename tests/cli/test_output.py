@@ -174,6 +174,7 @@ def test_locked_folder_is_rejected(name):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.long] * (name == "reproduce")) for name in FOLDER_COMMANDS]
 )
@@ -212,6 +213,7 @@ def test_folder_is_replaced_whole_and_detects_missing_parts(name, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", ["run", "placement", "comparison", "sweep"])
 def test_saving_from_python_replaces_the_report_of_an_earlier_result(kind):
     succeeds(*SIMULATE, "-o", "out")

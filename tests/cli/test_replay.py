@@ -57,6 +57,7 @@ def test_replay_splits_jobs_into_gangs_on_a_cluster(log, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_replay_without_a_trace_runs_the_example(tmp_path):
     assert replay("--no-report", "--out", tmp_path).exit_code == 0
     waits = pd.read_csv(tmp_path / "summary.csv", index_col="queue")["wait_mean"]

@@ -57,6 +57,7 @@ def test_fail_on_sets_the_exit_status():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize(
     ("options", "summary"),
     [

@@ -40,6 +40,7 @@ Json = dict[str, Any]
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_all_recorded_scenarios_pass(category: str) -> None:
     result = conform("kube-scheduler", [RECORDED / f"{category}.jsonl.gz"], progress=False)
@@ -48,6 +49,7 @@ def test_all_recorded_scenarios_pass(category: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_informational_fields_match_the_recordings() -> None:
     with gzip.open(RECORDED / "edge.jsonl.gz", "rt", encoding="utf-8") as file:
         scenarios = [json.loads(line) for line in file]
@@ -209,6 +211,7 @@ def test_invalid_line_is_reported_before_any_case_runs(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_run_without_cases_fails(tmp_path: Path) -> None:
     for result in (run_sums(), run_sums(tmp_path), run_sums(write(tmp_path / "a.jsonl"))):
         assert result.lines() == ["0 passed, 0 failed"]
@@ -330,6 +333,7 @@ def check_scenario(scenario: Json) -> Outcome:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_small_scenarios_match_the_reference(name: str) -> None:
     scenario = recorded(name)
@@ -440,6 +444,7 @@ def test_comparison_checks_types() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_informational_fields_are_not_compared() -> None:
     scenario = recorded("scores")
     told = run_scenario({**scenario, "nodes": items(*(NODES["items"][row] for row in (1, 2, 0, 3)))})
@@ -504,6 +509,7 @@ def run(*arguments: Any) -> Result:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_command_prints_each_category_and_the_total(scenarios: Path) -> None:
     result = run("kube-scheduler", scenarios, scenarios)
     assert result.exit_code == 0, result.output
@@ -511,6 +517,7 @@ def test_command_prints_each_category_and_the_total(scenarios: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_failed_case_exits_with_status_1(altered: Path) -> None:
     result = run("kube-scheduler", altered)
     assert result.exit_code == 1
@@ -519,6 +526,7 @@ def test_failed_case_exits_with_status_1(altered: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_show_prints_the_first_differences(altered: Path) -> None:
     lines = run("kube-scheduler", altered, "--show", "2").stdout.splitlines()
     assert lines[0].startswith('scores: node n2, TaintToleration, filter: expected {"code": "Unschedulable"')
@@ -534,6 +542,7 @@ def test_no_cases_exits_with_status_1(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_actual_option_writes_one_line_per_case(altered: Path, tmp_path: Path) -> None:
     broken = recorded("open")
     broken["pod"] = pod("new", "much")
@@ -549,6 +558,7 @@ def test_actual_option_writes_one_line_per_case(altered: Path, tmp_path: Path) -
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_report_summarizes_the_comparisons(scenarios: Path, altered: Path, tmp_path: Path) -> None:
     result = run("kube-scheduler", scenarios, "--report", tmp_path / "good.html")
     assert result.exit_code == 0, result.output
@@ -583,6 +593,7 @@ def text_of(html: str) -> str:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_report_is_deterministic_and_escapes_names(tmp_path: Path) -> None:
     hostile = "<script>alert(1)</script>"
     result = run_sums(write(tmp_path / "a.jsonl", {**sums(1), "id": hostile, "category": hostile, "expect": 0}))
@@ -593,6 +604,7 @@ def test_report_is_deterministic_and_escapes_names(tmp_path: Path) -> None:
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -637,6 +649,7 @@ def test_unwritable_output_is_reported_before_the_run(
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_unwritable_report_raises_output_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("mine")
     with pytest.raises(OutputError, match="cannot write"):
@@ -644,6 +657,7 @@ def test_unwritable_report_raises_output_error(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_ctrl_c_prints_one_line_and_keeps_finished_output(
     scenarios: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -669,6 +683,7 @@ def test_help_fits_80_columns() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_runner_imports_no_suite_or_heavy_dependency() -> None:
     code = (
         "import sys, k8slab.conformance.runner\n"

@@ -20,6 +20,7 @@ def recorded(index):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("family", FAMILIES)
 def test_every_recorded_case_passes(family):
     result = conform("kueue", [RECORDED / f"{family}.jsonl.gz"], progress=False)

@@ -118,6 +118,7 @@ def test_synthetic_workload_is_sized_for_free_untainted_capacity():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("policy", ["least-allocated", "most-allocated", "first-fit", "random"])
 def test_synthetic_pods_all_fit_nodes_of_very_different_shapes(policy):
     cores, memory = [16_000] * 20 + [64_000] * 10, [32 * GIB] * 30

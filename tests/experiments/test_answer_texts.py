@@ -243,6 +243,7 @@ GRIDS = {
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("sweeps", [30, pytest.param(400, marks=pytest.mark.release)])
 @pytest.mark.parametrize("grid", GRIDS.values(), ids=GRIDS)
 def test_noise_rarely_has_a_trend_or_a_difference(grid, sweeps):
@@ -259,6 +260,7 @@ def test_noise_rarely_has_a_trend_or_a_difference(grid, sweeps):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(11)
 @pytest.mark.parametrize("seed", range(20))
 def test_sentences_of_a_random_study_are_short(seed):
     rng = np.random.default_rng(seed)

@@ -80,6 +80,7 @@ def assert_shown(result, catch, column):
         assert re.search(column.replace(" ", r"\W+"), table), table
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("names", "seeds"), [(["good", "bad"], 1), (["bad", "good"], 2)], ids=["last", "first"])
 @pytest.mark.parametrize(("kind", "design"), CASES)
 def test_bad_design_has_its_catch_in_every_experiment(kind, design, names, seeds, undrawn, tmp_path):
@@ -97,6 +98,7 @@ def first_input(name):
     return suite.select(next(iter(suite.inputs)))
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", ["gpu", "packing", "services"])
 def test_overfilling_policy_loses_a_suite(name, undrawn):
     suite = MIXED_GPU_INPUT if name == "gpu" else first_input(name)
@@ -133,6 +135,7 @@ def first_job_only(jobs, capacity):
     return {job: job.pods for job in jobs[:1]}
 
 
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["queues-v1", "queues-v2"])
 def test_rejecting_queue_loses_a_suite(name):
     queues = [k8slab.QueuePolicy(allocate=first_job_only, name="bad"), "easy"]

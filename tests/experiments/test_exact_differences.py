@@ -14,6 +14,7 @@ PAIR = ["worst-fit", "best-fit"]
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.usefixtures("undrawn")
 @pytest.mark.parametrize("seeds", [1, 3, 10])
 def test_deterministic_policies_have_exact_differences(seeds):
@@ -40,6 +41,7 @@ def test_randomized_policy_is_still_tested():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("options", [{}, {"order": "given", "node_order": "shuffled"}])
 def test_shuffled_runs_are_replicates(options):
     result = k8slab.compare(CLUSTER, WORKLOAD, ["first-fit", "best-fit"], progress=False, **options)

@@ -93,6 +93,7 @@ def study(function, values, metric, seeds):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("function", "values", "metric", "catch"),
     [
@@ -111,6 +112,7 @@ def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("function", "values", "metric"),
     [

@@ -16,6 +16,8 @@ EASY = CASE["Exponential at 0.6"]
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("name", "doubt"),
     [
@@ -47,6 +49,7 @@ def test_benchmark_equals_replay(name, doubt):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "case",
     [*CASES[:6], Case("Log-normal, sigma 1.8", stats.lognorm(1.8), 0.5), CASE["Drift at 0.6"]],

@@ -90,6 +90,7 @@ def test_possible_fall_of_an_amount_is_at_most_its_value(name, is_limited):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_stated_question_keeps_the_ranking_of_samples():
     trace = k8slab.datasets.example_trace().with_load(0.4)
     result = k8slab.replay(trace, queues=["fcfs", "easy"], resample=10, **QUIET)

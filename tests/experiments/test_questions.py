@@ -132,6 +132,8 @@ def test_suite_scores_again_as_a_new_run_would_or_refuses():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("command", "metric", "baseline"),
     [

@@ -166,6 +166,7 @@ def test_intervals_cover_the_mean_wait_of_an_mmc_queue():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_replay_pairs_the_queues_on_each_sample_and_keeps_the_intervals_when_saved(tmp_path, undrawn):
     trace = markov_trace(0, 8)
     result = k8slab.replay(trace, queues=["fcfs", "sjf"], processors=SERVERS, resample=6, workers=1)

@@ -84,6 +84,7 @@ def visible_text(html):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_statistics_follow_from_the_runs(result):
     assert isinstance(result, TrialResult)
     trials, metric = result.trials, result.main_metrics[0]
@@ -103,6 +104,7 @@ def test_statistics_follow_from_the_runs(result):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 def test_text_names_no_internal_keys(result, tmp_path):
     internal = [name for name in result.trials.metrics if "_" in name]
     latex = result.to_latex(tmp_path / "table.tex", metrics=result.trials.metrics, label="tab:x")
@@ -114,6 +116,7 @@ def test_text_names_no_internal_keys(result, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_loaded_result_is_the_same(result, tmp_path, without_replay_report):
     result.save(tmp_path / "first")
     loaded = k8slab.load(tmp_path / "first")
@@ -130,6 +133,7 @@ def test_loaded_result_is_the_same(result, tmp_path, without_replay_report):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_loaded_result_has_the_same_report(result, tmp_path):
     with OutputFolder(tmp_path / "saved") as output:
         result.write_tables(output)

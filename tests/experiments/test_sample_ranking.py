@@ -163,6 +163,7 @@ def replayed(submit, duration, width, processors):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_equal_differences_get_equal_flags_if_only_the_samples_wait():
     random = np.random.default_rng(7)
     width = random.choice([1, 4, 16, 32], 900, p=[0.5, 0.3, 0.15, 0.05])
@@ -183,6 +184,7 @@ def test_equal_differences_get_equal_flags_if_only_the_samples_wait():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_median_of_zero_is_not_recommended():
     random = np.random.default_rng(8)
     submit = np.sort(random.integers(0, 14 * DAY, 3000))
@@ -196,6 +198,7 @@ def test_median_of_zero_is_not_recommended():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_unanimous_order_stands_although_a_job_array_looks_like_a_drift():
     random = np.random.default_rng(0)
     submit = (np.sort(np.append(random.random(400) * 30, np.full(150, 22.5))) * DAY).round()

@@ -51,6 +51,7 @@ def test_comparison_of_the_default_policies_is_short():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_resampled_replay_is_short_and_keeps_its_caveat():
     trace = k8slab.datasets.example_trace(500).with_load(0.4)
     with pytest.warns(InputWarning):

@@ -65,6 +65,7 @@ def folder(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("name", "links"), [("SIGKILL", "links"), ("SIGINT", "links"), ("SIGKILL", "no-links")])
 def test_signal_at_any_step_leaves_the_old_or_the_new_result(folder, name, links):
     number = str(int(getattr(signal, name)))

@@ -76,6 +76,7 @@ def churn_deployment(orchestrator, number):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("churn", [churn_bare_pods, churn_deployment])
 @pytest.mark.parametrize("compact", [None, False])
 def test_memory_levels_off_with_compaction(churn, compact):
@@ -122,6 +123,7 @@ def random_history(seed, compact):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", [0, 3, 5])
 def test_compaction_does_not_change_behavior(seed):
     for compacted, full in zip(random_history(seed, True), random_history(seed, False), strict=True):

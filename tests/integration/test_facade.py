@@ -177,6 +177,7 @@ def test_unschedulable_pod_stays_pending_until_node_is_added(orchestrator, clock
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(2)
 def test_check_autoscaling_ends_with_a_scheduling_step(orchestrator, clock):
     for number in range(2):
         orchestrator.schedule_pod(pod(f"web-{number}", cpu_request=0.9))

@@ -98,6 +98,7 @@ def check_leader_killed_at(point):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(6)
 @pytest.mark.parametrize("point", [0, 1, 2, 3, 5, 8, 13, 21, 34, 55, 89, 144])
 def test_killed_leader_loses_and_duplicates_no_pod(point):
     check_leader_killed_at(point)

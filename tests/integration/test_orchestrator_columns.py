@@ -107,6 +107,7 @@ def test_both_paths_give_the_same_results_and_events():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_both_paths_agree_in_long_runs_with_compactions(seed, monkeypatch, tmp_path):
     monkeypatch.setattr(compaction, "MIN_JOURNAL_ROWS", 0)

@@ -68,6 +68,7 @@ def run_with_faults(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_history_under_partitions_is_linearizable(seed):
     history = run_with_faults(seed)

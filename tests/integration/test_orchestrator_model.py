@@ -15,6 +15,7 @@ def test_orchestrator_in_memory_follows_the_model(name):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("name", "seed"), CASES)
 def test_all_modes_follow_the_model(name, seed):
     assert run(PROFILES[name], draw(PROFILES[name], f"{name}{seed}", 50 if seed else 25)) is None

@@ -71,6 +71,7 @@ def test_node_gets_one_full_timeout_after_postgres_was_stopped(postgres, postgre
         assert seconds_until_failure(service) == 35
 
 
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("outage", ["fail_commits", "cut_off"])
 @pytest.mark.parametrize("listening_s", [5, 25])
 def test_recurring_outage_hides_no_dead_node(mode, outage, listening_s):

@@ -114,6 +114,7 @@ def test_every_fault_model_has_a_row():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", ROWS)
 def test_harm_shows_and_a_larger_harm_does_not_look_smaller(kind):
     inert, small, large = (simulate(kind, size) for size in ROWS[kind].sizes)
@@ -123,6 +124,7 @@ def test_harm_shows_and_a_larger_harm_does_not_look_smaller(kind):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", [kind for kind, row in ROWS.items() if row.is_physical and kind != "unavailable"])
 def test_detecting_a_harm_does_not_create_it(kind):
     size = ROWS[kind].sizes[1]

@@ -90,6 +90,7 @@ def table_rows(page):
     return [[html.unescape(cell) for cell in re.findall(r"<td[^>]*>(.*?)</td>", row)] for row in rows]
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.usefixtures("undrawn")
 @pytest.mark.parametrize("seed", seeds(1, 3))
 @pytest.mark.parametrize("kind", KINDS)

@@ -28,6 +28,7 @@ def test_frames_and_metrics_of_a_study_agree(seed):
 # The last seeds have evictions in rare moments: just before a success, just after a binding, for memory,
 # and after the end of the run. The very last starts within an outage.
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", [*seeds(25, 100), 7241, 7309, 7333, 7472, 31164, 41028])
 def test_study_obeys_the_laws(seed):
     if violations := report(seed):
@@ -35,6 +36,7 @@ def test_study_obeys_the_laws(seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_every_metric_is_recomputed_by_a_law_or_a_worked_test():
     missing = DEFINITIONS.keys() - HAS_WORKED_TEST
     for study in map(draw, range(100)):

@@ -84,6 +84,7 @@ def random_experiment(number):
     return k8slab.replay(jobs, nodes("ab"), queues, faults=faults, until="3h", seeds=seeds, **QUIET)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("number", [pytest.param(n, marks=[pytest.mark.release] * (n >= 4)) for n in range(40)])
 def test_text_agrees_with_the_tables(number):
     check_laws(random_experiment(number))
@@ -105,6 +106,7 @@ def first_plot(monkeypatch, tmp_path):
     return of
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", STUDIES)
 def test_first_sentence_and_first_plot_show_the_planted_effect(name, first_plot):
     study, sentence, plot = STUDIES[name]

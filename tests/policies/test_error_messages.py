@@ -14,6 +14,7 @@ TAINTED = {"node": ["a", "b"], "cpu": [4, 4], "memory": ["8Gi"] * 2, "taints": [
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     ("nodes", "sampling", "options", "expected"),
     [

@@ -75,6 +75,7 @@ def assert_paths_agree(cluster, workload, policy, paths=("tree", "scan"), **opti
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_kernels_match_the_numpy_reference():
     rng = np.random.default_rng(0)
     for _ in range(500):
@@ -112,6 +113,7 @@ def test_fgd_suits_shares_and_whole_gpus(milli, expected):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", k8slab.policy_names())
 def test_compiled_paths_match_numpy_with_departures(name):
     cluster, workload = random_input(len(name))
@@ -120,6 +122,7 @@ def test_compiled_paths_match_numpy_with_departures(name):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(4))
 def test_compiled_preemption_matches_numpy(seed):
     cluster, workload = random_input(seed, priorities=3)
@@ -140,6 +143,7 @@ def test_sampling_and_profiles_respect_devices():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_an_explicit_device_filter_is_compiled():
     assert_paths_agree(*random_input(2), k8slab.policy("best-fit").with_filter(GpuDevices()))
 
@@ -202,6 +206,7 @@ def test_openb_placements_are_feasible(name, percent):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_gpuspec33_placements_are_feasible():
     trace = next(SHARED.glob("data/openb/**/openb_pod_list_gpuspec33.csv"), None)
     if trace is None:
@@ -222,6 +227,8 @@ def simulate_churn(policy, seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_compiled_simulation_matches_numpy(seed, monkeypatch):
     compiled = simulate_churn("kube-default", seed)

@@ -30,6 +30,7 @@ SCORED = {label: name for label, name in POLICIES.items() if label != "01-Random
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("label", "name"), SCORED.items())
 @settings(max_examples=examples(25))
 @given(case=CASES.filter(lambda case: len(case[1][1])), own=st.booleans())
@@ -280,6 +281,7 @@ def constrained_inputs(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("name", gpu_policy_names())
 def test_scan_equals_stepwise_with_other_constraints(name, seed):

@@ -47,6 +47,8 @@ def assert_matches_reference(case: Json) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(9)
 @pytest.mark.parametrize("plugin", PLUGINS)
 @few
 @given(data=st.data())
@@ -56,6 +58,7 @@ def test_each_plugin_matches_reference(plugin: str, data: st.DataObject) -> None
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("category", CATEGORIES)
 @few
 @given(data=st.data())
@@ -64,6 +67,8 @@ def test_all_plugins_together_match_reference(category: str, data: st.DataObject
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_seeded_scenarios_match_reference(category: str) -> None:
     for seed in range(examples(1000)):
@@ -137,6 +142,7 @@ def images_of(case: Json) -> Iterator[Json]:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("category", ["mixed", "preemption"])
 @some
 @given(data=st.data())

@@ -85,6 +85,8 @@ def by_every_path(policy, nodes, pods, **options) -> list[int]:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("name", policies.policy_names())
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES)
@@ -94,6 +96,7 @@ def test_every_path_matches_reference(name, problem, seed, ties):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["kube-default", "best-fit", "dot-product"])
 @settings(max_examples=examples(40))
 @given(problem=problems(2**49), seed=SEEDS)
@@ -104,6 +107,7 @@ def test_amounts_beyond_exact_floats_match_reference(name, problem, seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["kube-default", "most-allocated", "balanced"])
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES, look=st.sampled_from([0.0, 5.0, 20.0]))
@@ -119,6 +123,7 @@ def test_tree_matches_stepwise_for_unindexed_classes(name, problem, seed, ties, 
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("ties", ["lowest", "random"])
 def test_tree_matches_scan_with_many_request_classes(ties):
     rng = np.random.default_rng(0)
@@ -131,6 +136,7 @@ def test_tree_matches_scan_with_many_request_classes(ties):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES, data=st.data())
 def test_preemption_is_identical_on_every_path(problem, seed, ties, data):
@@ -147,6 +153,7 @@ def test_preemption_is_identical_on_every_path(problem, seed, ties, data):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, weights=st.lists(st.integers(0, 3), min_size=7, max_size=7))
 def test_every_score_mix_is_identical_on_every_path(problem, seed, weights):
@@ -158,6 +165,7 @@ def test_every_score_mix_is_identical_on_every_path(problem, seed, weights):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), gone=st.sampled_from(["NodeUnschedulable", "TaintToleration"]))
 def test_removed_filter_is_ignored_on_every_path(problem, gone):
@@ -171,6 +179,7 @@ def test_removed_filter_is_ignored_on_every_path(problem, gone):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_deep_tree_matches_scan():
     # Three levels of fan-out 8 and a ragged end: 601 nodes, 2,000 pods.
     rng = np.random.default_rng(5)
@@ -185,6 +194,7 @@ def test_deep_tree_matches_scan():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), name=st.sampled_from(policies.policy_names()), seed=SEEDS)
 def test_placement_never_overcommits_or_uses_unschedulable_node(problem, name, seed):
@@ -201,6 +211,7 @@ def test_placement_never_overcommits_or_uses_unschedulable_node(problem, name, s
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(40))
 @given(data=st.data(), nodes=clusters(limit=EXACT // 4))
 def test_reasons_count_every_infeasible_node(data, nodes):
@@ -233,6 +244,7 @@ def test_ties_go_to_the_lowest_row():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_random_ties_follow_the_seed_and_reach_every_node():
     nodes, pods = nodes_of(*[(1000, 1000, 1000)] * 5), pods_of(*[(0, 0)] * 400)
     policy = policies.policy("random")
@@ -243,6 +255,7 @@ def test_random_ties_follow_the_seed_and_reach_every_node():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_random_draw_is_independent_of_earlier_pods():
     nodes, pods = nodes_of(*[(1000, 1000, 1000)] * 7), pods_of(*[(0, 0)] * 50)
     policy = policies.policy("random")
@@ -282,6 +295,7 @@ def test_overcommitted_resource_is_ignored_if_not_requested():
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize("nodes", [nodes_of(), nodes_of((0, 0, 0))])
 @pytest.mark.parametrize("pods", [pods_of(), pods_of((1, 1), (0, 0))])
 @pytest.mark.parametrize("name", policies.policy_names())
@@ -290,6 +304,7 @@ def test_empty_cluster_or_workload_places_nothing(name, nodes, pods):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_the_path_is_chosen_by_size():
     nodes, few = nodes_of(*[(10**6, 10**6, 10**6)] * 600), pods_of((1, 1))
     policy = policies.policy("best-fit")
@@ -299,6 +314,7 @@ def test_the_path_is_chosen_by_size():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_progress_ends_with_the_number_of_pods():
     nodes, pods = nodes_of((1000, 1000, 1000)), pods_of(*[(1, 1)] * 321)
     for path in PATHS:
@@ -334,6 +350,7 @@ def free_cpu(free_cpu_milli, score):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(30))
 @given(problem=problems(EXACT // 4))
 def test_static_plugin_runs_on_every_path_plain_or_compiled(problem):
@@ -347,6 +364,7 @@ def test_static_plugin_runs_on_every_path_plain_or_compiled(problem):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_static_score_and_filter_decide_placement():
     nodes = nodes_of(*[(1000, 1000, 2)] * 4, zones=["b", "a", None, "a"])
     policy = policies.policy("first-fit").with_score(prefer_a)
@@ -364,6 +382,7 @@ def test_dynamic_plugin_runs_stepwise_and_rejects_tree_path():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_fractional_score_is_not_rounded():
     @policies.score_plugin(weight=0.5)
     def slightly(allocatable_cpu_milli, score):
@@ -375,6 +394,7 @@ def test_fractional_score_is_not_rounded():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_plugin_reads_arrays_and_taints():
     @policies.score_plugin(power=policies.array("watts"), spot=policies.taint("spot"))
     def frugal(power, spot, score):

@@ -49,6 +49,7 @@ def mixed_workload(seed, pods=300):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.filterwarnings("ignore:Created no pods for")  # the generated controllers have only selectors
 @pytest.mark.filterwarnings("ignore:.*, which no node has")  # weights and requests are drawn apart from the nodes
 @pytest.mark.parametrize("seed", range(40))
@@ -75,6 +76,7 @@ def test_routing_matches_the_reference_scheduler(seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("feature", ["preemption", "partial preemption", "sampling", "departures"])
 def test_compiled_scan_matches_stepwise_placement_and_explanations(feature):
     cluster, workload, options = Cluster.synthetic(15), mixed_workload(1), {}
@@ -141,6 +143,7 @@ def test_variations_reach_every_profile():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("batch_size", [1, 3, 300])
 def test_simulation_places_as_schedule_does(batch_size):
     cluster, policy = Cluster.synthetic(25), routed({}, PACKING).with_ties("lowest")

@@ -94,6 +94,7 @@ def narrows(scenario) -> bool:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(10))
 @given(sequences(), PERCENTAGES, AT_LEAST, st.data())
 def test_sampling_matches_reference_scheduler(scenario, percentage, at_least, data):

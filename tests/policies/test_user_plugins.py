@@ -253,6 +253,7 @@ def test_subclassed_filter_is_not_treated_as_builtin():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_compiled_function_matches_plain_function():
     rng = np.random.default_rng(0)
 

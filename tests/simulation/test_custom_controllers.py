@@ -72,6 +72,7 @@ def test_each_run_starts_from_a_fresh_copy():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_counterfactual_starts_each_controller_fresh(workers):
     result = simulation(Counter()).run("5m").counterfactual(controllers=[], seeds=3, workers=workers)
@@ -127,6 +128,8 @@ KARPENTER = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[MACHINE], ini
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize("scaler", [None, sim.ClusterAutoscaler(groups=[POOL]), KARPENTER], ids=["alone", "ca", "kp"])
 def test_fast_forwarding_does_not_change_the_result(scaler, seed, monkeypatch):
@@ -149,6 +152,7 @@ def test_fast_forwarding_does_not_change_the_result(scaler, seed, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_a_periodic_controller_keeps_fast_forwarding_and_a_pod_watcher_sees_each_event_on_time():
     steps = []
     stream = replace(STREAM, arrivals=sim.Poisson("1s"), lifetimes=sim.Exponential("2s"))

@@ -362,6 +362,7 @@ def test_policy_uses_device_allocation_from_state(name):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["fgd", "fgd-gpu-clustering", "fgd-random"])
 def test_placement_state_has_devices_chosen_by_policy(name):
     cluster, workload = k8slab.datasets.openb()

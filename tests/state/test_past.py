@@ -25,6 +25,7 @@ def scheduler_inputs(state):
     }
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(12))
 def test_past_state_equals_the_state_of_a_stepped_run(seed):
     stepped = random_simulation(seed).start(UNTIL_S, progress=False)

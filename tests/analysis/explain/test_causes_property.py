@@ -100,6 +100,7 @@ class Moment:
         return (self.state.allocatable.T[self.matching] > self.request).all(axis=1).any()
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", seeds(5, 14))
 def test_each_stated_cause_holds_at_its_time(seed):
     simulation, random = random_simulation(seed), Random(seed)
@@ -116,6 +117,7 @@ def test_each_stated_cause_holds_at_its_time(seed):
         assert cause is Cause.UNKNOWN or Moment(stepped._world, pod).holds(cause), (cause, detail, at_ns, pod)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(14, 18))
 def test_everything_in_a_run_can_be_explained(seed):
     run, random = random_simulation(seed).run(UNTIL_S, progress=False), Random(seed)

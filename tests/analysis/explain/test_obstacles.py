@@ -29,6 +29,7 @@ def stream(sizes, shares, load, count):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     ("sizes", "shares", "load", "cause"),
     [

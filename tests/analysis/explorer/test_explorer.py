@@ -171,6 +171,7 @@ def test_names_are_not_markup(run):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("command", "names"),
     [

@@ -14,6 +14,7 @@ from tests.support.gpus.gpu_inputs import cluster_of, workload_of
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("label", "name"), [("06-FGD", "fgd"), ("04-GpuPacking", "fgd-gpu-packing")])
 def test_metrics_match_the_fgd_study_run(label, name):
     trace = read_trace(None, "default")

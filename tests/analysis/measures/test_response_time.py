@@ -36,6 +36,7 @@ def values(run):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("cores", "load"), [(1, 0.5), (1, 0.85), (0.25, 0.1)])
 def test_replica_with_one_core_or_less_is_an_mm1_queue(cores, load):
     mean_ms = 10 / (cores - load)

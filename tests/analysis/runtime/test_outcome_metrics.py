@@ -253,6 +253,7 @@ def test_every_outcome_has_a_case():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(26)
 @INTENDED_WARNINGS
 @pytest.mark.parametrize("outcome", CASES)
 def test_outcome_equals_its_computation_from_the_frames(outcome):

@@ -85,6 +85,7 @@ def test_frames_metrics_and_report_survive_saving(slack, tmp_path, suffix):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
 @pytest.mark.usefixtures("undrawn")
 def test_sweep_has_custom_metrics(slack, tmp_path, workers):

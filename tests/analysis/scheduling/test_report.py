@@ -129,6 +129,7 @@ def test_sample_code_reproduces_the_comparison(
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("others", [["best-fit"], []], ids=["with a built-in policy", "alone"])
 def test_sample_code_runs_if_the_users_own_policy_wins(comparison, others, tmp_path, monkeypatch, undrawn):
     mine = k8slab.policy("best-fit").renamed("mine")
@@ -181,6 +182,7 @@ def test_names_and_sources_are_escaped(comparison: Comparison) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("policies", "seeds"),
     [

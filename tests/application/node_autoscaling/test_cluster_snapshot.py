@@ -112,6 +112,7 @@ def reservations(draw, request, free):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @given(refit_cases(), st.lists(st.integers(0, 1), max_size=3), st.data())
 def test_first_fit_matches_reference_and_restores_snapshot(case, coming, data):
     request, free, allowed, classes, _, is_open = case
@@ -131,6 +132,7 @@ def test_first_fit_matches_reference_and_restores_snapshot(case, coming, data):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @given(refit_cases(), st.randoms(use_true_random=False), st.data())
 def test_sequential_drains_match_reference_and_restore_snapshot(case, random, data):
     request, free, allowed, classes, where, is_open = case

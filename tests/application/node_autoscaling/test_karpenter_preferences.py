@@ -235,6 +235,7 @@ def expected(problem, queue, **how):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(100), deadline=None)
 @given(clusters(), st.sampled_from([True, True, False]), st.booleans())
 def test_placement_with_preferences_matches_reference(case, heeded, compiled):

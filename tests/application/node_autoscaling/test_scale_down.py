@@ -120,6 +120,7 @@ def random_simulation(seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(3))
 def test_every_scan_agrees_with_the_reference_rules(seed, monkeypatch):
     update, split, overdue = (

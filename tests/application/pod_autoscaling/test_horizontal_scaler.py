@@ -248,6 +248,7 @@ def without_cpu_request(*more_metrics):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @without_cpu_request()
 @without_cpu_request(MetricSpec("Resource", "Utilization", 1, "memory"))
 @settings(max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -186,6 +186,7 @@ def test_update_order_is_scale_ups_first_then_largest_difference():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("mode", ["recreate", "in-place"])
 def test_requests_converge_to_usage_plus_margin(mode):
     """A larger request does not increase usage."""

@@ -107,6 +107,7 @@ def scheduler_on(state: ClusterState, policy: str, **options) -> PodScheduler:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_long_live_run_switches_to_the_compiled_scan_with_equal_results():
     cluster, results = Cluster.synthetic(40), []
     for numpy_decisions in (0, 10_000):

@@ -139,6 +139,7 @@ def test_victims_without_budget_are_preferred():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(examples(6)))
 def test_skipping_victim_searches_does_not_change_results(seed, monkeypatch):
     """Uses pods of mixed priorities on a full cluster with some tainted nodes."""

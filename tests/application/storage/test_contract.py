@@ -194,6 +194,7 @@ def test_snapshot_of_a_later_release_stops_the_member(busy):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", [1, 2])
 def test_member_that_restarts_from_snapshots_stays_equal_to_the_others(seed):
     lab = Lab()

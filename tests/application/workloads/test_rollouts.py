@@ -169,6 +169,7 @@ def test_large_rollout_of_instant_pods_takes_a_second_per_step():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_fast_forwarding_does_not_change_a_rollout_under_an_autoscaler():
     web = Deployment("web", {"cpu": "1"}, replicas=4, startup="45s", load=Load("5", swing=0.9, period="1h"))
     stream = PodStream("batch", k8slab.Workload.synthetic(pods=5), Poisson("20s"), "2m")

@@ -452,6 +452,7 @@ def test_dump_without_pending_pods_is_rejected():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.skipif(not DUMPS.is_dir(), reason="the samples of a real API server are not part of the project")
 @pytest.mark.parametrize(
     ("file", "nodes", "bound", "gpus"),
@@ -487,6 +488,7 @@ def fit_reasons(cluster, asked, row):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("category", ["resources", "edge", "mixed"])
 def test_requests_match_recorded_kube_scheduler_verdicts(category):
     """Check every node that NodeResourcesFit accepted or rejected in the recorded runs."""

@@ -937,6 +937,7 @@ def check_pods(pods, references, cluster, nodes, *, bound):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_recorded_objects_match_the_reference_reader(category):
     cases = 0

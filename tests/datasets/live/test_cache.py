@@ -57,6 +57,7 @@ def best_nodes(objects, pod):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_placement_on_the_cache_matches_a_fresh_dump(seed, monkeypatch):
     monkeypatch.setattr(cache_module, "_MIN_CHANGES", 30)

@@ -66,6 +66,7 @@ def decisions(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(12)
 @pytest.mark.parametrize("seed", range(30))
 def test_bounds_and_skipped_heads_change_no_decision(seed, monkeypatch):
     fast = decisions(seed)

@@ -62,6 +62,7 @@ def test_queue_that_allocates_cannot_be_the_baseline(queue):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("queue", [name for name, queue in QUEUES.items() if not queue.allocate])
 def test_baseline_and_agent_queue_equal_the_simulation(queue):
     env = job_queue(queue=queue, slots=3)
@@ -83,6 +84,7 @@ def test_job_queue_works_with_gangs_gpus_faults_and_a_node_autoscaler():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", [sim.HorizontalAutoscaler, sim.ThresholdAutoscaler])
 def test_baseline_and_agent_controller_equal_the_simulation(kind):
     env = with_features("Autoscaling", ["faults", "karpenter"], autoscaler=kind("web", 2, 9))

@@ -154,6 +154,7 @@ def test_agent_that_keeps_its_scores_during_a_call_works_with_two_workers(kind):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_runs_of_replay_and_sweep_start_from_the_same_state(workers):
     cluster, jobs = queued_jobs()

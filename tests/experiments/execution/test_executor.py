@@ -119,6 +119,7 @@ except KeyboardInterrupt:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("after_s", [0.3, 1.5])
 def test_ctrl_c_stops_workers_silently(after_s, tmp_path):
     (tmp_path / "mine.py").write_text(INTERRUPTED_SCRIPT)

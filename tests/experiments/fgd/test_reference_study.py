@@ -18,6 +18,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("trace", TRACES)
 def test_curves_match_the_reference(trace):
     """This also covers traces whose published values are unavailable."""

@@ -146,6 +146,7 @@ def check_runs(tables, trace, seeds):
             assert {key: row[key] for key in expected} == expected
 
 
+@pytest.mark.ci_cases(1)
 @published
 @pytest.mark.long
 @pytest.mark.parametrize("trace", PUBLISHED_TRACES)

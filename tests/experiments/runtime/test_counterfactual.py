@@ -49,6 +49,7 @@ def found(run):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_counterfactual_changes_only_the_policy(run, found):
     base, other = run.simulation, found.other.simulation
     assert (base.policy.name, other.policy.name) == ("kube-default", "most-allocated")
@@ -66,6 +67,7 @@ def test_counterfactual_changes_only_the_policy(run, found):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_differences_are_paired_by_seed(run, found):
     check_frame("counterfactual", found.frame)
     rows = found.frame.set_index("metric")

@@ -352,6 +352,7 @@ def test_stream_can_replay_trace_arrival_times(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_autoscaler_at_max_replicas_reports_too_many_replicas(tmp_path):
     run = load_scenario(
         write_scenario(tmp_path, AUTOSCALED.replace("utilization = 60", "utilization = 5"))
@@ -518,6 +519,7 @@ def test_command_without_a_scenario_points_to_a_runnable_example(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_example_scenario_has_pending_pods_that_bin_packing_schedules_sooner(tmp_path):
     """Check the claims in the example's opening comment."""
     scenario = load_scenario(write_scenario(tmp_path, example_scenario()))

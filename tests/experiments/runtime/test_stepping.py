@@ -37,6 +37,7 @@ def has_failed_node(view):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("features", "until"), [*((group, UNTIL_S) for group in GROUPS), (("queue", "faults"), "completion")], ids=str
 )
@@ -85,6 +86,7 @@ def test_two_responses_to_an_incident_are_independent_and_reproducible():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("features", GROUPS, ids=str)
 def test_manual_actions_work_with_each_feature(features):
     simulation, plan = build(features, seed=1)

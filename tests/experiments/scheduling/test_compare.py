@@ -133,6 +133,7 @@ def test_curve_matches_its_placement(comparison: Comparison, resource: str) -> N
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.usefixtures("undrawn")
 @pytest.mark.parametrize("order", ["shuffled", "given"])
 def test_departures_are_relative_to_the_arrival_order(
@@ -209,6 +210,7 @@ def test_victims_count_as_allocated_until_preempted() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("workers", [1, 5])
 def test_result_does_not_depend_on_the_worker_count(comparison: Comparison, workers: int) -> None:
     again = compare(comparison.cluster, comparison.workload, POLICIES, range(8), workers=workers, progress=False)

@@ -39,6 +39,7 @@ def test_manifest_without_a_gpu_model_reruns_pooled():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.usefixtures("undrawn")
 @pytest.mark.parametrize(("flags", "model", "placed"), [([], "devices", 2), (["--gpu-model", "pooled"], "pooled", 3)])
 def test_commands_use_the_gpu_model_and_the_report_names_it(flags, model, placed, tmp_path, monkeypatch):

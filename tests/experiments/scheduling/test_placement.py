@@ -66,6 +66,7 @@ def mixed_inputs() -> tuple[Cluster, Workload]:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("policy", k8slab.policy_names())
 def test_every_path_matches_the_reference(policy):
     cluster, workload = mixed_inputs()

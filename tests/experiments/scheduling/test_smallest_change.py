@@ -551,6 +551,7 @@ def test_result_matches_exhaustive_search(case: tuple[Json, Json]) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("spec", "size", "sets", "complete"), LARGE_CASES, ids=LARGE_IDS)
 def test_smallest_changes_on_5000_nodes(spec: Json, size: int, sets: int, complete: bool) -> None:
     nodes, pods = large(spec)

@@ -59,6 +59,7 @@ def test_replay_accounts_for_preemption() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.skipif(not DUMPS.is_dir(), reason="the sample dumps are not part of the project")
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_scaling_up_flips_resource_decisions_but_not_taint_decisions() -> None:

@@ -221,6 +221,7 @@ def test_warning_of_a_replay_names_its_input():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.usefixtures("undrawn")
 def test_replay_without_seeds_takes_those_of_the_suite():
     result = k8slab.replay(suite="queues:any width", queues=["fcfs", "easy"], **QUIET)
@@ -276,6 +277,7 @@ def test_invalid_file_is_refused(old, new, message):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("command", "write", "lead"),
     [

@@ -96,6 +96,7 @@ def test_failed_and_truncated_runs_are_repeated(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("old", "new", "named"),
     [

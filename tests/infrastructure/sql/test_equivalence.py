@@ -25,6 +25,7 @@ def compare(script, next_orchestrator, lab):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("seed", "healing"), CASES)
 def test_restart_after_every_call_changes_nothing(sqlite_url, seed, healing):
     lab = Lab()
@@ -33,6 +34,7 @@ def test_restart_after_every_call_changes_nothing(sqlite_url, seed, healing):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("healing", [False, True])
 def test_two_orchestrators_take_turns_through_compactions_and_pruning(url, healing, monkeypatch):
     monkeypatch.setattr(compaction, "MIN_JOURNAL_ROWS", 10)
@@ -47,6 +49,7 @@ def test_two_orchestrators_take_turns_through_compactions_and_pruning(url, heali
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("seed", "healing"), CASES)
 def test_failed_transaction_leaves_the_cache_equal_to_the_database(sqlite_url, seed, healing):
     lab = Lab()

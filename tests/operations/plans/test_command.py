@@ -20,6 +20,8 @@ def ask(tmp_path, monkeypatch, undrawn):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("line", "start"),
     [

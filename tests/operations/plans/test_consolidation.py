@@ -68,6 +68,7 @@ def test_recorded_clusters_reach_the_optimum_with_valid_plans(count):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.usefixtures("one_order")
 def test_plan_and_bound_equal_an_enumeration(seed):
@@ -146,6 +147,7 @@ def test_budget_that_allows_one_eviction_only_slows_the_drain():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.usefixtures("one_order")
 def test_hard_spread_keeps_a_node_in_each_zone():
     spread = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": WEB}
@@ -156,6 +158,7 @@ def test_hard_spread_keeps_a_node_in_each_zone():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_pod_follows_the_pod_that_it_needs():
     term = {"topologyKey": HOST, "labelSelector": WEB}
     near = {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}
@@ -188,6 +191,7 @@ def test_pod_that_tolerates_the_cordon_does_not_count_as_drained():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_plan_is_not_confirmed_if_a_replacement_cannot_be_evaluated():
     case = case_of(
         "xxx",
@@ -216,6 +220,7 @@ def test_ctrl_c_returns_a_verified_plan(monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_seed_determines_the_plan():
     first, second = (what_if(RECORDED[1], seed=3).consolidate(effort=0.05).to_dict() for _ in range(2))
     assert first == second

@@ -76,6 +76,8 @@ def test_more_evictions_are_preferred_to_an_outage_and_to_a_restarted_job(names)
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("settings", "count"), [({}, 8), ({"survive": "node"}, 7), ({"survive": "zone"}, 6), ({"headroom": 0.2}, 7)]
 )

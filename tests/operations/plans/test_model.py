@@ -34,6 +34,7 @@ def random_spec(rng, name):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(8))
 def test_kernels_admit_the_same_nodes_as_the_filters(seed):
     rng = random.Random(seed)

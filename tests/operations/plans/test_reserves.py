@@ -151,6 +151,7 @@ def test_scheduler_that_fills_a_node_beyond_the_headroom_is_harm():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("survive", "zones", "count"), [("node", "xxxx", 2), ("zone", "xxxy", 2), (None, "xxxy", 3)])
 def test_remaining_nodes_hold_all_pods_after_any_loss(survive, zones, count):
     cluster = what_if(case_of(zones, app("web", 1000, "abcd")))

@@ -87,12 +87,16 @@ def check_rules(dump, types, **limits):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(12))
 def test_rules_hold_on_mixed_dumps(seed):
     check_rules(mixed_dump(seed), catalogue(), **LIMITS[seed % len(LIMITS)])
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_nodes_of_mixed_dumps_stay_if_their_gpus_have_no_price(seed):
     types = dict(catalogue())
@@ -144,6 +148,7 @@ def test_opening_says_why_new_nodes_cost_more_than_the_current_ones(hosts, limit
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize("zones", ["aaa", "abcabcab"])
 def test_only_the_node_that_gives_the_saving_is_drained(zones):
     """Each core has the same price, so the full nodes could be exchanged for many others, in any zone."""
@@ -163,6 +168,7 @@ def test_only_the_node_that_gives_the_saving_is_drained(zones):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_full_nodes_are_not_repacked_for_a_saving_that_the_scheduler_cannot_reach():
     full = [f"full-{number}" for number in range(30)]
     objects = [machine(name, zone="abc"[number % 3]) for number, name in enumerate(full)]
@@ -240,6 +246,8 @@ def test_gpu_machine_is_not_offered_at_the_price_without_its_gpus():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_pool_that_requests_four_cores_gets_no_node_of_sixteen(seed):
     """Only types with 16 cores or more hold all 60 pods of the pool."""
@@ -283,6 +291,7 @@ def test_pool_that_requests_four_cores_gets_no_node_of_sixteen(seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_pods_of_spot_nodes_do_not_end_on_one_large_on_demand_node():
     """An on-demand c4 in each zone and two spot c16 hold all pods, for 12 + 9.6."""
     capacities = ["on-demand"] * 3 + ["spot"] * 6

@@ -64,6 +64,7 @@ def marked(kind, name, place, part, key):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("place", ["object", "template"])
 @pytest.mark.parametrize("part", ["labels", "annotations"])
 def test_every_controller_in_a_queue_is_unevaluated(place, part):

@@ -61,6 +61,7 @@ def test_lowest_number_of_ready_replicas_is_given_for_every_change(objects, chan
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(5)
 @pytest.mark.parametrize(
     ("objects", "change", "finding", "remedy"),
     [

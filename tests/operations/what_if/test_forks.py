@@ -137,6 +137,7 @@ def check_losses(cluster, unit, **change):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_answers_do_not_depend_on_earlier_questions(seed, restores):
     rng = random.Random(seed)
@@ -150,6 +151,7 @@ def test_answers_do_not_depend_on_earlier_questions(seed, restores):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("autoscaler", ["karpenter", "cluster-autoscaler"])
 def test_losses_with_an_autoscaler_equal_those_of_new_runs(autoscaler, restores):
     cluster = k8slab.ClusterWhatIf(random_dump(random.Random(1), autoscaler))
@@ -158,6 +160,7 @@ def test_losses_with_an_autoscaler_equal_those_of_new_runs(autoscaler, restores)
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_compiled_tables_are_restored(restores):
     cluster = k8slab.ClusterWhatIf(generated.dump(12, load=0.8))
     changes = [{kind: f"node-{row}"} for row in range(2) for kind in ("lose_node", "drain")]

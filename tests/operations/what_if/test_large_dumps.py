@@ -106,6 +106,7 @@ def within_limits():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     "limits",
     [

@@ -95,6 +95,7 @@ def test_drained_pod_waits_for_the_zone_of_the_volume_that_it_was_given():
     assert running_on(simulate(objects, "20m", health=health)) == {"db": "a1"}
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("until", ["90s", "7m"])
 @pytest.mark.long
 def test_simulation_with_preemption_never_overuses_a_claim(until):
@@ -215,6 +216,7 @@ def nodes_with_volumes(seed, groups):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_compiled_consolidation_of_pods_with_volumes_equals_the_plugins(monkeypatch):
     outcomes, run_compiled, simulate_trial = Counter(), CompiledSimulator.run, RelationalSimulator.run
 

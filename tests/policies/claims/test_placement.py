@@ -141,6 +141,7 @@ def routed():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("variant", ["preempting", "grouped", "departing", "sampled", "routed"])
 @pytest.mark.parametrize("seed", range(2))
 def test_compiled_paths_equal_the_stepwise_path(seed, variant):

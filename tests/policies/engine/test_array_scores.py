@@ -22,6 +22,7 @@ def rounded_away(free_cpu_milli, score):
     score[:] = 1e-17 * free_cpu_milli
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(
     "policy",

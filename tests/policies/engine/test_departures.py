@@ -43,6 +43,7 @@ def one_by_one(policy: Policy, nodes: NodeColumns, pods: PodColumns, leave: np.n
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["kube-default", "best-fit"])
 @settings(max_examples=examples(30))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES, look=st.sampled_from([0.0, 1e9]), data=st.data())

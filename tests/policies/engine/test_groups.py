@@ -108,6 +108,7 @@ def single_app_inputs(draw: st.DrawFn) -> tuple[NodeColumns, PodColumns]:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(25))
 @given(single_app_inputs(), SEEDS, TIES, PARTS)
 def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
@@ -115,6 +116,7 @@ def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(500), deadline=None)
 @given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 6))
 def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
@@ -122,6 +124,7 @@ def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(15))
 @given(sequences(), PARTS)
 def test_groups_match_reference_scheduler(scenario, part):
@@ -133,6 +136,7 @@ def test_groups_match_reference_scheduler(scenario, part):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(10))
 @given(sequences(), SEEDS, TIES, PARTS)
 def test_groups_match_stepwise(scenario, seed, ties, part):
@@ -142,6 +146,7 @@ def test_groups_match_stepwise(scenario, seed, ties, part):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(10))
 @given(sequences(), PARTS, st.data())
 def test_groups_match_scan_with_removed_nodes_and_gated_pods(scenario, part, data):
@@ -155,6 +160,7 @@ def test_groups_match_scan_with_removed_nodes_and_gated_pods(scenario, part, dat
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(10))
 @given(sequences(), PARTS, st.sampled_from(["kube-default", "most-allocated", "best-fit", "balanced"]))
 def test_groups_match_scan_for_other_policies(scenario, part, name):
@@ -163,6 +169,7 @@ def test_groups_match_scan_for_other_policies(scenario, part, name):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(10))
 @given(sequences(), PARTS, st.integers(-9, 700), st.integers(-9, 9))
 def test_groups_match_scan_with_user_score(scenario, part, here, existing):
@@ -199,11 +206,14 @@ def run_properties_on(place_by_groups, examples: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_unmutated_kernels_pass_in_plain_python() -> None:
     run_properties_on(load_mutant(Mutant("none", "group_forest", "FANOUT = 8", "FANOUT = 8")), 50)
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name.replace(" ", "-"))
 def test_properties_catch_each_mutant(mutant: Mutant) -> None:
     # Outside of `raises`, so that a mutant that does not match the source fails the test.
@@ -224,17 +234,20 @@ def many(count: int, **spec: Any) -> list[dict[str, Any]]:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_host_anti_affinity_allows_one_pod_per_node() -> None:
     # Every node ends up excluded, so the last pods have no candidate.
     assert grouped(KUBE, *inputs_of(nodes_of(9), *many(11, affinity=APART))) == [*range(9), -1, -1]
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_host_affinity_places_all_pods_with_the_first() -> None:
     assert grouped(KUBE, *inputs_of(nodes_of(9), *many(5, affinity=NEAR))) == [0] * 5
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize("path", ["stepwise", "scan", "groups"])
 def test_preferred_terms_of_existing_pods_can_be_ignored(path: Any) -> None:
     existing = [*nodes_of(3), pod("drawing", on="n2", affinity=PREFER_NEAR)]
@@ -249,18 +262,21 @@ def test_preferred_terms_of_existing_pods_can_be_ignored(path: Any) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_preferred_affinity_fills_one_host_at_a_time() -> None:
     rows = grouped(KUBE, *inputs_of(nodes_of(9, cpu="300m"), *many(7, affinity=PREFER_NEAR)))
     assert sorted(np.bincount(rows).tolist()) == [0, 1, 3, 3] or rows == [0, 0, 0, 1, 1, 1, 2]
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_hard_host_spread_fills_hosts_evenly() -> None:
     rows = grouped(KUBE, *inputs_of(nodes_of(9), *many(27, topologySpreadConstraints=BY_HOST)))
     assert [sorted(rows[i : i + 9]) for i in (0, 9, 18)] == [list(range(9))] * 3
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_scores_tie_when_every_node_is_marked() -> None:
     # Every node starts with a matching pod, so all nodes are in one cell.
     nodes = nodes_of(9)
@@ -270,6 +286,7 @@ def test_scores_tie_when_every_node_is_marked() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_spread_avoids_nodes_without_topology_label() -> None:
     nodes = nodes_of(4)
     for item in nodes[:2]:
@@ -279,6 +296,7 @@ def test_spread_avoids_nodes_without_topology_label() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("part", [0.0, 2.0])
 def test_random_ties_vary_with_seed(part: float) -> None:
     inputs = inputs_of(nodes_of(30), *many(60, topologySpreadConstraints=SOFT_BY_HOST, affinity=PREFER_NEAR))
@@ -287,6 +305,7 @@ def test_random_ties_vary_with_seed(part: float) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_preempting_anti_affinity_target_makes_node_feasible() -> None:
     nodes = [node("n0"), node("n1", cpu="1")]
     mates = {"app": "mate"}
@@ -299,6 +318,7 @@ def test_preempting_anti_affinity_target_makes_node_feasible() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_node_score_includes_preemptor() -> None:
     nodes = [node("n0"), node("n1")]
     existing = [pod("light", "n0", cpu="2"), pod("kept", "n1", cpu="3", priority=100)]
@@ -308,6 +328,7 @@ def test_node_score_includes_preemptor() -> None:
 
 
 @pytest.mark.long  # compiles everything for wider integers
+@pytest.mark.compiled
 def test_large_weights_do_not_overflow() -> None:
     heavy = KUBE.with_weight("NodeResourcesFit", 1_000_000)
     grouped(heavy, *inputs_of(nodes_of(9), *many(30, topologySpreadConstraints=SOFT_BY_HOST)), ties="random")
@@ -317,6 +338,7 @@ def test_large_weights_do_not_overflow() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_groups_are_chosen_for_large_clusters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dispatch, "SMALL_PODS", -1)
     inputs = inputs_of(nodes_of(200), *many(20, affinity=APART))

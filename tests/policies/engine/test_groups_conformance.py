@@ -24,6 +24,7 @@ pytestmark = pytest.mark.filterwarnings(r"ignore:Kept \d+ existing pods? despite
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_groups_choose_as_recorded(category: str) -> None:
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as file:

@@ -35,6 +35,7 @@ def scanned(policy: Policy, nodes: NodeColumns, pods: PodColumns, **options: Any
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(25))
 @given(sequences())
 def test_scan_matches_reference_scheduler(scenario):

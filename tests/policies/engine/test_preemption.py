@@ -83,6 +83,7 @@ RULES = st.builds(DefaultPreemption, candidate_percent=st.sampled_from([0, 10, 5
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(250))
 @given(full_clusters(), RULES, SEEDS, TIES)
 def test_kernel_victims_match_stepwise(scenario, rule, seed, ties):
@@ -101,6 +102,7 @@ def assert_kernel_as_numpy(scenario: Object, rule: DefaultPreemption, seed: int,
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(10))
 @given(full_clusters(most_pending=1))
 def test_kernel_matches_reference_scheduler(scenario):
@@ -114,6 +116,7 @@ def test_kernel_matches_reference_scheduler(scenario):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(10))
 @given(full_clusters(most_pending=8), RULES)
 def test_successive_preemptions_match_reference_scheduler(scenario, rule):
@@ -153,6 +156,7 @@ def assert_matches_expected(scenario: Object, expected: Object, decisions: Decis
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_compiled_preemption_matches_recordings() -> None:
     preempted = 0
     with gzip.open(RECORDED / "preemption.jsonl.gz", "rt") as lines:

@@ -44,6 +44,7 @@ def test_default_scores_equal_integer_arithmetic_near_whole_percentages(largest)
     assert total.tolist() == [*map(default_scores, capacity.T.tolist(), used.T.tolist())][10:]
 
 
+@pytest.mark.compiled
 @pytest.mark.parametrize("path", ["scan", pytest.param("tree", marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     ("rule", "column", "amount"),

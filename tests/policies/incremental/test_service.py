@@ -27,6 +27,8 @@ from tests.support.seeds import seeds
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("seed", seeds(1, 2))
 @pytest.mark.parametrize("name", POLICIES)
 def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed, monkeypatch):
@@ -55,6 +57,7 @@ def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed, monkeypatch)
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("ties", ["lowest", "random"])
 def test_index_places_on_a_subset_of_the_nodes_like_numpy(ties):
     rule = with_gpu_filters(policy("most-allocated")).with_ties(ties)
@@ -80,6 +83,7 @@ def test_index_places_on_a_subset_of_the_nodes_like_numpy(ties):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_choose_reserves_nothing_and_survives_compaction():
     rule, cluster = POLICIES["kube-default"], RandomCluster(3)
     state = cluster.state
@@ -124,6 +128,7 @@ def test_whole_array_plugin_is_reported_as_the_reason_for_numpy():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_plugin_failure_in_the_scan_names_the_pod():
     @k8slab.node_score
     def fails_for_priority(node, pod):
@@ -143,6 +148,7 @@ def test_plugin_failure_in_the_scan_names_the_pod():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_simulated_usage_and_time_reach_plugins_in_the_scan(monkeypatch):
     @k8slab.node_score
     def least_used(node, pod):

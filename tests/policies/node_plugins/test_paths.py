@@ -24,6 +24,8 @@ def inputs(name, seed, nodes, pods):
     return cases.cluster(rng, nodes, options.get("gpus", False)), cases.workload(rng, pods, **options), policy
 
 
+@pytest.mark.compiled
+@pytest.mark.ci_cases(16)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("name", cases.CASES)
 def test_batch_paths_match_stepwise(name, seed):
@@ -43,6 +45,7 @@ def test_batch_paths_match_stepwise(name, seed):
         assert np.array_equal(actual.devices, expected.devices)
 
 
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["random-ties", "filter-only", "gpus"])
 def test_batch_paths_match_stepwise_with_departures(name):
     cluster, workload, policy = inputs(name, 4, 10, 150)
@@ -52,6 +55,7 @@ def test_batch_paths_match_stepwise_with_departures(name):
     assert rows[0].tolist() == rows[1].tolist() == rows[2].tolist()
 
 
+@pytest.mark.compiled
 def test_index_with_several_strips_matches_stepwise():
     columns = build_columns(k8slab.Cluster.synthetic(200), k8slab.Workload.synthetic(1500, classes=150))
     policy = k8slab.policy("cosine").with_ties("random")
@@ -60,6 +64,7 @@ def test_index_with_several_strips_matches_stepwise():
     assert actual.node_rows.tolist() == policy.place(*columns, path="stepwise").node_rows.tolist()
 
 
+@pytest.mark.compiled
 def test_distinct_pod_values_select_the_scan():
     cluster, workload, policy = inputs("pod-inputs", 0, 30, 600)
     decisions = policy.place(*build_columns(cluster, workload))
@@ -92,6 +97,8 @@ def bindings(cluster, parts, policy, seed, placer=None):
     return world.state.pod_last_node.tolist(), world.state.pod_ready_ns.tolist(), world.scheduler.attempts
 
 
+@pytest.mark.compiled
+@pytest.mark.ci_cases(6)
 @pytest.mark.parametrize("seed", seeds(1, 2))
 @pytest.mark.parametrize("name", cases.CASES)
 def test_simulation_matches_stepwise(name, seed):
@@ -102,6 +109,7 @@ def test_simulation_matches_stepwise(name, seed):
     assert bindings(cluster, [workload, stream], policy, seed) == expected
 
 
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["score", "filter-only", "pod-inputs"])
 def test_simulation_fast_forwards(name):
     cluster, workload, policy = inputs(name, 0, 60, 120)
@@ -117,6 +125,7 @@ def test_simulation_fast_forwards(name):
     assert len(batches) <= 2
 
 
+@pytest.mark.compiled
 def test_simulation_with_joining_nodes_matches_a_whole_array_score():
     @k8slab.node_score
     def per_node(node, pod):
@@ -140,6 +149,7 @@ def test_simulation_with_joining_nodes_matches_a_whole_array_score():
     assert actual.equals(expected)
 
 
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["score", "preemption", "preemption-filter"])
 def test_indexed_placer_follows_node_changes_and_nominations(name):
     cluster, workload, policy = inputs(name, 1, 12, 90)

@@ -62,6 +62,7 @@ def _cpu_share(node, pod):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_plugin_can_pass_its_arguments_to_a_compiled_helper():
     assert raw_scores(k8slab.node_score(lambda node, pod: _cpu_share(node, pod))) == [1 / 4, 1 / 16]
 
@@ -75,6 +76,7 @@ def test_changed_global_takes_effect(monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_parameters_change_without_compiling():
     @k8slab.node_score
     def sized(node, pod, *, sign=1.0):
@@ -290,6 +292,7 @@ def test_generated_callback_claims_no_line_of_the_shipped_file():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_compiled_function_equals_plain_python():
     rng = np.random.default_rng(1)
     cluster, workload = cases.cluster(rng, 20), cases.workload(rng, 1)

@@ -49,6 +49,7 @@ def price(nodes, pods, model):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_explained_scores_and_devices_follow_the_formula(seed):
     cluster, workload = random_input(seed)
@@ -117,6 +118,7 @@ def test_simulation_learns_from_pods_that_have_finished(name):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("name", ["fgd", "least-stranded"])
 def test_compiled_scan_follows_the_estimate_like_numpy(name, monkeypatch):
     def simulate():

@@ -104,6 +104,7 @@ def compare_with_numpy(name: str, seed: int, steps: int, *, nominates: bool = Fa
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(("seed", "name"), list(enumerate(RULES)))
 def test_tables_follow_nodes_without_falling_back(name, seed):
     service = compare_with_numpy(name, seed, 40)

@@ -38,6 +38,7 @@ def bind(state, rows, nodes):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(at_least(3)))
 def test_placement_with_nominated_pods_equals_the_plugins(seed):
     cluster, compared = ChangingCluster(seed), 0
@@ -59,6 +60,7 @@ def test_placement_with_nominated_pods_equals_the_plugins(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(at_least(3)))
 def test_victims_of_pods_with_constraints_equal_those_of_the_plugins(seed, monkeypatch):
     cluster, outcomes, find = ChangingCluster(seed), Counter(), VictimFinder.find

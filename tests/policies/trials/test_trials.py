@@ -22,6 +22,7 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2))]
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_resident_tables_decide_as_numpy_on_a_changing_state(seed):
     cluster = ChangingCluster(seed)
@@ -43,6 +44,8 @@ def test_resident_tables_decide_as_numpy_on_a_changing_state(seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("scoring", [False, True])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_compiled_trial_equals_the_reference(seed, scoring):

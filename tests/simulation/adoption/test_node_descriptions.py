@@ -149,6 +149,7 @@ def test_windows_and_virtual_nodes_do_not_describe_other_types():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 @pytest.mark.parametrize("known", ["t3.medium", "m5.xlarge"])
 def test_karpenter_launches_nodes_for_the_pod_limit(known, tmp_path):

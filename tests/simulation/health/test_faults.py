@@ -254,6 +254,7 @@ def test_search_near_faults_matches_exhaustive_search(beats, detector, has_histo
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @given(schedules())
 def test_heartbeat_arrivals_match_loop_reference(beats):
     for row in range(3):

@@ -28,6 +28,8 @@ def test_steady_share_of_nodes_is_down_at_every_time(shape, repair_shape):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("kind", "shape"), [(sim.NodeFailures, 0.5), (sim.ZoneFailures, 2)])
 def test_short_run_has_the_unavailability_of_renewal_reward(kind, shape):
     run = simulate(kind(mtbf="19h", shape=shape, repair="1h", repair_shape=0, steady_state=True), "4h", 1000)

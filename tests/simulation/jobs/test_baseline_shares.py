@@ -46,6 +46,7 @@ class ThemisWithoutShares(Themis):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("gpus", "allocate", "wait_min"), [(8, Themis, 430), (16, Themis, 850), (8, ThemisWithoutShares, 10)]
 )

@@ -147,6 +147,7 @@ def test_gavel_divides_a_gpu_among_many_small_shares():
 
 # The mean completion times in the authors' simulator, with max_min_fairness_perf and a new allocation at each change.
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("seed", "sizes", "gap_s", "type_gpus", "recorded_s"),
     [(0, [1], 600, 4, 24_413), (3, [1, 1, 2, 4], 2400, 8, 10_964)],

@@ -8,6 +8,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_share_fills_the_gap_that_a_whole_gpu_cannot_use():
     # The free half of the first GPU is a fragment for z. Filling it leaves none, and using another GPU leaves two.
     # The gang w makes both jobs wait, so that they start from the queue.

@@ -34,6 +34,7 @@ def test_replaced_pod_continues_its_job():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("settings", "repair", "until"), list(product(SETTINGS, [None, "20m"], ["completion", "1h"])))
 def test_job_and_trace_get_the_same_metrics(settings, repair, until):
     job, trace = (simulate(part, outage(repair), until=until, **settings) for part in (JOB, TRACE))

@@ -154,12 +154,15 @@ def test_loop_resumes_after_another_controller_has_created_a_pod():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(FEATURES)))
 def test_loop_runs_with_each_feature_and_equals_a_step_by_step_run(seed, feature):
     assert compiled_attempts((feature,), seed) > 0
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(["faults", "priorities", "kueue", "cluster-autoscaler"])))
 @pytest.mark.parametrize("rule", ["hold", "aging"])
 def test_loop_holds_turns_and_evaluates_aging_orders_as_a_step_by_step_run(rule, seed, feature):
@@ -167,18 +170,22 @@ def test_loop_holds_turns_and_evaluates_aging_orders_as_a_step_by_step_run(rule,
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("seed", range(12))
 def test_loop_equals_a_step_by_step_run_with_several_features(seed):
     compiled_attempts(tuple(Random(seed).sample(FEATURES, 3)), seed)
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "feature"), [pair for pair in enumerate(FEATURES) if pair[1] != "crashes"])
 def test_loop_runs_under_kueue_and_equals_a_step_by_step_run(seed, feature):
     assert compiled_attempts((feature, "kueue"), seed) > 0
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(["topology", "priorities", "faults", "staggered"])))
 def test_loop_equals_a_step_by_step_run_with_timeouts_of_kueue(seed, feature):
     features = (feature, "kueue", "timeouts")
@@ -187,6 +194,7 @@ def test_loop_equals_a_step_by_step_run_with_timeouts_of_kueue(seed, feature):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "name"), list(enumerate(SCORED)))
 def test_loop_runs_with_scores_that_the_index_lacks(seed, name):
     feature = ("topology", "faults", "kueue", "priorities", "checkpoints", "cluster-autoscaler")[seed]
@@ -194,12 +202,14 @@ def test_loop_runs_with_scores_that_the_index_lacks(seed, name):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(["drains", "odd jobs", "staggered", "progress order"])))
 def test_loop_runs_with_checkpoints_and_equals_a_step_by_step_run(seed, feature):
     assert compiled_attempts(("checkpoints", "faults", feature), seed) > 0
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_error_in_a_node_score_is_raised_from_the_loop():
     @node_score
     def fails_later(node, pod):
@@ -211,12 +221,14 @@ def test_error_in_a_node_score_is_raised_from_the_loop():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(["timeouts", "priorities", "faults", "order", "fgd"] * 2)))
 def test_loop_equals_a_step_by_step_run_with_flavors_that_change_pods(seed, feature):
     assert compiled_attempts((feature, "kueue", "flavors"), seed) > 0
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_pending_pod_of_a_deployment_gets_freed_capacity_before_a_job():
     parts = [trace(job("a", 0, 100, 4), job("b", 10, 100, 4)), sim.Deployment("web", {"cpu": 4}, replicas=1)]
     updates = [sim.WorkloadUpdate("web", at=50, replicas=2)]
@@ -225,6 +237,7 @@ def test_pending_pod_of_a_deployment_gets_freed_capacity_before_a_job():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_error_in_an_order_function_is_raised_from_the_loop():
     def fails_later(job):
         return {0.0: 1}[float(job.wait_s)]
@@ -234,6 +247,7 @@ def test_error_in_an_order_function_is_raised_from_the_loop():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_interrupt_in_kueue_is_raised_from_the_loop():
     with (
         mock.patch.object(KueueFastForwarder, "_decide", side_effect=KeyboardInterrupt),
@@ -271,6 +285,7 @@ class NodeUpdater:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("features", [("topology",), ("least-stranded",), ("kueue",)])
 def test_loop_outlasts_only_node_updates_that_it_can_follow(features, monkeypatch):
     run_until = Calendar.run_until

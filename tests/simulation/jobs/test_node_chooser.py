@@ -9,6 +9,7 @@ from tests.support.simulation.allocation_inputs import nodes_of, pods_of
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_cached_device_scores_choose_the_same_nodes(monkeypatch):
     rng = np.random.default_rng(0)

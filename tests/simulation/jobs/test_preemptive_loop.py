@@ -65,6 +65,7 @@ def check_equal_runs(seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(16))
 def test_compiled_loop_equals_step_by_step_run(seed, monkeypatch):
     monkeypatch.setattr(preemptive_fast_forward, "MAX_STEPS", 17)
@@ -72,12 +73,14 @@ def test_compiled_loop_equals_step_by_step_run(seed, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_error_of_a_speed_model_is_raised_from_the_loop():
     with pytest.raises(InputError, match="node n0 has no label 'rack'"):
         run(nodes(4, 4), trace(job("a", 5), job("b", 9, cores=3, pods=2)), queue="srtf", speed=LocalitySpeed(0.8, 0.5))
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_speed_function_that_may_read_anything_runs_in_python():
     result = run(nodes(4), trace(job("a", 5)), queue="srtf", speed=lambda job: 0.5)
     assert "fast-forward" not in [use.path for use in result.placement_paths]
@@ -91,6 +94,7 @@ def test_run_with_a_timer_ends_although_a_job_is_too_large():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("order", [lambda job: job.remaining_s if job.running else 0, lambda job: np.log1p(job.done_s)])
 def test_order_that_the_kernel_cannot_evaluate_runs_in_python(order):
     jobs = trace(job("a", 0, 100, 4), job("b", 5, 10, 4))
@@ -100,6 +104,7 @@ def test_order_that_the_kernel_cannot_evaluate_runs_in_python(order):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("simulate", [run, run_stepwise])
 @pytest.mark.parametrize("settings", [{"order": lambda job: 0 / job.done_s}, {"timer": lambda job: job.done_s}])
 def test_invalid_value_is_an_error(simulate, settings):

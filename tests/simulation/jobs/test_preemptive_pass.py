@@ -17,6 +17,7 @@ QUEUES = ["srtf", "tiresias:40,200", "priority", QueuePolicy(lambda job: job.rem
 ODDITIES = [{"min_count": 1}, {"cores": [4, 2, 2]}, {"topology": ZONE}]
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(8))
 def test_pass_equals_a_pass_that_visits_every_job(seed, monkeypatch):
     random = Random(seed)

@@ -169,6 +169,8 @@ def test_queue_rejects_settings_that_would_have_no_effect(settings):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("speed", [pytest.param(None, marks=pytest.mark.long), lambda job: 1])
 def test_queue_that_stops_every_job_before_its_checkpoint_is_an_error(speed):
     queue = QueuePolicy(lambda job: job.attained_s, "skip", preemption="suspend", timer=lambda job: 60)

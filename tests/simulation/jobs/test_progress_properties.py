@@ -56,6 +56,7 @@ def work_done(result, outages):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore:.* times the speed of the trace:k8slab.errors.InputWarning")
 @pytest.mark.parametrize(("seed", "case"), list(enumerate(product(QUEUES, ["failures", "crashes", "autoscaler"]))))
 def test_work_done_equals_work_required(seed, case):

@@ -40,6 +40,7 @@ def assert_equal_runs(compiled, stepwise):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES_WITHOUT_PREEMPTION)))
 def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
     monkeypatch.setattr(fast_forward, "MAX_EVENTS", 50)
@@ -52,6 +53,8 @@ def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(15)
 @pytest.mark.parametrize("seed", range(24))
 def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed, monkeypatch):
     monkeypatch.setattr(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
@@ -64,6 +67,7 @@ def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed, m
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", range(6))
 def test_backfilling_never_delays_the_reservation(seed, monkeypatch):
     promised, reserve = [], SchedulingPass._reserve
@@ -86,6 +90,7 @@ def test_backfilling_never_delays_the_reservation(seed, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.filterwarnings("ignore:Queue .* starts that did not fit the nodes")
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES)))
 def test_gangs_stay_whole_under_faults_and_minimum_counts(seed, queue):
@@ -100,6 +105,7 @@ def test_gangs_stay_whole_under_faults_and_minimum_counts(seed, queue):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(["fcfs", "easy", "kubernetes"])))
 def test_batches_and_shapes_do_not_change_a_pass(seed, queue, monkeypatch):
     rng = np.random.default_rng(seed)
@@ -174,6 +180,7 @@ def recorded_cases():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("queue", RECORDED_QUEUES)
 def test_start_times_equal_those_of_pyss(queue):
     for inputs, recorded in recorded_cases():
@@ -181,6 +188,8 @@ def test_start_times_equal_those_of_pyss(queue):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("queue", RECORDED_QUEUES)
 def test_step_by_step_start_times_equal_those_of_pyss(queue):
     for inputs, recorded in list(recorded_cases())[::3]:
@@ -189,6 +198,7 @@ def test_step_by_step_start_times_equal_those_of_pyss(queue):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize(
     ("log", "tenths", "sums"),

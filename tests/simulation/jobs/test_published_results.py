@@ -19,6 +19,8 @@ SAMPLES = {
 }
 
 
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("part", SAMPLES)
 def test_jobs_equal_the_results_of_the_authors(part):
     keys = [key for key in gpu_jobs.runs(part).groups if SAMPLES[part](key)]

@@ -179,6 +179,7 @@ def test_order_by_a_value_that_all_jobs_share_gives_a_notice(queue, value):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_jobs_behind_nominated_pods_fail_in_batches(monkeypatch):
     """The free capacity fits many waiting jobs, but nominated pods reserve it."""
 

@@ -256,6 +256,7 @@ def test_only_the_requests_that_a_trace_states_need_quota(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_loop_that_the_interpreter_gives_up_repeats_no_decision():
     # The interpreter restores the arrays and calls the kernel again.
     def twice(*args):

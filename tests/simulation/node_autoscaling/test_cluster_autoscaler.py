@@ -447,6 +447,7 @@ def test_zero_unneeded_time_removes_node_immediately():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_fast_forward_matches_stepped_run_when_daemon_sets_are_ignored(monkeypatch):
     """A node can then be underutilized although its total requests exceed the threshold."""
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=4)]
@@ -665,6 +666,7 @@ def test_scoring_gives_same_cost_as_first_fit():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_pod_stream_scales_up_and_down_deterministically():
     groups = [
         NodeGroup(
@@ -692,6 +694,7 @@ def test_pod_stream_scales_up_and_down_deterministically():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     ("every", "least", "joins", "scans"),
     [("8s", 0, 20, 1.0), ("50s", 0, 1, 0.95), ("50s", 4, 0, 0.5)],

@@ -266,6 +266,7 @@ def test_run_without_spot_nodes_says_so():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("autoscaler", [cluster_autoscaler, karpenter])
 def test_skipping_ahead_changes_nothing(autoscaler):
     pods = k8slab.Workload.from_frame({"pod": ["small"], "cpu": [1], "memory": ["1Gi"]})
@@ -372,6 +373,7 @@ def test_history_of_a_node_has_the_warning_and_the_termination():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_launches_for_interrupted_pods_are_no_consolidation_loop():
     scaler = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[ON_DEMAND, SPOT], zones=["a", "b"])])
     web = sim.Deployment("web", {"cpu": 1}, replicas=12)

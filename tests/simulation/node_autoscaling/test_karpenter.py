@@ -564,6 +564,7 @@ def test_preferences_launch_nodes_and_keep_them():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(2))
 def test_plugin_simulation_matches_kernel_simulation(monkeypatch, seed):
     quick = simulate_stream(seed, until="20m", budgets=UNLIMITED_BUDGET, limits={"cpu": 40})
@@ -596,6 +597,7 @@ def test_pod_stream_scales_up_and_down_deterministically():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(4), deadline=None, phases=[Phase.generate])
 @given(
     st.integers(0, 99),

@@ -89,12 +89,14 @@ def differences(case, seed):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("name", SAMPLE)
 def test_sample_equals_the_recording(cases, name):
     assert differences(cases[name], 0) == {}
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("family", "count"), [("provision", 34), ("consolidate", 29), ("drift", 2)])
 def test_runs_equal_the_recordings(cases, family, count):
     chosen = [case for case in cases.values() if case["family"] == family]

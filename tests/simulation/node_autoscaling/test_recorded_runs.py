@@ -65,6 +65,7 @@ def simulated(case):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("family", FAMILIES)
 def test_runs_equal_the_recordings(cases, family):

@@ -238,6 +238,7 @@ def core_election_times(seeds, members, delay_ms, loss):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     ("members", "delay_ms", "loss"), [(3, (1, 5), 0.0), (5, (10, 30), 0.0), (5, (10, 30), 0.2)], ids=str
 )

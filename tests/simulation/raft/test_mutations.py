@@ -19,6 +19,7 @@ def first_violation(lab, family, seeds):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name.replace(" ", "-"))
 def test_lab_catches_mutant(mutant):
     with mutated(mutant) as lab:
@@ -34,6 +35,7 @@ def test_mutant_is_loaded_into_separate_modules():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("family", ["figure 8", "swap"])  # test_lab.py runs the random schedules
 def test_unmodified_core_has_no_violation(family):
     assert first_violation(raft_lab, family, range(20)) is None

@@ -100,6 +100,8 @@ SETUPS = {
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.long] * (name != "loss")) for name in SETUPS])
 def test_compiled_model_matches_core_distribution(name):
     """Two-sample Kolmogorov-Smirnov over writes far enough apart to be independent."""

@@ -116,6 +116,7 @@ RESULTS = {
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("name", RESULTS)
 def test_report_has_the_text_and_the_settings(name, tmp_path):
     result = RESULTS[name]()

@@ -131,6 +131,7 @@ def random_simulation(seed):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(10)
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.filterwarnings("ignore:.* compete to scale web", "ignore:An assumed")
 def test_boundary_run_has_consistent_frames_and_metrics(seed):
@@ -146,6 +147,7 @@ def test_boundary_run_has_consistent_frames_and_metrics(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(8))
 def test_boundary_run_writes_a_report(seed, tmp_path, request):
     if seed >= 3:  # Rendering takes most of the time. The plots of the other seeds are still made.
@@ -182,6 +184,7 @@ def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     "part", [sim.StatefulSet("db", {}, replicas=40), sim.Job("job", {}, completions=40, durations=0)], ids=str
 )

@@ -52,6 +52,8 @@ def journal(seed, *, fast):
     return world.state.journal.to_frame()
 
 
+@pytest.mark.compiled
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", range(9))
 def test_run_equals_the_step_by_step_engine(seed, monkeypatch):
     quick = journal(seed, fast=True)

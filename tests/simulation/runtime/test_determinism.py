@@ -79,6 +79,7 @@ def saved(run, folder: Path, suffix: str = ".csv") -> dict[str, bytes]:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_saved_run_is_byte_identical_with_and_without_observers(runs, tmp_path):
     plain, observed = runs
     one, two = saved(plain, tmp_path / "one"), saved(observed, tmp_path / "two")

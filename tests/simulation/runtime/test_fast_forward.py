@@ -53,6 +53,7 @@ def simulate(parts: list[Part], until_ns: int, placer: Any, cluster: Cluster = N
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @settings(max_examples=examples(150), deadline=None)
 @given(st.lists(PODS, min_size=1, max_size=25), st.booleans(), st.sampled_from([1, SECOND_NS // 2, 40 * SECOND_NS]))
 def test_fast_forward_matches_stepped_run(rows, with_job, scale):
@@ -69,6 +70,7 @@ def test_fast_forward_matches_stepped_run(rows, with_job, scale):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(8))
 def test_overloaded_queue_matches_stepped_run(seed):
     """Most pods reach the maximum backoff, which sometimes expires. Binding a Job's pod rolls a step back."""
@@ -140,6 +142,7 @@ def fast_forward_calls(**watches):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     ("pods", "pending", "pods_on", "nodes", "node"),
     [
@@ -169,6 +172,7 @@ def test_calendar_reads_watches_under_standard_and_released_names(pods, pending,
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(examples(4)))
 def test_fast_forward_matches_stepped_run_under_faults(seed):
     parts = [
@@ -208,6 +212,7 @@ def test_fast_forward_matches_stepped_run_under_faults(seed):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_only_pods_bound_to_no_execute_node_need_single_steps():
     nodes = replace(NODES, taints=Codes.of([(Taint("mine", "", "NoExecute"),), (), ()]))
     shape = Workload.of(["s"], [[100, 100, 1]])
@@ -246,6 +251,8 @@ def test_threshold_rule_takes_steps_only_to_scale():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", range(examples(3)))
 @pytest.mark.parametrize("load", [SWING, Load("500m")])
 @pytest.mark.parametrize("rule", ["hpa", "threshold"])
@@ -275,6 +282,7 @@ def test_autoscaler_lookahead_matches_stepped_run(seed, load, rule):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(examples(3)))
 def test_incremental_hpa_metrics_match_full_recount(seed, monkeypatch):
     web = [

@@ -148,6 +148,8 @@ def run_tables(simulation: Simulation) -> dict[str, list[str]]:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore:Pods used more CPU")
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 16))])
 def test_run_is_identical_without_fast_paths(seed, monkeypatch):
@@ -158,6 +160,7 @@ def test_run_is_identical_without_fast_paths(seed, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_a_growing_cluster_with_faults_does_not_stop_for_each_join(monkeypatch):
     groups = [sim.NodeGroup(name="a", instance_type=KINDS[1], zone="a", initial=3, max_size=100)]
     shapes = Workload.from_frame({"pod": ["a"], "cpu": ["100m"], "memory": ["100Mi"]})
@@ -179,6 +182,7 @@ def test_a_growing_cluster_with_faults_does_not_stop_for_each_join(monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(6))
 def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed, monkeypatch):
     random = Random(seed)
@@ -206,6 +210,7 @@ def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed,
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("soft_taints", [0, 10])
 def test_balanced_and_limited_scans_are_identical_without_fast_paths(soft_taints, monkeypatch):
     groups = [sim.NodeGroup(name=zone, instance_type=KINDS[0], zone=zone, initial=1) for zone in "abc"]
@@ -252,6 +257,7 @@ def constrained_services(seed: int) -> Simulation:
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.filterwarnings("ignore:Pods used more CPU")
 def test_cluster_autoscaler_is_identical_with_the_numpy_plugins(monkeypatch):
     drains = []

@@ -120,6 +120,7 @@ def test_new_field_is_found_in_profiles_and_plugins():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_new_pod_spec_field_leaves_every_compiled_placement():
     spec = with_new_field(PodSpec(images=("a",)))
     assert k8slab.schedule(NODES, replace(PODS, specs=Codes.constant(spec, 600))).path == "stepwise"

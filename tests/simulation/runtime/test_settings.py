@@ -135,6 +135,7 @@ def test_argument_changes_the_manifest_and_the_view_and_survives_copies(name):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("name", ARGUMENTS)
 @pytest.mark.usefixtures("undrawn")
 def test_argument_changes_both_reports_and_both_paragraphs(name, monkeypatch):

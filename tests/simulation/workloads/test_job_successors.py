@@ -66,6 +66,7 @@ def fast_forwarded(run):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(12))
 @pytest.mark.filterwarnings("ignore:Pods used more CPU")
 def test_random_jobs_equal_step_by_step_run(seed, monkeypatch):
@@ -75,6 +76,7 @@ def test_random_jobs_equal_step_by_step_run(seed, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_job_is_fast_forwarded_after_its_first_pods():
     job = sim.Job("web", {"cpu": "1"}, completions=300, parallelism=10, durations=sim.Exponential("1m"))
     run = Simulation(Cluster.synthetic(10), job).run("completion", progress=False)

@@ -124,6 +124,8 @@ class Promises(ConservativeBackfilling):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(5)
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))])
 def test_no_later_job_delays_an_earlier_one_on_random_nodes(seed):
     random = np.random.default_rng(seed)

@@ -92,6 +92,7 @@ def test_job_displaces_the_last_running_job_and_no_other_moves():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
 def test_job_furthest_from_fairness_starts_within_a_lease_on_random_nodes(seed):
     """A short job for a whole node arrives among long ones of any size."""

@@ -14,6 +14,7 @@ MIN_HIT_RATE = 0.9
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.parametrize("count", [1, pytest.param(len(FAMILIES), marks=pytest.mark.release)])
 def test_cause_and_remedy_match_the_planted_bottleneck(count):
     first, last = map(int, os.environ.get("K8SLAB_PLANTED", f"0-{count - 1}").split("-"))

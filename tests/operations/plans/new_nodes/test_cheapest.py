@@ -44,6 +44,7 @@ def test_recorded_clusters_get_valid_plans_at_the_best_known_price(count):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.usefixtures("one_order")
 def test_many_pods_go_to_the_types_that_suit_their_shapes():
     sizes = [[cpu, cpu * ratio] for cpu in (500, 1000, 2000) for ratio in (1, 2, 3, 4)]
@@ -55,6 +56,7 @@ def test_many_pods_go_to_the_types_that_suit_their_shapes():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.usefixtures("one_order")
 def test_daemon_sets_and_headroom_take_room_on_each_node():
     plan = cheapest(SIX_CORES)
@@ -65,6 +67,8 @@ def test_daemon_sets_and_headroom_take_room_on_each_node():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("survive", "column", "cost"), [("node", "node", 0.4), ("zone", "zone", 0.48)])
 def test_remaining_nodes_hold_all_pods_after_any_loss(survive, column, cost):
     plan = cheapest(SIX_CORES, survive=survive)
@@ -75,6 +79,7 @@ def test_remaining_nodes_hold_all_pods_after_any_loss(survive, column, cost):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_pod_that_is_tied_to_a_zone_cannot_survive_its_loss():
     plan = cheapest(case_of("xy", app("db", 1000, "a", zone="x"), app("web", 500, "b")), survive="zone")
     assert (plan.stranded, plan.ok) == (["default/db-0"], False)
@@ -96,6 +101,7 @@ def test_running_pod_that_fits_no_type_is_not_ok():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_limit_of_a_type_holds_over_all_zones():
     small, medium, _ = catalogue_of(SIX_CORES).values()
     plan = what_if(SIX_CORES).cheapest_nodes(InstanceCatalogue([replace(small, price_per_hour=0.01, limit=1), medium]))
@@ -122,6 +128,7 @@ def test_new_nodes_keep_the_pools_and_leave_the_control_plane():
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_pods_stay_in_the_zones_of_their_volumes():
     cluster = k8slab.ClusterWhatIf(k8slab.datasets.example_snapshot())
     plan = cluster.cheapest_nodes(InstanceCatalogue.example(), effort=0.1)

@@ -26,6 +26,7 @@ def cheapest(case, *more, limit=None):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("finder", ["trial of each kind", "blamed nodes", "simulation"])
 def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(finder, monkeypatch):
     if finder == "blamed nodes":

@@ -102,6 +102,7 @@ def test_saving_from_spot_nodes_needs_their_price(spot_list, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 @pytest.mark.usefixtures("one_order")
 def test_new_nodes_get_the_lower_pod_limit_of_custom_networking(tmp_path):
     cluster = ask(*(eks_node(name, pods="44") for name in "ab"), *deployment("hook", "ab" * 25, "10m"))
@@ -172,6 +173,8 @@ def test_group_gets_the_cheapest_type_that_all_pods_can_use_or_else_more_types(a
 
 
 @pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("max_types", "types", "cost"), [(1, ["small"] * 3, 0.01), (2, ["medium", "small"], 0)])
 def test_limit_on_types_holds_and_has_its_price(max_types, types, cost):
     case = case_of("xyz", app("web", 1000, "aabbcc"))

@@ -68,6 +68,7 @@ def test_stand_ins_add_only_the_pods_that_the_dump_lacks():
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize(
     ("others", "usage", "nodes"),
     [

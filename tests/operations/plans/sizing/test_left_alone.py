@@ -77,6 +77,7 @@ def test_request_that_fits_no_node_is_named_but_not_printed():
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("question", ["consolidate", "cheapest_nodes"])
 @pytest.mark.parametrize(("cpu", "gains_nothing"), [("1", True), ("3", False)])
 def test_opening_says_if_the_current_requests_save_as_much(question, cpu, gains_nothing):

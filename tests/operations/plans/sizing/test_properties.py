@@ -46,6 +46,8 @@ def with_patches(spec, name, patches):
     return spec
 
 
+@pytest.mark.compiled
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", [0, 2, 4, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(5, 20))])
 def test_plan_counts_on_its_patches_alone_and_keeps_room_for_the_history(seed):
     rng = random.Random(seed)

@@ -31,6 +31,7 @@ def counted(rows):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(14)
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.release] * (name == SLOWEST)) for name in CASES]

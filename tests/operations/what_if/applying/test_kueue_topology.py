@@ -63,6 +63,7 @@ def nodes_of(answer):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(12)
 @pytest.mark.parametrize("name", CASES)
 def test_placement_equals_the_recording(name):
     case = CASES[name]

@@ -119,6 +119,7 @@ def roomy():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("kind", POD_KINDS)
 @pytest.mark.usefixtures("one_order")
 def test_pods_beyond_the_quota_are_never_ok(kind, full, full_default_queue):
@@ -248,6 +249,7 @@ def unmodeled_paths(schema, prefix=""):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("kind", CONFIG_KINDS)
 def test_setting_or_removing_a_field_that_is_not_modeled_is_unevaluated(kind):
     priority_class = {**kueue_object("WorkloadPriorityClass", "high"), "value": 1}

@@ -134,6 +134,7 @@ def test_running_argo_rollout_is_updated_within_the_limits_of_its_strategy(cpu, 
 
 
 @pytest.mark.long
+@pytest.mark.compiled
 def test_argo_rollout_takes_the_template_of_its_referenced_deployment():
     rollout = custom("argoproj.io/v1alpha1", "Rollout", replicas=4, workloadRef={"kind": "Deployment", "name": "app"})
     answer = what_if().apply([rollout, manifest("Deployment", "app", pod_spec("3"), replicas=0)])
@@ -207,6 +208,7 @@ CLASS = {"kind": "PriorityClass", "metadata": {"name": "high"}, "value": 10}
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(9)
 @pytest.mark.parametrize(
     ("change", "code"),
     [

@@ -106,6 +106,7 @@ def test_new_pod_may_read_an_empty_object_that_is_marked_for_a_controller(label,
 
 
 @pytest.mark.mostly_long
+@pytest.mark.compiled
 @pytest.mark.parametrize(
     ("keys", "before", "is_missing"),
     [
