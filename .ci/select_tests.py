@@ -36,6 +36,7 @@ ALSO = {
     "domain/ports/*": ("infrastructure/test_*.py", "**/test_*contract.py"),
     "domain/raft/*": ("conformance/test_raft.py",),
     "infrastructure/prometheus/*": ("infrastructure/test_prometheus_*.py",),
+    "kernels/*.py": _PLACEMENT,
     "kernels/_numba/*": _PLACEMENT,
     "kernels/scheduling/*": _PLACEMENT,
     "kernels/utilization.py": ("analysis/test_utilization.py",),

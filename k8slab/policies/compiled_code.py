@@ -201,4 +201,6 @@ def _import_reloaded_helpers(function: FunctionType) -> bool:
 
 
 def _is_users_dispatcher(value: Any) -> bool:
-    return hasattr(type(value), "recompile") and CompiledCopy.of(value) is not None and is_users(value.py_func)
+    """Return whether a value is the result of `numba.jit` for a function of the user's."""
+    compiled = None if isinstance(value, CompiledCopy) else CompiledCopy.of(value)
+    return compiled is not None and not compiled.is_vectorized and is_users(compiled.py_func)

@@ -67,7 +67,8 @@ class Fingerprinter:
             case set() | frozenset():
                 return sorted(map(self.digest, value))
             case list() | tuple():
-                return [*getattr(value, "_fields", ()), *map(self.digest, value)]
+                fields = value._asdict() if hasattr(value, "_asdict") else ()
+                return [*fields, *map(self.digest, value)]
             case _:
                 return self._code_parts(value)
 

@@ -269,7 +269,8 @@ class UserPlugin(HoldsFunctions):
 
     def __k8slab_refresh__(self) -> bool:
         """Analyze the function again, because its helpers may have changed. Return whether it was reloaded."""
-        latest = getattr(reloaded(self.function), "plugin", None)
+        decorated = reloaded(self.function)
+        latest = decorated.plugin if isinstance(decorated, UserScore | UserFilter) else None
         is_reloaded = isinstance(latest, UserPlugin) and latest.function is not self.function
         if is_reloaded:
             vars(self).update(vars(latest))

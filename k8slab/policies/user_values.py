@@ -45,7 +45,7 @@ def may_hold_code(value: Any) -> bool:
     if not kind.__module__.startswith("k8slab.") or kind.__module__.startswith(("k8slab.datasets.", "k8slab.domain.")):
         return False
     is_frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
-    return is_frozen or hasattr(kind, "replaced") or hasattr(kind, "reconcile")
+    return is_frozen or hasattr(kind, "__k8slab_holds_code__") or hasattr(kind, "reconcile")
 
 
 def with_parts(value: Any, change: Callable[[Any], Any]) -> Any:

@@ -197,6 +197,7 @@ def test_pickles_without_a_gpu_model_are_pooled(make):
 @pytest.mark.parametrize(
     ("name", "percent"), [("fgd", 95.2), ("first-fit", 94.4), ("kube-default", 92.2), ("best-fit", 92.0)]
 )
+@pytest.mark.compiled
 def test_openb_placements_are_feasible(name, percent):
     placement = k8slab.schedule(*k8slab.datasets.openb(), name)
     check_placement(placement)

@@ -151,6 +151,7 @@ class Simulation(HoldsFunctions, SuggestsNames):
     <Run kube-default: 1h of 3 nodes, 20 pods arrived>
     """
 
+    __k8slab_holds_code__ = True  # A run copies the user's functions in its settings.
     # Simulations that were pickled without this attribute used the pooled model.
     gpu_model: GpuModel = "pooled"
     # These defaults serve the pickles of earlier releases, and the arguments that `__init__` sets only if given.

@@ -121,5 +121,6 @@ def test_tables_leave_room_for_nominated_pods(name):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["fgd", "fgd-gpu-clustering"])
+@pytest.mark.compiled
 def test_gpu_scores_of_changed_nodes_equal_those_of_a_snapshot(name):
     assert attempts(compare_with_numpy(name, 1, 8), "scan") > 0
