@@ -56,7 +56,8 @@ def njit_cached(function: Callable[..., Any], options: dict[str, Any]) -> tuple[
 
 def _writable_folder(function: Callable[..., Any]) -> Path | None:
     source = Path(function.__code__.co_filename)
-    if not source.is_file():
+    # Numba's key for a closure pickles its variables, which fails for a local kernel.
+    if not source.is_file() or function.__closure__:
         return None
     config: Any = numba.config
     preferred = Path(config.CACHE_DIR) if config.CACHE_DIR else source.with_name("__pycache__")
