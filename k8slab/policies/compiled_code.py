@@ -192,7 +192,7 @@ def _import_reloaded_helpers(function: FunctionType) -> bool:
     """
     has_changed = False
     for name, helper in loaded_values(function).items():
-        if _is_users_dispatcher(helper) and function.__globals__.get(name) is helper:
+        if _is_users_dispatcher(helper) and name not in function.__code__.co_freevars:
             latest = reloaded(helper.py_func)
             if latest is not helper and _is_users_dispatcher(latest):
                 function.__globals__[name] = latest
