@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.array_inputs import as_integers, checked_codes
+from k8slab.domain.array_inputs import as_custom_array, as_integers, as_numbers, checked_codes
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.node_autoscaling.disruption_labels import DESCHEDULER_ANNOTATIONS, SCHEDULER_NAME, SCRATCH_STORAGE
+from k8slab.domain.notices import warn_of_input
 from k8slab.domain.resources import PODS, ResourceSchema
-from k8slab.errors import InputError
 from k8slab.units import format_amount
 
 T = TypeVar("T", bound=Hashable)
@@ -42,7 +42,10 @@ def read_only_codes(column: Codes[T], name: str, count: int) -> Codes[T]:
 
 def as_table(values: npt.ArrayLike, name: str, shape: tuple[int, int]) -> npt.NDArray[np.int64]:
     """Return integers, and give a flat sequence the shape. A transposed table keeps its own, and is refused later."""
-    array = as_integers(values, name, None)
+    numbers = as_numbers(values, name, None)
+    array = as_integers(numbers, name, None)
+    if numbers.dtype.kind == "f" and len(fractions := numbers[numbers != array]):
+        warn_of_input(f"Dropped the fractions in {name}, as in {fractions[0]}. CPU is in millicores, memory in bytes")
     is_flat = array.squeeze().ndim < 2 or not array.size
     return array.reshape(shape) if is_flat and array.size == shape[0] * shape[1] else array
 
@@ -158,17 +161,5 @@ def shape_text(schema: ResourceSchema, amounts: Iterable[int]) -> str:
 
 def user_arrays(arrays: Mapping[str, npt.ArrayLike], count: int, noun: str) -> dict[str, npt.NDArray[Any]]:
     """Validate the custom arrays of `count` nodes or pods, and return them as read-only bool, int64 or float64."""
-    return {name: _user_array(name, values, count, noun) for name, values in arrays.items()}
-
-
-def _user_array(name: str, values: npt.ArrayLike, count: int, noun: str) -> npt.NDArray[Any]:
-    array = np.asarray(values)
-    if array.shape != (count,):
-        raise InputError(f"array {name!r} has shape {array.shape}; expected one value for each of {count:,} {noun}")
-    if array.dtype == np.bool_:
-        return read_only(array, np.bool_)
-    if array.dtype.kind in "iu":
-        return read_only(array, np.int64)
-    if array.dtype.kind == "f":
-        return read_only(array, np.float64)
-    raise InputError(f"array {name!r} has dtype {array.dtype}; expected numbers or bools. Use labels for strings")
+    checked = {name: as_custom_array(values, name, count, noun) for name, values in arrays.items()}
+    return {name: read_only(array, array.dtype.type) for name, array in checked.items()}

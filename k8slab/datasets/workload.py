@@ -188,7 +188,7 @@ class Workload(SuggestsNames):
         names : iterable of str
             The unique names of the P pods, in arrival order.
         requests : array-like of int, shape (P, R)
-            The requests, in the order and units of `schema`.
+            The requests, in the order and units of `schema`. Fractions are dropped, with a warning.
         schema : ResourceSchema, optional
             The resources; by default cpu (milli-CPU), memory (bytes) and pods.
         namespaces : Codes[str], optional
@@ -224,7 +224,7 @@ class Workload(SuggestsNames):
         Raises
         ------
         InputError
-            If an array has the wrong shape, or a value that is missing or out of range. Fractions are dropped.
+            If an array has the wrong shape, or a value that is missing or out of range.
 
         Examples
         --------

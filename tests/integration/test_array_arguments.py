@@ -15,8 +15,10 @@ from k8slab import Cluster, Workload, analysis
 from k8slab import simulation as sim
 from k8slab.domain.columns import Codes
 from k8slab.domain.ports import EVENT_TYPES
-from k8slab.errors import InputError
+from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.scheduling.placement_inputs import build_columns
+from k8slab.simulation.health.fault_base import Fault
+from k8slab.simulation.health.fault_times import DOWN, FaultTimes
 
 REQUESTS = [[1, 1, 1], [2, 1, 1]]
 ALLOCATABLE = [[9, 9], [9, 9], [9, 9]]
@@ -33,6 +35,32 @@ def apply_events(**arrays):
 def simulate(draw, times=(0, 1)):
     hooks = SimpleNamespace(times=lambda until_ns, rng: times, draw=lambda count, rng: draw)
     k8slab.Simulation(NODES, sim.PodStream("s", PODS, hooks, hooks)).run("1s", progress=False)
+
+
+def simulate_faults(start_ns=(10**9, 2 * 10**9), value=(0, 0), **columns):
+    class Drawn(Fault):
+        kind = "drawn"
+
+        def draw(self, targets, until_ns, rng):
+            return FaultTimes(start_ns=start_ns, value=value, source=None, **columns)
+
+    return k8slab.Simulation(NODES, PODS, faults=[Drawn()]).run("5s", progress=False)
+
+
+def simulate_usage(draw):
+    class Drawn(sim.Usage):
+        def draw(self, resource, count, rng):
+            return draw
+
+    k8slab.Simulation(NODES, sim.Deployment("web", {"cpu": "1m"}, replicas=2, usage=Drawn())).run(1, progress=False)
+
+
+def custom_arrays(of_nodes=(1, 2), of_pods=(3, np.nan)):
+    state = NODES.new_state()
+    rows = PODS.add_to(state)
+    state.set_node_arrays({"of_nodes": of_nodes})
+    state.set_pod_arrays(rows, {"of_pods": of_pods})
+    return state.node_columns().arrays | state.pod_columns(rows).arrays
 
 
 # Each call, with valid values for its arrays.
@@ -76,6 +104,8 @@ CALLS = {
         {"requests": REQUESTS, "allocatable": ALLOCATABLE},
     ),
     "Distribution": (simulate, {"draw": [1, 2]}),
+    "Usage": (simulate_usage, {"draw": [1, 2]}),
+    "Fault": (simulate_faults, {"effect": [DOWN, DOWN], "node_row": [0, 1], "duration_ns": [10**9, 10**9]}),
 }
 
 
@@ -117,6 +147,11 @@ def test_damaged_array_is_refused_by_name(name):
         ("apply_events", "shared_devices", [-1, 0]),
         ("Placement", "node_rows", [0, 2]),
         ("Distribution", "draw", [1, -1]),
+        ("Usage", "draw", [1, -1]),
+        ("Fault", "node_row", [0, 2]),
+        ("Fault", "effect", [0, 8]),
+        ("Fault", "start_ns", [0, np.nan]),
+        ("Fault", "value", [0]),
         ("Distribution", "times", [0, np.nan]),
         ("utilization_over_time", "requests", [[1, 1, 1], [-1, 1, 1]]),
         ("utilization_over_time", "start_ns", [0]),
@@ -136,3 +171,35 @@ def test_invalid_value_is_refused_by_name(name, argument, values):
 
 def test_timedeltas_keep_their_unit():
     assert PODS.with_times(np.array([0, 2], dtype="m8[s]")).arrival_ns.tolist() == [0, 2 * 10**9]
+
+
+@pytest.mark.parametrize("name", ["of_nodes", "of_pods"])
+def test_custom_arrays_of_a_state_have_one_number_per_row(name):
+    np.testing.assert_equal(custom_arrays(of_nodes=[1]), {"of_nodes": [1, np.nan], "of_pods": [3, np.nan]})
+    for values in [1, 2, 3], [[1, 2], [3, 4]], ["x", "y"]:
+        with pytest.raises(InputError, match=name):
+            custom_arrays(**{name: values})
+
+
+def test_dropped_fractions_are_reported():
+    assert Workload.of(["p"], [[500.0, 1, 1]]).requests.tolist() == [[500, 1, 1]]
+    with pytest.warns(InputWarning, match=r"fractions in requests, as in 0\.5"):
+        assert Workload.of(["p"], [[0.5, 1, 1]]).requests.tolist() == [[0, 1, 1]]
+    with pytest.warns(InputWarning, match="fractions in allocatable"):
+        Cluster.of(["a"], [[1.5], [1], [1]])
+
+
+def test_load_warns_only_if_kernels_cannot_follow_its_curve():
+    class Renamed(sim.Load):
+        pass
+
+    class Ramp(sim.Load):
+        def at(self, at_ns):
+            return at_ns // 10**9
+
+    def run(load):
+        k8slab.Simulation(NODES, sim.Deployment("web", {"cpu": "1m"}, load=load)).run(1, progress=False)
+
+    run(Renamed("1m"))
+    with pytest.warns(InputWarning, match=r"Ramp\.at changes only the metrics"):
+        run(Ramp("1m"))

@@ -25,6 +25,7 @@ from k8slab.simulation.health.fault_times import (
     FaultTargets,
     FaultTimes,
     Weibull,
+    checked_faults,
     combine_faults,
     draw_poisson_times,
     fault_times,
@@ -88,7 +89,7 @@ def make_fault_sampler(fault: Fault, initial: InitialFaults) -> FaultSampler:
 
 def _draw_independent(fault: Fault, initial: InitialFaults, node: AddedNode) -> FaultTimes:
     rng = initial.streams.generator(f"faults/{fault.name}/{node.name}")
-    times = fault.draw(node.targets, initial.until_ns - node.at_ns, rng)
+    times = checked_faults(fault.draw(node.targets, initial.until_ns - node.at_ns, rng), 1, fault.where("draw"))
     if isinstance(fault, NodeFailures) and fault.steady_state:
         times = times.take(times.start_ns > 0)  # The machine has a random age, but it is up when it joins.
     if not len(times.start_ns):

@@ -14,9 +14,10 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.array_inputs import as_integers, as_numbers
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import Codes, Names
-from k8slab.errors import UnknownName
+from k8slab.errors import InputError, UnknownName
 from k8slab.limits import FAULTS
 
 # The effect of a fault on a node. An `effect` column holds indices into this tuple.
@@ -205,6 +206,24 @@ def fault_times(
         duration_ns,
         np.full(count, value, dtype=np.float64),
         np.zeros(count, dtype=np.int16),
+    )
+
+
+def checked_faults(times: FaultTimes, nodes: int, where: str) -> FaultTimes:
+    """Return the result of a fault's `draw`. Raises InputError unless its columns are valid for this many nodes."""
+    if times is NO_FAULTS:
+        return times
+    if not isinstance(times, FaultTimes):
+        raise InputError(f"{where}: the result has type {type(times).__name__}; expected FaultTimes")
+    start_ns = as_integers(times.start_ns, f"{where}: start_ns", (None,))
+    shape = start_ns.shape
+    return FaultTimes(
+        start_ns,
+        as_integers(times.effect, f"{where}: effect", shape, 0, len(EFFECTS) - 1, np.int8),
+        as_integers(times.node_row, f"{where}: node_row", shape, 0, nodes - 1),
+        as_integers(times.duration_ns, f"{where}: duration_ns", shape, 0),
+        as_numbers(times.value, f"{where}: value", shape).astype(np.float64, copy=False),
+        np.zeros(shape, dtype=np.int16),
     )
 
 

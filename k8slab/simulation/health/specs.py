@@ -38,7 +38,7 @@ from k8slab.simulation.disruption.drains import Drain, Drains
 from k8slab.simulation.disruption.evictor import budgets_of, ensure_evictor, node_bound_pods
 from k8slab.simulation.health.earlier_outages import mark_unreachable, nodes_down_before
 from k8slab.simulation.health.fault_base import Fault
-from k8slab.simulation.health.fault_times import SLOW, FaultTimes, combine_faults
+from k8slab.simulation.health.fault_times import SLOW, FaultTimes, checked_faults, combine_faults
 from k8slab.simulation.health.faults import ListedFailures, OomKills, PodCrashes, PodHangs, SlowNodes
 from k8slab.simulation.health.hangs import Hangs
 from k8slab.simulation.health.heartbeats import Heartbeats
@@ -359,9 +359,11 @@ def _enable_preemption(world: World, evictor: Evictor, budgets: DisruptionBudget
 
 def _draw_faults(world: World, faults: Sequence[Fault]) -> FaultTimes:
     targets = targets_of(world)
-    return combine_faults(
-        [fault.draw(targets, world.until_ns, world.streams.generator(f"faults/{fault.name}")) for fault in faults]
-    )
+    parts = []
+    for fault in faults:
+        times = fault.draw(targets, world.until_ns, world.streams.generator(f"faults/{fault.name}"))
+        parts.append(checked_faults(times, len(targets.names), fault.where("draw")))
+    return combine_faults(parts)
 
 
 class _HealthControllers:

@@ -18,8 +18,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
+from k8slab.domain.notices import warn_of_input
 from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
@@ -302,7 +304,11 @@ class PodUsage:
         if missing > 0:
             self._share.extend(np.full((missing, len(self._state.schema)), _PPM))
         for resource_row, resource in enumerate(self._state.schema.names):
-            self._share.view[pod_rows, resource_row] = usage.draw(resource, len(pod_rows), rng)
+            shares = usage.draw(resource, len(pod_rows), rng)
+            if type(usage) is not Usage:
+                shape = (len(pod_rows),) if np.ndim(shares) else None
+                shares = as_integers(shares, f"the result of {type(usage).__name__}.draw", shape, 0)
+            self._share.view[pod_rows, resource_row] = shares
 
     def exceeds_requests(self, resource: int) -> bool:
         """Return whether any pod may use more CPU or memory than its template requests, apart from shared loads."""
@@ -347,6 +353,11 @@ class PodUsage:
         samples = [self._samples]
         count = self._samples.shape[1]
         for column, load in enumerate(loads.values()):
+            if type(load).at not in (Load.at, RecordedLoad.at):
+                warn_of_input(
+                    f"{type(load).__name__}.at changes only the metrics of demand, and not the usage that autoscalers "
+                    "see. Pass its values to RecordedLoad instead"
+                )
             first_sample = count
             if isinstance(load, RecordedLoad):
                 samples.append(np.stack([load.times_ns, load.cpu_milli]))
