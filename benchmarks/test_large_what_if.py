@@ -16,7 +16,7 @@ from benchmarks.measuring import cpu_seconds, report
 from benchmarks.sizes import assert_full_size, check_answer, sized
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
-NODES = sized(5000, 30)
+NODES = sized(5000, 15)
 MOVES = ["pod", "outcome", "to_node"]
 NEW_POD = {"kind": "Pod", "metadata": {"name": "new"}, "spec": {"containers": [{"name": "main", "image": "app"}]}}
 

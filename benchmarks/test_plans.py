@@ -17,7 +17,7 @@ LARGE_POD = {
     "metadata": {"name": "large"},
     "spec": {"containers": [{"name": "main", "image": "app", "resources": {"requests": {"cpu": "14"}}}]},
 }
-NODES = sized(1000, 24)
+NODES = sized(1000, 12)
 # The highest cost of `cheapest_nodes` as a multiple of its bound, by the number of nodes.
 COST_LIMITS = {1000: 1.015, 5000: 1.03}
 

@@ -7,6 +7,7 @@ their thumbnails and the API reference are written to `docs/_generated/` before 
 from __future__ import annotations
 
 import base64
+import gc
 import inspect
 import io
 import json
@@ -101,6 +102,9 @@ UNDOCUMENTED_BASES = (
     "BaseException", "tuple", "str", "int", "dict", "Mapping", "Env", "VectorEnv",
     *(base.__name__ for base in pd.DataFrame.__mro__),
 )  # fmt: skip
+
+# The document trees live until the build ends, so frequent garbage collection would only cost time.
+gc.set_threshold(100_000)
 
 project = "k8slab"
 release = k8slab.__version__
