@@ -47,23 +47,8 @@ class Accounts(NamedTuple):
 
 
 @inlined_kernel
-def _read(accounts: Accounts, number: int, job: int, now_ns: int) -> float:
-    """Return one of the INPUTS of a job."""
-    is_running = accounts.since_ns[job] < NEVER
-    if number == IS_RUNNING:
-        return 1.0 if is_running else 0.0
-    if number == WAIT_S:
-        return float((now_ns - accounts.submit_ns[job]) / 1e9)
-    if number == POSITION:
-        return float(accounts.position[job]) if accounts.position[job] < NEVER else np.inf
-    if number == LAST_KEY:
-        return float(accounts.last_key[job])
-    # The attained service includes the start cost, whereas the work done counts only the time after `resume_ns`.
-    held_ns = now_ns - accounts.since_ns[job] if is_running else 0
-    if number == ATTAINED_S:
-        return float((accounts.attained_ns[job] + held_ns) / 1e9)
-    if number == ATTAINED_GPU_S:
-        return float(accounts.attained_gpu_s[job] + held_ns / 1e9 * accounts.gpus[job])
+def _work(accounts: Accounts, number: int, job: np.uint64, now_ns: int) -> float:
+    """Return DONE_S or REMAINING_S of a job. Unlike the attained service, work excludes the start cost."""
     ran_ns = max(now_ns - max(accounts.since_ns[job], accounts.resume_ns[job]), 0)
     done_ns = float(accounts.done_ns[job] + np.rint(ran_ns * min(accounts.speed[job], float(NEVER))))
     done_ns = min(done_ns, float(accounts.duration_ns[job]))
@@ -73,14 +58,41 @@ def _read(accounts: Accounts, number: int, job: int, now_ns: int) -> float:
 
 
 @inlined_kernel
+def _read(accounts: Accounts, number: int, jobs: Ints, now_ns: int, out: Floats) -> None:
+    """Write one of the INPUTS of some jobs. The compiler would not move these tests out of a single loop."""
+    # An unsigned index needs no check for a negative value.
+    if number == IS_RUNNING:
+        for i in range(jobs.shape[0]):
+            out[i] = accounts.since_ns[np.uint64(jobs[i])] < NEVER
+    elif number == WAIT_S:
+        for i in range(jobs.shape[0]):
+            out[i] = (now_ns - accounts.submit_ns[np.uint64(jobs[i])]) / 1e9
+    elif number == POSITION:
+        for i in range(jobs.shape[0]):
+            position = accounts.position[np.uint64(jobs[i])]
+            out[i] = position if position < NEVER else np.inf
+    elif number == LAST_KEY:
+        for i in range(jobs.shape[0]):
+            out[i] = accounts.last_key[np.uint64(jobs[i])]
+    elif number in (ATTAINED_S, ATTAINED_GPU_S):
+        for i in range(jobs.shape[0]):
+            job = np.uint64(jobs[i])
+            held_ns = now_ns - accounts.since_ns[job] if accounts.since_ns[job] < NEVER else 0
+            if number == ATTAINED_S:
+                out[i] = (accounts.attained_ns[job] + held_ns) / 1e9
+            else:
+                out[i] = accounts.attained_gpu_s[job] + held_ns / 1e9 * accounts.gpus[job]
+    else:
+        for i in range(jobs.shape[0]):
+            out[i] = _work(accounts, number, np.uint64(jobs[i]), now_ns)
+
+
+@inlined_kernel
 def _load_inputs(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> None:
     """Fill the register of each INPUT instruction. Its first operand is the number of the input."""
     for at in range(program.code.shape[0]):
         if program.code[at, 0] == INPUT:
-            number = program.code[at, 1]
-            out = program.registers[at]
-            for i in range(jobs.shape[0]):
-                out[i] = _read(accounts, number, jobs[i], now_ns)
+            _read(accounts, program.code[at, 1], jobs, now_ns, program.registers[at])
 
 
 def _load_inputs_in_numpy(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> None:

@@ -46,10 +46,6 @@ class Program(NamedTuple):
 @inlined_kernel
 def _rare(operation: int, a: float, b: float) -> float:
     """Apply one of the operations for which `_apply` has no loop of its own. Unary operations ignore `b`."""
-    if operation in (MINIMUM, MAXIMUM):
-        # As in NumPy, the result is NaN if either operand is. `a != a` tests for NaN.
-        is_a_chosen = a < b if operation == MINIMUM else a > b
-        return a if a != a or is_a_chosen else b
     if operation == FLOOR_DIVIDE:
         return float(np.floor_divide(a, b))
     return float(np.floor(a) if operation == FLOOR else abs(a) if operation == ABSOLUTE else np.sqrt(a))
@@ -73,6 +69,13 @@ def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None
     elif operation == DIVIDE:
         for i in range(out.shape[0]):
             out[i] = a[i] / b[i]
+    elif operation in (MINIMUM, MAXIMUM):
+        sign = 1.0 if operation == MINIMUM else -1.0
+        for i in range(out.shape[0]):
+            first = a[i]
+            second = b[i]
+            # As in NumPy, the result is NaN if either operand is.
+            out[i] = first if np.isnan(first) | (sign * first < sign * second) else second
     elif LESS <= operation <= EQUAL:
         # One loop serves all three comparisons. These are the results for a < b and for a == b.
         if_less = 0.0 if operation == EQUAL else 1.0
@@ -95,8 +98,9 @@ def evaluate(program: Program, jobs: Ints) -> bool:
         first = code[at, 1]
         out = registers[at]
         if operation == COLUMN:
+            column = program.columns[first]
             for i in range(count):
-                out[i] = program.columns[first, jobs[i]]
+                out[i] = column[np.uint64(jobs[i])]
         elif operation > COLUMN:  # The registers of INPUT and CONSTANT are filled already.
             _apply(operation, registers[first], registers[code[at, 2]], registers[code[at, 3]], out[:count])
     invalid = 0
