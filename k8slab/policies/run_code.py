@@ -76,16 +76,18 @@ class RunCode(Generic[_T]):
         self._code: dict[str, list[Any]] = {}
         self._readings: dict[_Path, _Reading] = {}
         self._reported: set[str] = set()
-        if value is None or not code_in(value):
+        settings = _settings(value)
+        found = {name: code for name, setting in settings.items() if (code := code_in(setting))}
+        if not found:
             return
-        for setting in _settings(value).values():
-            if code_in(setting):
-                refresh(setting)
-        values = [variable.value for variable in variables_of(code_in((value, beside)))]
+        for name in found:
+            refresh(settings[name])
+        values = [variable.value for variable in variables_of([*found.values(), code_in(beside)])]
         functions = [item for item in values if isinstance(item, FunctionType) and is_users(item)]
         self._freezer = Freezer({name for function in functions for name in assigned_names(function)})
         self.value = replace_code(value, self._freezer.copy)
-        self._code = {name: code for name, setting in _settings(self.value).items() if (code := code_in(setting))}
+        copies = _settings(self.value)
+        self._code = {name: code for name in found if (code := code_in(copies[name]))}
         self._readings = self._read()
 
     @contextmanager

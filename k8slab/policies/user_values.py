@@ -54,6 +54,8 @@ def with_parts(value: Any, change: Callable[[Any], Any]) -> Any:
         parts = dict(enumerate(value))
     else:
         parts = dict(value if isinstance(value, dict) else getattr(value, "__dict__", {}))
+    if not parts:
+        return value
     changed = {key: change(part) for key, part in parts.items()}
     if all(changed[key] is part for key, part in parts.items()):
         return value

@@ -9,6 +9,7 @@ import pickle
 import types
 from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from itertools import pairwise
 from numbers import Real
 from typing import Any, NamedTuple
@@ -183,9 +184,17 @@ def _reads(function: types.FunctionType, argument: str) -> Reads:
 
     The argument escapes if it is used other than to read an attribute, as in a call. Any attribute may then be read.
     """
+    lines, escapes = _direct_reads(function.__code__, argument)
+    helpers = called_functions(function) if escapes else []
+    return Reads(lines, frozenset(name for helper in helpers for name in names_in(helper.__code__)))
+
+
+@lru_cache(maxsize=4096)
+def _direct_reads(outer: types.CodeType, argument: str) -> tuple[Mapping[str, int], bool]:
+    """Return the line of each attribute that the code reads from an argument, and whether the argument escapes."""
     lines: dict[str, int] = {}
     escapes = False
-    for code in code_objects(function.__code__):
+    for code in code_objects(outer):
         instructions = [item for item in dis.get_instructions(code) if item.opname != "EXTENDED_ARG"]
         for load, following in pairwise(instructions):
             if "LOAD_FAST" not in load.opname and load.opname != "LOAD_DEREF":
@@ -197,8 +206,7 @@ def _reads(function: types.FunctionType, argument: str) -> Reads:
             elif last == argument:
                 escapes = True
             escapes |= argument in others
-    helpers = called_functions(function) if escapes else []
-    return Reads(lines, frozenset(name for helper in helpers for name in names_in(helper.__code__)))
+    return lines, escapes
 
 
 def _definition_line(code: types.CodeType) -> int:
