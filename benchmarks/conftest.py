@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections import Counter
 from collections.abc import Generator
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,8 @@ import pytest
 os.environ.setdefault("K8SLAB_INTERPRET", "0")
 
 RECORDED = Path(__file__).with_name("small_answers.json")
+# CI checks the answers of so many cases of each benchmark. The others are marked `release`.
+CI_CASES = 2
 WALL_TIME = (
     "cluster_scheduler", "executor", "raft_processes", "repeated_runs", "startup", "storage", "utilization", "what_if",
 )  # fmt: skip
@@ -65,11 +68,17 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     assert answer == recorded.get(name), "the answer is new or has changed. If that is intended, run with --record."
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the benchmarks that measure wall time last. Only they need an idle machine."""
+    """Add markers, and run the benchmarks that measure wall time last. Only they need an idle machine."""
     items.sort(key=lambda item: item.path.stem.removeprefix("test_") in WALL_TIME)
+    cases = Counter[str]()
     for item in items:
         item.add_marker(pytest.mark.timeout(3600))
+        function = item.nodeid.partition("[")[0]
+        cases[function] += 1
+        if cases[function] > CI_CASES and function.startswith("benchmarks/"):
+            item.add_marker(pytest.mark.release)
 
 
 @pytest.hookimpl(optionalhook=True)

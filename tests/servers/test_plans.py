@@ -25,7 +25,6 @@ from tests.support.servers.webhook import Webhook
 from tests.support.simulation import measured_usage
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::UserWarning")]
-POOLS = {"pool0": 30, "pool1": 34, "pool2": 38, "pool3": 44, "pool4": 50}
 KINDS = {
     **dict.fromkeys(["Node", "Pod", "PersistentVolume", "PersistentVolumeClaim"], "v1"),
     **dict.fromkeys(["Deployment", "ReplicaSet", "StatefulSet"], "apps/v1"),
@@ -109,8 +108,12 @@ def plan_for(pool, items):
     return k8slab.ClusterWhatIf(list(filter(belongs, items)), progress=False).consolidate()
 
 
-def test_planned_drains_preempt_no_pod_fail_no_job_and_leave_no_pod_pending(tmp_path):
-    objects = [item for pool, size in POOLS.items() for item in pool_objects(pool, size)]
+@pytest.mark.parametrize(
+    "pools",
+    [{"pool0": 30}, pytest.param({"pool1": 34, "pool2": 38, "pool3": 44, "pool4": 50}, marks=pytest.mark.release)],
+)
+def test_planned_drains_preempt_no_pod_fail_no_job_and_leave_no_pod_pending(pools, tmp_path):
+    objects = [item for pool, size in pools.items() for item in pool_objects(pool, size)]
     with ControlPlane(tmp_path) as server:
         kubelets = Kubelets(server)
         # kube-scheduler can retry a pod before its cache has the bound claim. Its next attempt is five minutes later.
@@ -124,15 +127,15 @@ def test_planned_drains_preempt_no_pod_fail_no_job_and_leave_no_pod_pending(tmp_
 
         wait_until(allows_disruptions, "the budgets", interval=0.5)
         items = dump_of(server)
-        plans = [plan_for(pool, items) for pool in POOLS]
-        for plan, size in zip(plans, POOLS.values(), strict=True):
+        plans = [plan_for(pool, items) for pool in pools]
+        for plan, size in zip(plans, pools.values(), strict=True):
             assert plan.ok, plan.text
             assert len(plan.drainable) >= 0.4 * size
         with ThreadPoolExecutor(len(plans)) as pool:
             list(pool.map(lambda plan: carry_out(plan, server), plans))
         wait_for_pods(kubelets, pod_count(objects))
         assert not preempted_namespaces(server)
-        assert [job["status"].get("conditions") for job in server.list("Job", "batch/v1")] == [None] * 2 * len(POOLS)
+        assert [job["status"].get("conditions") for job in server.list("Job", "batch/v1")] == [None] * 2 * len(pools)
         assert {name for plan in plans for name in plan.drainable}.isdisjoint(running_nodes(kubelets))
 
 
