@@ -101,3 +101,10 @@ def test_stated_question_keeps_the_ranking_of_samples():
     assert "In 0 of 10 samples, fcfs beat easy" in result.focus("jct_mean", baseline="easy").text
     assert "In 0 of 10 samples, easy beat fcfs" in result.focus("jct_mean", better="higher").text
     assert "samples, easy" not in result.focus("jobs_submitted").text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("gap", "label"), [(0.08, "+8 % n.s."), (0.001, "0 % n.s.")])
+def test_change_within_a_wide_interval_is_zero_only_if_it_rounds_to_zero(gap, label):
+    ax = cheaper("noise", 1, [gap - 19, gap + 21], metric="noise").plot.differences()
+    assert label in [text.get_text().replace("\u00a0", " ") for text in ax.texts]

@@ -11,6 +11,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.runtime.metric_text import possible_range
+from k8slab.analysis.trials.amounts import percent_change
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_marks
@@ -84,8 +85,10 @@ class Contrast:
         return self.short_names[variant] + (f" at {self.conditions[variant]}" if self.conditions[variant] else "")
 
     def rounded_gap(self, variant: int) -> float:
-        """Return a variant's difference, or 0 if it is too small to show beside its interval."""
+        """Return a variant's difference, or 0 if it is too small to show beside its interval and in percent."""
         mean, low, high = self.gaps.loc[variant]
+        if abs(percent_change(self.record, mean, self.means[self.baselines[variant]])) >= 0.5:
+            return float(mean)
         return 0.0 if abs(mean) < (high - low) / 100 else float(mean)
 
     def at_least(self, variant: int) -> str:
