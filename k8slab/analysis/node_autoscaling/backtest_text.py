@@ -10,7 +10,7 @@ import pandas as pd
 
 from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
-from k8slab.analysis.outcomes import NO_EFFECT, shortened
+from k8slab.analysis.outcomes import MAX_WORDS, NO_EFFECT, shortened
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.trials.effects import (
     NO_CLEAR_EFFECT,
@@ -47,7 +47,7 @@ def answer(result: Backtest) -> str:
     def describe(variant: int) -> str:
         return result.names[variant] if len(result.names) > 1 else ""
 
-    def write(count: int) -> str:
+    def write(count: int, omitted: Sequence[str] = ()) -> str:
         shown = effects[:count]
         if shown and costs and costs[0] == result._effects[0]:
             lead = [f"{opening} {cost_text}.", ranges_sentence(result, shown, describe)]
@@ -67,10 +67,13 @@ def answer(result: Backtest) -> str:
         winners = [*map(result.names.index, cheapest)] if len(cheapest) < len(cost) else []
         claims = [result.cost_metric, *(effect.metric for effect in shown)]
         pairing = Pairing.by_name(result.trials, None)
-        dropped = guardrail_sentence([*pairing.favoring(winners), *pairing.best(claims[1:])], claims)
+        dropped = guardrail_sentence([*pairing.favoring(winners), *pairing.best(claims[1:])], claims, omitted=omitted)
         return paragraph(*lead, *caveats, *omissions, _seed_note(result, [*shown, *costs]), dropped)
 
-    return shortened(write, len(effects))
+    text = shortened(write, len(effects))
+    if len(text.split()) > MAX_WORDS and effects and len(result.names) == 2:
+        return write(1, [effects[0].metric])  # Its range has the means of both variants.
+    return text
 
 
 def drawbacks(result: Backtest) -> list[Effect]:

@@ -102,7 +102,9 @@ def _least_loss(trials: Trials, column: str) -> float:
     return _LEAST_DELAY if trials.record(column).is_delay else _TOLERANCE
 
 
-def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are_stated: bool = False) -> str:
+def guardrail_sentence(
+    favored: Iterable[Favored], claims: Sequence[str], *, are_stated: bool = False, omitted: Sequence[str] = ()
+) -> str:
     """Give the largest losses of the favored variants in one sentence; empty if they have none.
 
     If most seeds have no loss, it gives the mean of the others. It leaves these losses to the table:
@@ -114,6 +116,7 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
 
     claims     : the metrics in which they are favored
     are_stated : whether the text compares these metrics in full, so that the sentence need not repeat them
+    omitted    : guardrails whose means the text gives for all variants, and has no room to repeat
     """
     statements: dict[str, list[tuple[str, str]]] = {}
     all_gain = True
@@ -122,7 +125,7 @@ def guardrail_sentence(favored: Iterable[Favored], claims: Sequence[str], *, are
         if len(statements) < _MAX_NAMED and name not in statements:
             # A text that claims a delay gives its means.
             stated = [claim for claim in claims if are_stated or pairing.trials.record(claim).is_delay]
-            losses = _losses(pairing, name, claims, stated)
+            losses = [loss for loss in _losses(pairing, name, claims, stated) if loss.column not in omitted]
             if are_stated and _is_beaten_baseline(pairing, variant, claims[0]):
                 losses = [loss for loss in losses if not _is_rare_single_item(pairing.trials, loss)]
                 all_gain &= not losses
