@@ -203,3 +203,8 @@ def test_load_warns_only_if_kernels_cannot_follow_its_curve():
     run(Renamed("1m"))
     with pytest.warns(InputWarning, match=r"Ramp\.at changes only the metrics"):
         run(Ramp("1m"))
+
+
+def test_one_value_applies_to_all_pods():
+    simulate_usage([5])
+    assert custom_arrays(of_pods=[3])["of_pods"].tolist() == [3, 3]

@@ -306,7 +306,7 @@ class PodUsage:
         for resource_row, resource in enumerate(self._state.schema.names):
             shares = usage.draw(resource, len(pod_rows), rng)
             if type(usage) is not Usage:
-                shape = (len(pod_rows),) if np.ndim(shares) else None
+                shape = None if np.size(shares) == 1 else (len(pod_rows),)
                 shares = as_integers(shares, f"the result of {type(usage).__name__}.draw", shape, 0)
             self._share.view[pod_rows, resource_row] = shares
 
