@@ -9,11 +9,12 @@ from typing import Any, TypeVar
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.array_inputs import as_custom_array, as_integers, as_numbers, checked_codes
+from k8slab.domain.array_inputs import as_integers, as_numbers, checked_codes, one_per_row
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.node_autoscaling.disruption_labels import DESCHEDULER_ANNOTATIONS, SCHEDULER_NAME, SCRATCH_STORAGE
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.resources import PODS, ResourceSchema
+from k8slab.errors import InputError
 from k8slab.units import format_amount
 
 T = TypeVar("T", bound=Hashable)
@@ -161,5 +162,15 @@ def shape_text(schema: ResourceSchema, amounts: Iterable[int]) -> str:
 
 def user_arrays(arrays: Mapping[str, npt.ArrayLike], count: int, noun: str) -> dict[str, npt.NDArray[Any]]:
     """Validate the custom arrays of `count` nodes or pods, and return them as read-only bool, int64 or float64."""
-    checked = {name: as_custom_array(values, name, count, noun) for name, values in arrays.items()}
-    return {name: read_only(array, array.dtype.type) for name, array in checked.items()}
+    return {name: _user_array(name, values, count, noun) for name, values in arrays.items()}
+
+
+def _user_array(name: str, values: npt.ArrayLike, count: int, noun: str) -> npt.NDArray[Any]:
+    array = one_per_row(values, name, count, noun)
+    if array.dtype == np.bool_:
+        return read_only(array, np.bool_)
+    if array.dtype.kind in "iu":
+        return read_only(array, np.int64)
+    if array.dtype.kind == "f":
+        return read_only(array, np.float64)
+    raise InputError(f"array {name!r} has dtype {array.dtype}; expected numbers or bools. Use labels for strings")

@@ -66,13 +66,9 @@ def checked_codes(column: Codes[Any], name: str, count: int) -> npt.NDArray[np.i
     return as_integers(column.codes, name, (count,), -1, len(column.values) - 1, np.int32)
 
 
-def as_custom_array(values: npt.ArrayLike, name: str, count: int, noun: str) -> npt.NDArray[Any]:
-    """Return a plugin's values for `count` nodes or pods as bool, int64 or float64. They may include NaN."""
+def one_per_row(values: npt.ArrayLike, name: str, count: int, noun: str) -> npt.NDArray[Any]:
+    """Return a plugin's values of any type. Raises InputError unless each of `count` nodes or pods has one."""
     array = np.asarray(values)
     if array.shape != (count,):
         raise InputError(f"array {name!r} has shape {array.shape}; expected one value for each of {count:,} {noun}")
-    if array.dtype.kind not in "biuf":
-        raise InputError(f"array {name!r} has dtype {array.dtype}; expected numbers or bools. Use labels for strings")
-    if array.dtype == np.bool_:
-        return array
-    return array.astype(np.float64 if array.dtype.kind == "f" else np.int64, copy=False)
+    return array

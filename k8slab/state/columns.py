@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import NOTHING, ApiObjects
-from k8slab.domain.array_inputs import as_custom_array, as_integers
+from k8slab.domain.array_inputs import as_integers, one_per_row
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, NOT_STARTED, Names, Taints, Tolerations
 from k8slab.domain.devices import DeviceAllocations, Devices
@@ -143,7 +143,7 @@ class StateColumns:
             One value per node row. Nodes that are added later have NaN.
         """
         # The length need not match yet, because nodes can be added before or after this call.
-        self._node_arrays = {name: as_custom_array(each, name, np.size(each), "nodes") for name, each in arrays.items()}
+        self._node_arrays = {name: one_per_row(each, name, np.size(each), "nodes") for name, each in arrays.items()}
 
     def set_pod_arrays(self, pod_rows: Ints, arrays: Mapping[str, npt.NDArray[Any]]) -> None:
         """Set the custom values that plugins read for new pods. The journal does not record it.

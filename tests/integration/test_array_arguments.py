@@ -18,7 +18,7 @@ from k8slab.domain.ports import EVENT_TYPES
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.scheduling.placement_inputs import build_columns
 from k8slab.simulation.health.fault_base import Fault
-from k8slab.simulation.health.fault_times import DOWN, FaultTimes
+from k8slab.simulation.health.fault_times import DOWN, FaultTimes, fault_times
 
 REQUESTS = [[1, 1, 1], [2, 1, 1]]
 ALLOCATABLE = [[9, 9], [9, 9], [9, 9]]
@@ -174,11 +174,37 @@ def test_timedeltas_keep_their_unit():
 
 
 @pytest.mark.parametrize("name", ["of_nodes", "of_pods"])
-def test_custom_arrays_of_a_state_have_one_number_per_row(name):
+def test_custom_arrays_of_a_state_have_one_value_per_row(name):
     np.testing.assert_equal(custom_arrays(of_nodes=[1]), {"of_nodes": [1, np.nan], "of_pods": [3, np.nan]})
-    for values in [1, 2, 3], [[1, 2], [3, 4]], ["x", "y"]:
+    for values in [1, 2, 3], [[1, 2], [3, 4]]:
         with pytest.raises(InputError, match=name):
             custom_arrays(**{name: values})
+
+
+def test_custom_arrays_of_a_state_accept_the_types_of_release_0_9():
+    arrays = custom_arrays(of_nodes=np.array(["x", "y"]), of_pods=np.array([3, None]))
+    np.testing.assert_equal(arrays, {"of_nodes": ["x", "y"], "of_pods": [3, np.nan]})
+    with pytest.raises(InputError, match="of_pods"):
+        custom_arrays(of_pods=["x", "y"])
+
+
+@pytest.mark.long
+def test_fault_with_a_fixed_row_affects_an_added_node_with_a_warning():
+    def failures(choose):
+        class Drawn(Fault):
+            kind = "drawn"
+
+            def draw(self, targets, until_ns, rng):
+                rows = np.array(choose(list(targets.names)), dtype=int)
+                return fault_times(np.full_like(rows, 300 * 10**9), DOWN, rows, np.full_like(rows, 10**9))
+
+        scaler = sim.ClusterAutoscaler(groups=[{"name": "g", "instance_type": "general-16"}])
+        simulation = k8slab.Simulation(NODES, sim.Deployment("web", {"cpu": 1}), autoscalers=[scaler], faults=[Drawn()])
+        return len(simulation.run("9m", progress=False).frames.faults)
+
+    assert failures(lambda names: [names.index("b")] if "b" in names else []) == 1
+    with pytest.warns(InputWarning, match="affects each added node"):
+        assert failures(lambda names: [1]) == 2
 
 
 def test_dropped_fractions_are_reported():

@@ -14,6 +14,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names
+from k8slab.domain.notices import warn_of_input
 from k8slab.domain.streams import Streams
 from k8slab.simulation.health.fault_base import Fault, has_labels
 from k8slab.simulation.health.fault_times import (
@@ -89,7 +90,13 @@ def make_fault_sampler(fault: Fault, initial: InitialFaults) -> FaultSampler:
 
 def _draw_independent(fault: Fault, initial: InitialFaults, node: AddedNode) -> FaultTimes:
     rng = initial.streams.generator(f"faults/{fault.name}/{node.name}")
-    times = checked_faults(fault.draw(node.targets, initial.until_ns - node.at_ns, rng), 1, fault.where("draw"))
+    drawn = fault.draw(node.targets, initial.until_ns - node.at_ns, rng)
+    times = checked_faults(drawn, max(1, len(initial.targets.names)), fault.where("draw"))
+    if times.node_row.any():
+        warn_of_input(
+            f"{fault.where('draw')}: a node_row is not among the targets, so the fault affects each added node. "
+            "Choose rows from targets.names"
+        )
     if isinstance(fault, NodeFailures) and fault.steady_state:
         times = times.take(times.start_ns > 0)  # The machine has a random age, but it is up when it joins.
     if not len(times.start_ns):
