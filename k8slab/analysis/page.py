@@ -8,6 +8,7 @@ import re
 import threading
 import warnings
 from collections.abc import Callable, Iterable, Sequence
+from functools import cache
 from importlib.resources import files
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
@@ -64,6 +65,7 @@ def _with_contents(page: str) -> str:
     return page.replace("</header>", f"</header>\n{contents}", 1) if len(links) > 1 else page
 
 
+@cache
 def template(name: str) -> jinja2.Template:
     """Load a template by file name. Values are HTML-escaped, and an undefined value is an error."""
     loader = jinja2.FunctionLoader(_source)
