@@ -20,7 +20,7 @@ os.environ.setdefault("K8SLAB_INTERPRET", "0")
 
 RECORDED = Path(__file__).with_name("small_answers.json")
 # CI checks the answers of so many cases of each benchmark. The others are marked `release`.
-CI_CASES = 2
+CI_CASES = 1
 WALL_TIME = (
     "cluster_scheduler", "executor", "raft_processes", "repeated_runs", "startup", "storage", "utilization", "what_if",
 )  # fmt: skip

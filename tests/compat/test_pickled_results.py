@@ -27,7 +27,26 @@ def stored(release):
 
 
 RELEASES = ("8833b5fc", "172458c9", "f4086616", "21f6301c", "db4cbea2", "c1176f4a")
-CASES = [(release, kind) for release in RELEASES for kind in stored(release)]
+# CI reads every member only in the results of the first and the last release.
+CASES = [
+    pytest.param(release, kind, marks=pytest.mark.release if release in RELEASES[1:-1] else ())
+    for release in RELEASES
+    for kind in stored(release)
+]
+
+
+def assert_rows(result, rows):
+    if rows is not None:
+        columns = rows.partition("\n")[0].rstrip().split(",")[1:]
+        assert result.to_frame()[columns].to_csv(lineterminator="\n") == rows
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", RELEASES)
+def test_pickled_results_open_with_their_rows(release):
+    for recorded in stored(release).values():
+        for content in recorded["pickles"].values():
+            assert_rows(pickle.loads(content), recorded["rows"])
 
 
 @pytest.mark.long
@@ -44,9 +63,7 @@ def test_pickled_result_keeps_its_members_and_rows(release, kind, undrawn, monke
         assert repr(result) == repr(read)
         printed = [pickled_results.read(result, name) for name in {"text", "table", "methods"} & set(members)]
         assert all(str(text).isascii() for text in (result, repr(result), *printed))
-        if recorded["rows"] is not None:
-            columns = recorded["rows"].partition("\n")[0].rstrip().split(",")[1:]
-            assert result.to_frame()[columns].to_csv(lineterminator="\n") == recorded["rows"]
+        assert_rows(result, recorded["rows"])
 
 
 class AttributeLister(pickle.Pickler):

@@ -56,7 +56,15 @@ def test_output_is_only_a_text_block_that_follows_directly():
 
 @pytest.mark.long
 @pytest.mark.compiled
-@pytest.mark.parametrize("page", [page for page in pages_with("python") if page != ADAPTERS_PAGE])
+@pytest.mark.parametrize(
+    "page",
+    [
+        # Its searches take a minute.
+        pytest.param(page, marks=pytest.mark.release if page == "docs/guides/plans.md" else ())
+        for page in pages_with("python")
+        if page != ADAPTERS_PAGE
+    ],
+)
 def test_python_examples_print_the_output_shown(page, tmp_path, monkeypatch, capsys):
     run_examples(page, blocks(read(page)), tmp_path, monkeypatch, capsys)
 

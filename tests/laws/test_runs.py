@@ -36,10 +36,10 @@ def test_study_obeys_the_laws(seed):
 
 
 @pytest.mark.long
-@pytest.mark.compiled
 def test_every_metric_is_recomputed_by_a_law_or_a_worked_test():
     missing = DEFINITIONS.keys() - HAS_WORKED_TEST
-    for study in map(draw, range(100)):
+    # The first seeds are enough for the present metrics.
+    for study in map(draw, [0, 1, 2, 4, 6, 13, 25, *range(100)]):
         if missing and "nodes" not in study:
             with warnings.catch_warnings(action="ignore"):
                 expected = recomputed(facts_of(study))
