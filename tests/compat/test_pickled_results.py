@@ -26,6 +26,11 @@ def stored(release):
     return pickle.loads(lzma.decompress(pickled_results.file_of(release).read_bytes()))
 
 
+@cache
+def current(kind):
+    return pickled_results.RESULTS[kind]()
+
+
 RELEASES = ("8833b5fc", "172458c9", "f4086616", "21f6301c", "db4cbea2", "c1176f4a")
 # CI reads every member only in the results of the first and the last release.
 CASES = [
@@ -84,7 +89,7 @@ class AttributeLister(pickle.Pickler):
 @pytest.mark.parametrize("kind", stored("8833b5fc"))
 def test_new_attributes_of_a_result_and_its_parts_have_defaults(kind, monkeypatch):
     monkeypatch.setenv("K8SLAB_INTERPRET", "always")
-    new = AttributeLister(pickled_results.RESULTS[kind]())
+    new = AttributeLister(current(kind))
     for release in RELEASES:
         old = AttributeLister(pickle.loads(stored(release)[kind]["pickles"]["unread"]))
         missing = {
@@ -101,7 +106,7 @@ def test_new_attributes_of_a_result_and_its_parts_have_defaults(kind, monkeypatc
 def test_new_columns_of_a_result_go_last(kind, monkeypatch):
     monkeypatch.setenv("K8SLAB_INTERPRET", "always")
     released = stored(RELEASES[-1])[kind]["rows"].partition("\n")[0].rstrip().split(",")[1:]
-    assert_extends(list(pickled_results.RESULTS[kind]().to_frame()), released)
+    assert_extends(list(current(kind).to_frame()), released)
 
 
 def test_sweep_of_release_0_4_that_was_read_gives_its_summary():

@@ -10,6 +10,20 @@ from tests.support.paths import ROOT
 
 # By file and test, the seconds of the tests that are too slow for every day. `.ci/select_tests.py --record` writes it.
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
+# From this time on, only the quickest long case of a test function runs in CI.
+SLOW_CASE_S = 0.3
+# Here, each case covers another release, page, kernel, plugin or reported fault, so no time removes it from CI.
+WITHOUT_TIME_LIMIT = (
+    "tests/compat/",
+    "tests/conformance/test_kube_scheduler.py",
+    "tests/experiments/test_late_work.py",
+    "tests/integration/test_documentation.py",
+    "tests/integration/test_edited_code.py",
+    "tests/integration/test_notebooks.py",
+    "tests/kernels/",
+    "tests/policies/test_policies.py",
+    "tests/project/",
+)
 
 
 def mark_tests(items):
@@ -18,7 +32,11 @@ def mark_tests(items):
         _mark_further_cases(cases)
     recorded = json.loads(SECONDS_FILE.read_bytes())
     for file, tests in _grouped(items, "::").items():
-        _mark_slow_tests(tests, recorded.get(file, {}))
+        seconds = {test: recorded.get(file, {}).get(test.nodeid.partition("::")[2], 0) for test in tests}
+        _mark_slow_tests(tests, seconds)
+        if not file.startswith(WITHOUT_TIME_LIMIT):
+            for cases in _grouped(tests, "[").values():
+                _mark_slow_cases(cases, seconds)
 
 
 def missing_from_ci(items):
@@ -41,10 +59,17 @@ def _mark_further_cases(cases):
 
 def _mark_slow_tests(tests, seconds):
     """Mark the tests of one file that have a recorded time as `long`, but keep its quickest test."""
-    times = {test: seconds.get(test.nodeid.partition("::")[2], 0) for test in _without(tests, "long", "servers")}
-    for test in sorted(times, key=times.get)[1:]:
-        if times[test]:
+    for test in sorted(_without(tests, "long", "servers"), key=seconds.get)[1:]:
+        if seconds[test]:
             test.add_marker(pytest.mark.long)
+
+
+def _mark_slow_cases(cases, seconds):
+    """Mark the slow cases of one test function as `release`. One long case stays, because only those are compiled."""
+    candidates = [case for case in _without(cases, "release", "servers") if case.get_closest_marker("long")]
+    for case in sorted(candidates, key=seconds.get)[1:]:
+        if seconds[case] >= SLOW_CASE_S:
+            case.add_marker(pytest.mark.release)
 
 
 def _without(items, *markers):
