@@ -21,6 +21,7 @@ WITHOUT_TIME_LIMIT = (
     "tests/integration/test_edited_code.py",
     "tests/integration/test_notebooks.py",
     "tests/kernels/",
+    "tests/policies/incremental/test_least_used.py",
     "tests/policies/test_policies.py",
     "tests/project/",
 )
