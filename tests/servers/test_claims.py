@@ -97,6 +97,9 @@ def test_pods_that_compete_for_devices_are_bound_as_by_kube_scheduler(tmp_path):
     gates = "DRADeviceTaints=true,DRAPartitionableDevices=true,DRAConsumableCapacity=true,DRAExtendedResource=true"
     flags = [f"--feature-gates={gates}", "--runtime-config=resource.k8s.io/v1alpha3=true"]
     manifests = [*objects, *(claim for _, claim in pods if claim)]
+    # kube-scheduler 1.34.3 can attempt a pod with an extended resource again after binding it. PostFilter then deletes
+    # the pod's claim, and a later pod gets the same devices. No pending pod here has an allocation for it to release.
+    profile = {"plugins": {"postFilter": {"disabled": [{"name": "DynamicResources"}]}}}
     with ControlPlane(tmp_path, controllers="", scheduler=False, api_flags=flags) as plane:
         for manifest in manifests:
             create_with_status(plane, manifest)
@@ -105,7 +108,7 @@ def test_pods_that_compete_for_devices_are_bound_as_by_kube_scheduler(tmp_path):
         for turn in range(PODS_PER_NODE):
             for pod, _ in pods[turn::PODS_PER_NODE]:
                 plane.create(pod)
-            plane.start_scheduler(flags=flags[:1])
+            plane.start_scheduler(flags=flags[:1], profiles=[profile])
             wait_until(lambda: all(pod["status"].get("conditions") for pod in plane.list("Pod")), "all attempts")
             plane.stop("kube-scheduler")
             for name in failure_messages(plane):
