@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.selection import SECONDS_FILE
+from tests.support.selection import SECONDS_FILE, WITHOUT_TIME_LIMIT
 
 CONFTEST = """
 import json, pathlib
@@ -38,6 +38,13 @@ def test_omitted(): ...
 
 def test_recorded_times_belong_to_files_that_exist():
     assert [file for file in json.loads(SECONDS_FILE.read_bytes()) if not (ROOT / file).exists()] == []
+
+
+@pytest.mark.parametrize("name", WITHOUT_TIME_LIMIT)
+def test_exception_from_the_time_limit_names_tests_that_exist(name):
+    path, _, function = name.partition("::")
+    assert (ROOT / path).exists()
+    assert not function or f"def {function}(" in (ROOT / path).read_text("utf-8")
 
 
 def marked(folder, sources, seconds):

@@ -24,6 +24,7 @@ WITHOUT_TIME_LIMIT = (
     "tests/policies/incremental/test_least_used.py",
     "tests/policies/test_policies.py",
     "tests/project/",
+    "tests/simulation/jobs/test_fast_forward.py::test_loop_runs_with_scores_that_the_index_lacks",
 )
 
 
@@ -35,8 +36,8 @@ def mark_tests(items):
     for file, tests in _grouped(items, "::").items():
         seconds = {test: recorded.get(file, {}).get(test.nodeid.partition("::")[2], 0) for test in tests}
         _mark_slow_tests(tests, seconds)
-        if not file.startswith(WITHOUT_TIME_LIMIT):
-            for cases in _grouped(tests, "[").values():
+        for name, cases in _grouped(tests, "[").items():
+            if not name.startswith(WITHOUT_TIME_LIMIT):
                 _mark_slow_cases(cases, seconds)
 
 
