@@ -11,9 +11,10 @@ from pathlib import Path as FilePath
 from typing import Any, Final, TypeAlias, cast
 
 from k8slab._lazy import lazy_getattr
+from k8slab._user_code.compiled_code import refresh
+from k8slab._user_code.user_values import code_in
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import plugins
-from k8slab.policies.compiled_code import refresh
 from k8slab.policies.node_plugins import shipped, stranded, stranded_0_2
 from k8slab.policies.node_plugins.plugin import NodeScore, node_filter, node_score
 from k8slab.policies.node_plugins.pod_counts import pod_counts
@@ -22,7 +23,6 @@ from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import array, filter_plugin, kernel, label, score_plugin, taint
-from k8slab.policies.user_values import code_in
 from k8slab.policies.versions import DEFAULT_LATER_PLUGINS, LaterPlugins, split_version
 from k8slab.validation import names_variants
 

@@ -12,12 +12,13 @@ import numpy as np
 from k8slab._aliases import alias_of
 from k8slab._html import without_math
 from k8slab._lazy import lazy_getattr
+from k8slab._user_code.compiled_code import refresh
+from k8slab._user_code.frozen_code import HoldsFunctions
+from k8slab._user_code.source_code import code_hash
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.policies.compiled_code import refresh
 from k8slab.policies.filtering import FilterResult
-from k8slab.policies.frozen_code import HoldsFunctions
 from k8slab.policies.node_plugins.plugin import NodePlugin, NodeScore
 from k8slab.policies.plugins import (
     SUCCESS,
@@ -36,7 +37,6 @@ from k8slab.policies.preemption import DefaultPreemption, Preemption
 from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.sampling import Sampling
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.policies.source_code import code_hash
 from k8slab.policies.ties import Ties, check_ties, draw01
 from k8slab.policies.user import UserFilter, UserScore, _check_weight
 from k8slab.policies.versions import NO_LATER_PLUGINS, KubernetesVersion, LaterPlugins, at_release

@@ -19,15 +19,15 @@ from typing import Any, Final, Literal
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._user_code.compiled_code import CompiledCopy, frozen_with_data
+from k8slab._user_code.frozen_code import FunctionCopier, HoldsFunctions
+from k8slab._user_code.source_code import code_hash, draws_random_numbers, reloaded
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.domain.resources import column_of
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.policies.compiled_code import CompiledCopy, frozen_with_data
-from k8slab.policies.frozen_code import FunctionCopier, HoldsFunctions
 from k8slab.policies.plugins import Decision, Rejection
 from k8slab.policies.plugins.base import scaled_to_100
-from k8slab.policies.source_code import code_hash, draws_random_numbers, reloaded
 
 # Inputs that need no declaration: [R, N] arrays of the nodes, and the pod's request, [R].
 _NODE_INPUTS: Final = ("allocatable", "requested", "used", "free")

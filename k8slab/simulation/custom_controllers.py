@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab._user_code.fingerprint import stable_repr
 from k8slab.application.custom_controllers.context import Components
 from k8slab.application.custom_controllers.node_manager import NodeManager
 from k8slab.application.custom_controllers.protocol import Controller, ControllerSettings, is_controller, read_settings
@@ -19,7 +20,6 @@ from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
 from k8slab.errors import InputError, StateConflict, UnknownName
-from k8slab.policies.fingerprint import stable_repr
 from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods
 from k8slab.simulation.health.specs import fail_node, node_changed
 from k8slab.simulation.node_autoscaling.cloud import Cloud

@@ -39,12 +39,13 @@ LAYERS: dict[str, set[str]] = {
     "kernels": set(),
     "domain": set(),
     "state": {"domain", "kernels"},
-    "policies": {"domain", "kernels"},
-    "application": {"domain", "policies", "kernels"},
+    "_user_code": {"domain", "kernels"},
+    "policies": {"domain", "kernels", "_user_code"},
+    "application": {"domain", "policies", "kernels", "_user_code"},
     "infrastructure": {"domain", "state"},
     "datasets": {"domain", "state"},
-    "coordination": {"domain", "kernels", "state", "policies", "application", "infrastructure", "datasets"},
 }
+LAYERS["coordination"] = {*LAYERS["application"], "application", "state", "infrastructure", "datasets"}
 LAYERS["facade"] = {*LAYERS["coordination"], "coordination"}
 # "__init__" is the package itself, for its version.
 LAYERS["simulation"] = {*LAYERS["coordination"]}

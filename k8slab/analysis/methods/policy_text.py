@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab._user_code.source_code import code_objects, lambda_safe_hash, loaded_values
 from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QUEUES, QueuePolicy
 from k8slab.errors import InputError
 from k8slab.policies import FILTERS, policy
-from k8slab.policies.source_code import code_objects, lambda_safe_hash, loaded_values
 from k8slab.simulation.runtime.setting_text import value_text
 from k8slab.units import joined
 

@@ -17,6 +17,8 @@ from typing import Any, Final, Literal, NamedTuple, get_args
 import numpy as np
 
 from k8slab._html import plain_table, without_math
+from k8slab._user_code.frozen_code import HoldsFunctions
+from k8slab._user_code.source_code import lambda_safe_hash
 from k8slab.application.jobs import preemptive_orders
 from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling
 from k8slab.application.jobs.baselines.gavel import GavelLas
@@ -26,9 +28,7 @@ from k8slab.application.jobs.baselines.themis import Themis
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.application.jobs.topology import Topology
 from k8slab.errors import InputError, UnknownName
-from k8slab.policies.frozen_code import HoldsFunctions
 from k8slab.policies.python_file import load_object, names_python_file
-from k8slab.policies.source_code import lambda_safe_hash
 from k8slab.units import duration_ns
 from k8slab.validation import names_variants
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab._user_code.source_code import lambda_safe_hash
 from k8slab.application.custom_controllers.context import Call
 from k8slab.application.custom_controllers.view import ClusterView
 from k8slab.application.runtime.calendar import Rank
@@ -31,7 +32,6 @@ from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
 from k8slab.experiments.environments.simulated_env import Handoff, SimulatedEnvironment
-from k8slab.policies.source_code import lambda_safe_hash
 from k8slab.simulation.custom_controllers import ensure_components
 from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, HorizontalAutoscaler, ThresholdAutoscaler
 from k8slab.simulation.runtime.world import Parts, World

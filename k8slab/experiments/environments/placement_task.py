@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab._user_code.source_code import lambda_safe_hash
 from k8slab.datasets import Cluster, Workload, openb
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.devices import MILLI_PER_UNIT, milli_units
@@ -25,7 +26,6 @@ from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.feasibility import effective_policy
 from k8slab.policies.plugins import Decision
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.policies.source_code import lambda_safe_hash
 from k8slab.policies.versions import following_cluster
 
 _DEFAULT_NODES: Final = 100

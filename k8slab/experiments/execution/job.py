@@ -11,9 +11,9 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from k8slab._user_code.source_code import is_user_module
 from k8slab.errors import K8slabError
 from k8slab.policies.python_file import MODULE_PREFIX
-from k8slab.policies.source_code import is_user_module
 
 # cloudpickle has one registry of modules per process, so one thread could unregister what another still needs.
 _REGISTRY_LOCK: Final = threading.Lock()

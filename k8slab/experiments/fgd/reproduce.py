@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from k8slab import __version__
+from k8slab._user_code.copies import copy_for_run, thread_count
 from k8slab.errors import InputError, Interrupted, UnknownName
-from k8slab.experiments.execution.copies import copy_for_run, thread_count
 from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.execution.pools import checkpoint
 from k8slab.experiments.fgd.reproduction import CURVES, Reproduction

@@ -10,8 +10,8 @@ from io import StringIO
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from k8slab._user_code.copies import copy_for_run, thread_count
 from k8slab.domain.arrays import Ints
-from k8slab.experiments.execution.copies import copy_for_run, thread_count
 from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.execution.job import Job
 from k8slab.experiments.execution.pools import ProcessPool, checkpoint

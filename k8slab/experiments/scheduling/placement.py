@@ -14,6 +14,7 @@ import numpy.typing as npt
 from k8slab._aliases import alias_of
 from k8slab._html import plain_table, without_math
 from k8slab._lazy import lazy_getattr
+from k8slab._user_code.run_code import code_of
 from k8slab.analysis.scheduling.replay import PlacementReplay, advance_snapshot
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
@@ -32,7 +33,6 @@ from k8slab.policies import FILTERS, Evaluation, Path, Policy, PolicyLike, Ties,
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.results import Eviction
-from k8slab.policies.run_code import code_of
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.units import counted
 from k8slab.validation import is_integer

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._user_code.run_code import RunCode
+from k8slab._user_code.user_values import code_in
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.job_columns import ignored_pod_groups
@@ -33,9 +35,7 @@ from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_pol
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.node_plugins.function import NodeFunction
 from k8slab.policies.results import Decisions, Eviction
-from k8slab.policies.run_code import RunCode
 from k8slab.policies.ties import check_ties
-from k8slab.policies.user_values import code_in
 from k8slab.policies.versions import following_cluster
 from k8slab.units import counted
 from k8slab.validation import check_seed

@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 
 import k8slab
+from k8slab._user_code import fingerprint
 from k8slab.datasets import Cluster, Workload
 from k8slab.experiments.runtime.run import Run
-from k8slab.policies import fingerprint
 
 
 class Fingerprinter(fingerprint.Fingerprinter):

@@ -18,13 +18,13 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab._user_code.compiled_code import NumbaCopier
+from k8slab._user_code.source_code import called_functions
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
-from k8slab.policies.compiled_code import NumbaCopier
 from k8slab.policies.node_plugins.function import NodeFunction, Parameter
 from k8slab.policies.node_plugins.inputs import BOUND_POD, Field
-from k8slab.policies.source_code import called_functions
 
 # With `node` >= 0 the callback evaluates one node for many pods, and with `pod` >= 0 one pod on many nodes. With both,
 # it reports a binding: it returns the chosen GPU and updates the node's inputs.

@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from k8slab._user_code.compiled_code import content_key, frozen_with_data
+from k8slab._user_code.frozen_code import FunctionCopier
+from k8slab._user_code.source_code import called_functions, code_objects, draws_random_numbers, names_in
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
-from k8slab.policies.compiled_code import content_key, frozen_with_data
-from k8slab.policies.frozen_code import FunctionCopier
 from k8slab.policies.node_plugins.pod_counts import PodCounts
-from k8slab.policies.source_code import called_functions, code_objects, draws_random_numbers, names_in
 from k8slab.policies.user import NodeInput
 
 Parameter = float | Floats

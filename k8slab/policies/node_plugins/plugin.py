@@ -10,6 +10,7 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
+from k8slab._user_code.source_code import code_hash, reloaded
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.devices import has_device_resources
@@ -22,7 +23,6 @@ from k8slab.policies.node_plugins.pod_counts import PodCounts
 from k8slab.policies.plugins import Decision, Rejection
 from k8slab.policies.plugins.base import Rows
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.policies.source_code import code_hash, reloaded
 from k8slab.policies.user import NodeInput, _check_weight
 
 

@@ -16,12 +16,12 @@ from functools import partial
 from inspect import isroutine
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from k8slab._user_code.fingerprint import stable_repr
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.application.jobs.speed import SpeedTable, describe_speed
 from k8slab.datasets import Workload
 from k8slab.domain.notices import Notice
-from k8slab.policies.fingerprint import stable_repr
 from k8slab.simulation.jobs.building import needs_job_scheduler
 from k8slab.simulation.runtime.setting_text import Row, custom_text, entry_text, object_rows, value_row, value_text
 from k8slab.units import counted, joined

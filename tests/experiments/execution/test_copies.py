@@ -12,7 +12,7 @@ import pytest
 import k8slab
 from k8slab import Cluster, QueuePolicy, Simulation, Workload
 from k8slab import simulation as sim
-from k8slab.experiments.execution.copies import copy_for_run, thread_count
+from k8slab._user_code.copies import copy_for_run, thread_count
 
 CLUSTER, PODS = Cluster.synthetic(5), Workload.synthetic(12)
 MODEL = types.SimpleNamespace()

@@ -9,11 +9,11 @@ from functools import partial
 from types import FunctionType, MethodType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
+from k8slab._user_code.source_code import is_user_module, loaded_values, with_variables
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy
 from k8slab.application.jobs.speed import Speed
 from k8slab.domain.copying import deepcopy_replacing
 from k8slab.domain.notices import Notice
-from k8slab.policies.source_code import is_user_module, loaded_values, with_variables
 
 _SCALARS: Final = (int, float, str, bool, type(None))
 

@@ -6,6 +6,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
+from k8slab._user_code.run_code import code_of
 from k8slab.analysis.explain import waits
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError, Interrupted, PluginError
@@ -19,7 +20,6 @@ from k8slab.experiments.explain.remedies.result import Remedies
 from k8slab.experiments.explain.remedies.subject import find_subject, measure, waits_of_subject
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.experiments.runtime.counterfactual import repeat, span_of
-from k8slab.policies.run_code import code_of
 from k8slab.units import counted
 from k8slab.validation import check_integer
 

@@ -8,8 +8,8 @@ from functools import partial
 from types import FunctionType, MethodType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
-from k8slab.policies.fingerprint import SCALARS, class_members, wrapped_function
-from k8slab.policies.source_code import is_user_module, values_read
+from k8slab._user_code.fingerprint import SCALARS, class_members, wrapped_function
+from k8slab._user_code.source_code import is_user_module, values_read
 
 # A longer collection is taken as data, and is not searched.
 MAX_SEARCHED_ITEMS: Final = 1000
@@ -103,7 +103,7 @@ def variables_of(root: Any) -> list[Variable]:
         if is_within_limits and not isinstance(value, SCALARS) and id(value) not in seen:
             seen.add(id(value))
             for name, part in _parts(value).items():
-                visit(Variable((*variable.path, name), _label(variable, name), value, part))
+                visit(Variable((*variable.path, name), label_of(variable, name), value, part))
         found.append(variable)
 
     visit(Variable((), "", None, root))
@@ -142,7 +142,8 @@ def _parts(value: Any) -> dict[str, Any]:
     return {} if (wrapped := wrapped_function(value)) is None else {"__wrapped__": wrapped}
 
 
-def _label(parent: Variable, name: str) -> str:
+def label_of(parent: Variable, name: str) -> str:
+    """Return the name, in a message, of a part of a variable."""
     owner = parent.value
     if isinstance(owner, FunctionType):
         return f"{name} (read by {owner.__qualname__.rpartition('<locals>.')[2]})"

@@ -20,12 +20,12 @@ from weakref import WeakValueDictionary
 
 import numpy as np
 
-from k8slab.domain.notices import warn_of_input
-from k8slab.policies.compiled_code import Freezer, refresh
-from k8slab.policies.fingerprint import SCALARS, Fingerprinter, is_pandas, wrapped_function
-from k8slab.policies.frozen_code import copy_of_data
-from k8slab.policies.source_code import assigned_names
-from k8slab.policies.user_values import (
+from k8slab._user_code.compiled_code import Freezer, refresh
+from k8slab._user_code.fingerprint import SCALARS, Fingerprinter, is_pandas, wrapped_function
+from k8slab._user_code.frozen_code import copy_of_data
+from k8slab._user_code.places import Place, differ, note_start
+from k8slab._user_code.source_code import assigned_names
+from k8slab._user_code.user_values import (
     MAX_SEARCHED_ITEMS,
     Variable,
     code_in,
@@ -35,6 +35,7 @@ from k8slab.policies.user_values import (
     replace_code,
     variables_of,
 )
+from k8slab.domain.notices import warn_of_input
 from k8slab.units import joined
 
 _T = TypeVar("_T")
@@ -76,15 +77,19 @@ class RunCode(Generic[_T]):
         self._code: dict[str, list[Any]] = {}
         self._readings: dict[_Path, _Reading] = {}
         self._reported: set[str] = set()
+        self._places: dict[Place, set[str]] = {}
         settings = _settings(value)
         found = {name: code for name, setting in settings.items() if (code := code_in(setting))}
         if not found:
             return
         for name in found:
             refresh(settings[name])
-        values = [variable.value for variable in variables_of([*found.values(), code_in(beside)])]
+        variables = variables_of([*found.values(), code_in(beside)])
+        self._places = note_start(variables)
+        values = [variable.value for variable in variables]
         functions = [item for item in values if isinstance(item, FunctionType) and is_users(item)]
-        self._freezer = Freezer({name for function in functions for name in assigned_names(function)})
+        keys = [key for item in values if is_record(item) for key in item if isinstance(key, FunctionType)]
+        self._freezer = Freezer({name for function in functions for name in assigned_names(function)}, kept=keys)
         self.value = replace_code(value, self._freezer.copy)
         copies = _settings(self.value)
         self._code = {name: code for name in found if (code := code_in(copies[name]))}
@@ -117,6 +122,9 @@ class RunCode(Generic[_T]):
         """Give the copies their own version of the data that is not state."""
         if not self._code:
             return
+        for place in self._places:  # for the stepped runs that are open
+            place.is_state |= differ(place.latest, place.read())
+        self._places = {}
         state = [path for path, reading in self._readings.items() if reading.usage.is_state]
         shared = {id(self._readings[path].variable.value) for inner in state for path in _enclosing(inner)}
 
@@ -168,6 +176,11 @@ def has_same_code(used: Any, other: Any) -> bool:
 def is_state(owner: Any, name: str) -> bool:
     """Return whether a run has changed an attribute of an object."""
     return _usage_of(Variable((name,), name, owner, getattr(owner, name))).is_state
+
+
+def is_state_value(value: Any) -> bool:
+    """Return whether a run has changed a list, an array or the like in place."""
+    return getattr(_USAGES.get((id(value), ())), "is_state", False)
 
 
 def _read(code: Mapping[str, Any]) -> dict[_Path, _Reading]:
@@ -231,6 +244,8 @@ class _ShallowHasher(Fingerprinter):
     def _parts(self, value: Any) -> Iterable[str]:
         if isinstance(value, FunctionType):
             return [_code_digest(value.__code__)]
+        if type(value) is np.ndarray and value.dtype.kind in "biuf":
+            return [str((value.dtype, value.shape, zlib.crc32(np.ascontiguousarray(value).data)))]
         if isinstance(value, list | tuple | dict | set) and len(value) > MAX_SEARCHED_ITEMS:
             with suppress(ValueError):  # It holds objects. Version 2 of the format does not depend on identities.
                 return [str(zlib.crc32(marshal.dumps(value, 2)))]

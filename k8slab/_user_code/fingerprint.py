@@ -7,6 +7,7 @@ bytecode, which is what runs even if the file has changed since. Functions of in
 
 from __future__ import annotations
 
+import copyreg
 import dataclasses
 import functools
 import hashlib
@@ -19,7 +20,7 @@ from typing import Any
 
 import numpy as np
 
-from k8slab.policies.source_code import is_user_module, values_read
+from k8slab._user_code.source_code import is_user_module, values_read
 
 SCALARS = (type(None), bool, int, float, complex, str, bytes, range, PurePath, np.generic, np.dtype)
 
@@ -147,7 +148,8 @@ def _state(value: Any) -> Any:
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
     try:
-        reduced = value.__reduce_ex__(4)
+        reducer = copyreg.dispatch_table.get(type(value))  # as for a ufunc or a regular expression
+        reduced = reducer(value) if reducer else value.__reduce_ex__(4)
     except Exception:  # a lock, a file or a connection, which is not data
         return None
     if isinstance(reduced, str):

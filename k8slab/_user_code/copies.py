@@ -16,9 +16,17 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
+from k8slab._user_code.fingerprint import is_same
+from k8slab._user_code.source_code import (
+    assigned_names,
+    is_user_module,
+    loaded_values,
+    referenced_values,
+    with_variables,
+)
+from k8slab._user_code.user_values import MAX_SEARCHED_ITEMS, may_hold_code, variables_of, with_parts
 from k8slab.domain.copying import deepcopy_replacing
-from k8slab.policies.source_code import assigned_names, is_user_module, referenced_values, with_variables
-from k8slab.policies.user_values import MAX_SEARCHED_ITEMS, may_hold_code, with_parts
+from k8slab.domain.notices import warn_of_input
 
 _T = TypeVar("_T")
 _IMMUTABLE: Final = (str, bytes, int, float, complex, np.generic, range, type, ModuleType, Enum, PurePath, np.ufunc)
@@ -29,6 +37,21 @@ def copy_for_run(value: _T) -> _T:
     """Return `value` with copies of the user's objects in it, or `value` itself if it has none."""
     copied: _T = _Copier().visit(value)
     return copied
+
+
+def warn_of_unshared_changes(function: Any, copied: Any) -> None:
+    """After a run, warn of each variable that differs between the copy of a function and the code that it calls."""
+    if copied is function or not isinstance(function, FunctionType):
+        return
+    originals, own = referenced_values(function), referenced_values(copied)
+    for reader in dict.fromkeys(item.value for item in variables_of(copied) if isinstance(item.value, FunctionType)):
+        for name, value in loaded_values(reader).items():
+            is_split = name in own and value is originals.get(name) and value is not own[name]
+            if is_split and not isinstance(value, FunctionType) and not is_same(copy_for_run(value), own[name]):
+                warn_of_input(
+                    f"In each run, {function.__name__} has its own copy of {name}, but {reader.__qualname__} uses the "
+                    f"original, so neither sees the other's changes. Pass {name} as an argument or an attribute."
+                )
 
 
 def thread_count(workers: int | None, values: Iterable[object]) -> int | None:

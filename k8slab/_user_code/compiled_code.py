@@ -8,16 +8,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from numbers import Real
-from types import FunctionType
+from types import FunctionType, ModuleType
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import numpy as np
 
-from k8slab.policies.fingerprint import Fingerprinter
-from k8slab.policies.frozen_code import FunctionCopier, copy_of_data
-from k8slab.policies.source_code import is_helper_of, loaded_values, original_of, reloaded, values_read
-from k8slab.policies.user_values import is_users, variables_of
+from k8slab._user_code.fingerprint import Fingerprinter
+from k8slab._user_code.frozen_code import FunctionCopier, copy_of_data
+from k8slab._user_code.source_code import is_helper_of, loaded_values, original_of, reloaded, values_read
+from k8slab._user_code.user_values import is_users, variables_of
 
 # Numba unrolls the code for a tuple, so a longer list becomes an array.
 _MAX_TUPLE_LENGTH: Final = 64
@@ -167,6 +167,15 @@ def refresh(value: Any) -> None:
             has_reloaded = False
             for variable in variables_of(value):
                 has_reloaded |= _refresh_one(variable.value)
+
+
+def needs_copy(value: Any) -> bool:
+    """Return whether a value is a user's Numba function that compiles, or follows edits, only as a copy."""
+    compiled = None if isinstance(value, CompiledCopy) else CompiledCopy.of(value)
+    if compiled is None or not is_users(compiled.py_func):
+        return False
+    values = [item for item in values_read(compiled.py_func).values() if not isinstance(item, ModuleType)]
+    return any(compiled.is_vectorized or isinstance(item, list | FunctionType) for item in values)
 
 
 def _refresh_one(value: Any) -> bool:

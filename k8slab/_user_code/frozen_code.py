@@ -11,8 +11,8 @@ from typing import Any, Final, Self
 
 import numpy as np
 
-from k8slab.policies.fingerprint import SCALARS, is_pandas, is_same
-from k8slab.policies.source_code import (
+from k8slab._user_code.fingerprint import SCALARS, is_pandas, is_same
+from k8slab._user_code.source_code import (
     can_detach,
     detached,
     is_user_module,
@@ -20,9 +20,12 @@ from k8slab.policies.source_code import (
     original_of,
     update_variables,
 )
-from k8slab.policies.user_values import is_users, replace_code, with_parts
+from k8slab._user_code.user_values import is_users, replace_code, with_parts
 
 _MAX_COPIED_DEPTH: Final = 4
+# The copy of a longer collection shares its items with the original.
+_MAX_COPIED_ITEMS: Final = 10_000
+_COPY: Final = "__k8slab_copy__"
 
 
 class ModuleCopy(ModuleType):
@@ -40,12 +43,13 @@ class FunctionCopier:
     An object that wraps a function takes part through the method `__k8slab_frozen__(copier)`, which returns its copy.
 
     assigned : the names of the variables that the code itself assigns. They stay shared with the originals
+    kept     : the functions that must keep their identity
     """
 
-    def __init__(self, assigned: Collection[str] = ()) -> None:
+    def __init__(self, assigned: Collection[str] = (), kept: Collection[Any] = ()) -> None:
         self._assigned = frozenset(assigned)
         # By id, a value and its copy. The value is kept so that its id is not reused.
-        self._copies: dict[int, tuple[Any, Any]] = {}
+        self._copies: dict[int, tuple[Any, Any]] = {id(item): (item, item) for item in kept}
         self._functions: list[FunctionType] = []
         self._modules: dict[tuple[ModuleType, frozenset[str]], ModuleCopy] = {}
 
@@ -62,6 +66,7 @@ class FunctionCopier:
     ) -> Any:
         """Return the copy of a function, wrapped by `wrap`. It replaces `key`, by default the function."""
         copied = detached(function, self._assigned)
+        copied.__globals__[_COPY] = copied
         result = copied if wrap is None else wrap(copied)
         self._copies[id(key or function)] = key or function, result  # first, because it may call itself
         self._functions.append(copied)
@@ -95,11 +100,16 @@ class FunctionCopier:
         return self._modules[module, names]
 
 
+def is_copy(value: Any) -> bool:
+    """Return whether a value is a function that a `FunctionCopier` has made."""
+    return isinstance(value, FunctionType) and value.__globals__.get(_COPY) is value
+
+
 def copy_of_data(value: Any, depth: int = 0) -> Any:
     """Copy collections, arrays and frames. Other objects, also those in a collection, stay shared."""
     if type(value) is np.ndarray:
         return value.copy(order="K")
-    if type(value) is set or is_pandas(value):
+    if type(value) is set or is_pandas(value) or (type(value) in (list, dict) and len(value) > _MAX_COPIED_ITEMS):
         return value.copy()
     if type(value) in (list, tuple, dict) and depth < _MAX_COPIED_DEPTH:
         return with_parts(type(value)(value), partial(copy_of_data, depth=depth + 1))

@@ -1,0 +1,1 @@
+"""Inspects and copies the functions of users."""

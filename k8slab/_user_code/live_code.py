@@ -1,0 +1,156 @@
+"""Where a run calls the user's own functions, and not their copies: in steps, and when it repeats an unedited run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from types import FunctionType
+from typing import Any, Self, TypeVar
+
+import numpy as np
+
+from k8slab._user_code.compiled_code import needs_copy
+from k8slab._user_code.fingerprint import is_pandas, is_same
+from k8slab._user_code.frozen_code import is_copy
+from k8slab._user_code.places import Place, differ
+from k8slab._user_code.run_code import RunCode, is_state_value
+from k8slab._user_code.source_code import assigned_names, original_of, values_read
+from k8slab._user_code.user_values import code_in, replace_code, variables_of
+from k8slab.domain.notices import warn_of_input
+from k8slab.units import joined
+
+_T = TypeVar("_T")
+
+
+class LiveCode(RunCode[_T]):
+    """The code of a stepped run. Its steps call the user's own functions, and its result has the copies in `value`.
+
+    is_frozen : whether the steps must call the copies too
+    """
+
+    def __init__(self, value: _T, beside: Any = None) -> None:
+        super().__init__(value, beside)
+        self.is_frozen = bool(self._code) and any(needs_copy(item.value) for item in variables_of(code_in(value)))
+        # The places that still have their value of the start, and the labels of those that the user has changed.
+        self._unchanged = {place: place.read() for place in self._places}
+        self._changed: frozenset[str] = frozenset()
+        self._has_warned = False
+
+    def fork(self, *, is_frozen: bool) -> Self:
+        """Return the code of a fork. If that calls the copies, there is nothing to watch."""
+        fork = object.__new__(type(self))
+        vars(fork).update(vars(self), _unchanged={} if is_frozen else dict(self._unchanged), _reported=set())
+        fork.is_frozen |= is_frozen
+        return fork
+
+    def changes(self) -> list[str]:
+        """Name what the user has changed since the start."""
+        return sorted(self._changed.union(*(self._places[place] for place in self._differing())))
+
+    @contextmanager
+    def stepping(self) -> Iterator[None]:
+        """Enclose a step. A new value is meant for this run, unless another run has begun with it first."""
+        doubtful: set[str] = set()
+        for place in self._differing():
+            self._changed |= self._places[place]
+            if differ(self._unchanged.pop(place), place.latest) or self.is_frozen:
+                doubtful |= self._places[place]
+        if doubtful and self.is_frozen:
+            warn_of_input(
+                f"Since this run began, {joined(sorted(doubtful))} changed. The run may keep the earlier value, "
+                "because one of its Numba helpers reads a variable or a plain function from outside."
+            )
+        elif doubtful:
+            warn_of_input(
+                f"While this run was open, {joined(sorted(doubtful))} changed and another run began. A stepped run "
+                "reads your variables as they are now. To keep the runs apart, finish each one before the change."
+            )
+        try:
+            yield
+        finally:
+            if written := self._differing():  # at most once for each place
+                for place in written:
+                    place.is_state = True
+                self._note_own_changes()
+
+    def close(self, policy: Any) -> Any:
+        """Note that the run has ended, and return its policy with the copies."""
+        self._note_own_changes()
+        self._reported |= self._changed
+        return replace_code(policy, self._freezer.copy) if self._code and not self.is_frozen else policy
+
+    def warn_of_edits(self, *settings: str) -> None:
+        if self._changed and not self._has_warned:
+            self._has_warned = True
+            warn_of_input(
+                f"While this run was open, {joined(sorted(self._changed))} changed. That was not recorded, so "
+                "its manifest, explanations and counterfactuals may not match it."
+            )
+        super().warn_of_edits(*settings)
+
+    def _note_own_changes(self) -> None:
+        """Take as state whatever has changed, unless the user was seen to change it."""
+        written = {label for place, labels in self._places.items() if place.is_state for label in labels}
+        for path, new in self._read().items():
+            old = self._readings.get(path, new)
+            _, label, _, value = old.variable
+            if old.digest == new.digest or label in self._changed:
+                continue
+            if label not in written and (isinstance(value, np.ndarray) or is_pandas(value)):
+                self._changed |= {label}  # No step was seen to write this table, so the user probably did.
+            else:
+                old.usage.is_state = new.usage.is_state = True
+
+    def _differing(self) -> list[Place]:
+        return [place for place, old in self._unchanged.items() if not place.is_state and differ(old, place.read())]
+
+
+def thawed(setting: _T) -> _T:
+    """Return a setting with the user's own functions in place of those copies that still equal them.
+
+    Warn if a copy that stays is cut off from a log, or from a variable that a class of the setting uses.
+    """
+
+    def thaw(function: Any) -> Any:
+        if not is_copy(function):
+            return function
+        if not (edits := dict(_edits(function, set()))):
+            return original_of(function)
+        members = [item.value for item in variables_of(setting) if isinstance(item.owner, type)]
+        methods = [item for item in members if isinstance(item, FunctionType)]
+        used = {name for method in methods for name in (*values_read(method), *assigned_names(method))}
+        if names := sorted(name for name, old in edits.items() if name in used or is_state_value(old)):
+            warn_of_input(
+                f"{function.__name__} comes from an earlier run, and uses that run's {joined(names)}, which your other "
+                "code no longer shares. To use the present values, make a new Simulation."
+            )
+        return function
+
+    result: _T = replace_code(setting, thaw)
+    return result
+
+
+def _edits(copied: FunctionType, seen: set[FunctionType]) -> Iterator[tuple[str, Any]]:
+    """Yield the name and the earlier value of each difference between a copy and the user's function."""
+    seen.add(copied)
+    earlier, present = (
+        {"<definition>": (item.__code__, item.__defaults__, item.__kwdefaults__), **values_read(item)}
+        for item in (copied, original_of(copied))
+    )
+    for name, old in earlier.items():
+        new = present.get(name)
+        if is_copy(old) and original_of(old) is new:
+            yield from () if old in seen else _edits(old, seen)
+        elif not _is_equal(old, new):
+            yield name, old
+
+
+def _is_equal(first: Any, second: Any, depth: int = 0) -> bool:
+    """Like `is_same`, without hashing the items that two collections share."""
+    if is_pandas(first) and first is not second:
+        return bool(first.equals(second))
+    if first is second or type(first) is not type(second) or type(first) not in (list, tuple, dict) or depth > 4:
+        return is_same(first, second)
+    ours, theirs = ([*item, *item.values()] if type(item) is dict else item for item in (first, second))
+    return len(ours) == len(theirs) and all(map(partial(_is_equal, depth=depth + 1), ours, theirs))
