@@ -38,6 +38,7 @@ def test_plot_has_a_minus_sign():
     assert (ax.get_title("left"), ax.texts[0].get_text()) == ("Gain of −1", "from −2")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("undrawn")
 def test_negative_mean_is_ascii_only_in_plain_text():
     result = k8slab.sweep(lambda a, seed: {"gain": -15 * a}, {"a": [1, 2]}, seeds=2, workers=1, progress=False)

@@ -59,6 +59,7 @@ texts = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(texts)
 def test_parse_quantity_equals_naive(text):
     expected = naive_quantity(text)

@@ -87,6 +87,7 @@ def test_report_has_the_methods_and_cites_the_data(comparison, tmp_path, undrawn
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("width", ["column", 5.5])
 def test_title_stays_above_the_legend_of_a_panel(width):
     web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(cpu=3))

@@ -152,7 +152,7 @@ def test_experiments_that_differ_have_different_words(experiment):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("experiment", VARIANTS, ids=lambda experiment: experiment.__name__)
 def test_paragraph_is_repeatable_and_survives_saving(experiment, tmp_path, undrawn):
     settings = {"policy": packing(cpu=3)}
@@ -182,6 +182,7 @@ def test_checksum_tells_apart_inputs_that_were_edited_by_hand():
     assert placement(workload=edited).methods() != placement().methods()
 
 
+@pytest.mark.long
 def test_changes_to_a_trace_are_listed_in_order():
     trace = TRACE.cleaned().window(100, 500).with_load(0.9, processors=4)
     # The jobs of 100 s to 400 s have 940 processor-seconds: a load of 0.7833, and 0.9 / 0.7833 = 1.149.
@@ -203,7 +204,7 @@ def test_changes_leave_the_content_hash_alone():
     assert CLUSTER.without_pods().content_hash() == CLUSTER.content_hash()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("queue", "estimate", "expected"),
     [
@@ -222,6 +223,7 @@ def test_queue_that_ignores_run_times_gets_no_sentence_on_them():
     assert "run times" not in replay().methods()
 
 
+@pytest.mark.long
 def test_renamed_policies_have_their_parameters():
     assert (
         "MostAllocated (weight = 1, resources = (cpu = 1, gpu = 5))"
@@ -230,6 +232,7 @@ def test_renamed_policies_have_their_parameters():
     assert "orders jobs by aging (weight = 2, code " in replay(queues=partial(aging, weight=2)).methods()
 
 
+@pytest.mark.long
 def test_replay_of_an_earlier_release_has_a_paragraph():
     assert "We replayed" in k8slab.load(ROOT / "tests/compat/3e35c30f/stored/replay").methods()
 

@@ -84,18 +84,21 @@ def backtest_of(**waits):
     return Backtest.of(rows, tuple(waits), 60 * 10**9, 3600 * 10**9)
 
 
+@pytest.mark.long
 def test_difference_whose_direction_depends_on_the_seed_is_no_finding():
     result = backtest_of(a=[10, 90, 20, 80, 30, 70, 40], b=[90, 10, 80, 20, 70, 30, 190])
     assert "no outcome differs clearly" in result.text
     assert result.text.endswith("it may be chance.")
 
 
+@pytest.mark.long
 def test_significance_is_that_of_the_differences_from_the_baseline():
     short, long = np.arange(7.0), 100 + 2 * np.arange(7.0)
     assert backtest_of(a=short, b=long, c=short + 9, d=short).text.endswith("The difference is significant.")
     assert backtest_of(a=short, b=long, c=[-1, *short[1:]]).text.endswith("from the baseline are significant.")
 
 
+@pytest.mark.long
 def test_tables_keep_their_columns_and_gain_the_leading_metrics():
     frame = backtest_of(a=[0], b=[0]).frame.assign(oom_kills=[0.0, 7.0])
     result = Backtest(frame, ("a", "b"), 60 * 10**9, 3600 * 10**9)
@@ -113,17 +116,20 @@ def test_sweep_of_a_dict_of_built_in_metrics_leads_with_an_outcome():
     assert "no outcome differs" in k8slab.sweep(measure, {"size": [1, 1.01]}, seeds=1, **QUIET).text
 
 
+@pytest.mark.long
 def test_small_change_of_a_custom_metric_is_not_rounded_to_zero():
     run = incident([])
     result = Counterfactual(run, run, [({"errors": (0.01, "percent")}, {"errors": (0.02, "percent")})])
     assert "errors from 0.01 % to 0.02 %" in lead(result)
 
 
+@pytest.mark.long
 def test_run_names_the_preempted_workload():
     urgent = sim.Job("urgent", {"cpu": 4}, completions=3, parallelism=3, at=100, durations=200, priority=1000)
     assert lead(incident([], [web(startup=0), urgent])).startswith("3 pods of web were preempted.")
 
 
+@pytest.mark.long
 def test_run_names_a_workload_that_a_failure_displaced():
     high = sim.Deployment("high", {"cpu": 4}, replicas=1, priority=100)
     simulation = k8slab.Simulation(nodes("ab"), [high, web(replicas=4, startup=0)])
@@ -132,6 +138,7 @@ def test_run_names_a_workload_that_a_failure_displaced():
     assert "4 pods of web were preempted" in run.text
 
 
+@pytest.mark.long
 def test_recoveries_follow_their_own_cause_and_not_another_fault():
     crashes = sim.PodCrashes(mtbf=800, shape=0)  # Without a startup time, a first crash costs nothing.
     instant = sim.Deployment("web", {"cpu": 1}, replicas=3)
@@ -144,6 +151,7 @@ def test_run_does_not_present_assumed_usage_as_a_result():
     assert incident([], web(startup=0)).text.endswith("of the allocatable CPU of ready nodes.")
 
 
+@pytest.mark.long
 def test_pods_that_queue_at_the_end_are_not_called_never_scheduled():
     shapes = k8slab.Workload.from_frame({"pod": ["task"], "cpu": 4, "memory": "1Gi"})
     run = incident([], sim.PodStream("tasks", shapes, sim.Poisson(every=30), sim.Exponential(mean=90)), seed=1)
@@ -218,7 +226,7 @@ def planted(effect, size):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("seed", range(18))
 def test_random_study_leads_with_its_planted_effect(seed):

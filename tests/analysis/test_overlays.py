@@ -51,7 +51,7 @@ def queue_plot():
     return k8slab.replay(trace(job("a"), job("b")), CLUSTER, ["fcfs", "sjf"], workers=1, progress=False).plot.cdf
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("make_plot", "curves"),
     [(raft_plot, ["neither", "pre-vote", "check-quorum", "both"]), (queue_plot, ["fcfs", "sjf"])],

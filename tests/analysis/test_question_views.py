@@ -63,6 +63,7 @@ def texts(figure):
     return " ".join(" ".join(text.get_text().split()) for text in figure.findobj(Text) if text.get_visible())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("grid", "parameter", "series", "panels"),
     [
@@ -129,6 +130,7 @@ def test_large_grid_shows_its_largest_differences_and_says_so():
     assert "96 of 112 variants" in texts(result.plot().figure)
 
 
+@pytest.mark.long
 def test_tradeoff_draws_the_stated_metrics():
     ax = swept(**PAIR).focus(["wait", "bill"]).plot.tradeoff(ax=Figure().subplots())
     assert (ax.get_xlabel(), ax.get_ylabel()) == ("Wait", "Bill")
@@ -143,6 +145,7 @@ def test_tradeoff_without_a_question_keeps_the_metrics_of_a_detector():
     assert ("etection delay" in ax.get_xlabel(), ax.get_ylabel()) == (True, "False alarms")
 
 
+@pytest.mark.long
 def test_cdf_has_a_step_for_each_seed():
     ax = swept(4, **LOADS).plot.cdf("bill", where={"load": 2}, ax=Figure().subplots())
     assert ax.lines[1].get_xydata().tolist() == [[98, 0], [98, 25], [99, 50], [100, 75], [101, 100]]
@@ -151,6 +154,7 @@ def test_cdf_has_a_step_for_each_seed():
         swept(1, policy=tuple(NAMES), zone=("a", "b")).plot.cdf()
 
 
+@pytest.mark.long
 def test_table_groups_its_headings_and_marks_significant_changes():
     result = swept(**LOADS)
     (table,) = result.__k8slab_page_tables__()
@@ -166,6 +170,7 @@ def test_table_groups_its_headings_and_marks_significant_changes():
     assert list(result.table().columns[:4]) == ["policy", "load", "bill", "bill: difference"]
 
 
+@pytest.mark.long
 def test_page_table_has_the_guardrail_that_the_text_uses_with_equal_decimals():
     def measure(replicas, seed):
         undone = {1: 21.07, 2: 0.44}[replicas]
@@ -176,6 +181,7 @@ def test_page_table_has_the_guardrail_that_the_text_uses_with_equal_decimals():
     assert table.iloc[:, 4:].to_dict("list") == {(result.heading("unserved_load_percent"), "mean"): ["21.1", "0.4"]}
 
 
+@pytest.mark.long
 def test_page_table_omits_a_guardrail_that_only_the_condition_changes_and_rounds_a_negligible_gap():
     def measure(policy, load, seed):
         return {"bill": 10 + policy * ((-1) ** seed + 1e-4), "false_alarms": load}
@@ -192,6 +198,7 @@ def test_latex_aligns_means_at_their_decimal_points():
     assert r"b &  & \phantom{1,20}7.5 \\" in grouped_latex([table], None, None, None, "")
 
 
+@pytest.mark.long
 def test_share_changes_in_percentage_points_and_two_seeds_give_no_star():
     (table,) = swept(2, ("hit_percent", "wait"), **PAIR).__k8slab_page_tables__()
     assert table["hit (%)"].to_dict("list") == {"mean": ["90", "91"], "difference (pp)": ["", "+1"]}

@@ -26,12 +26,14 @@ def backtest():
     return k8slab.backtest(SERVICE, scalers, until="6m", **QUIET)
 
 
+@pytest.mark.long
 def test_backtest_and_sweep_state_the_cluster(backtest):
     sweep = k8slab.sweep(lambda until, seed: SERVICE.run(until), {"until": ["1m"]}, **QUIET)
     for result in (backtest, sweep):
         assert "began with 3 nodes (8 cores and 32 GiB each)" in result.methods()
 
 
+@pytest.mark.long
 def test_methods_state_each_of_many_faults_and_events():
     events = [{"at": f"{second}s", "node": "a", "duration": "1s"} for second in range(10, 58, 2)]
     faults = [
@@ -42,6 +44,7 @@ def test_methods_state_each_of_many_faults_and_events():
     assert [event for event in events if f"at {event['at'][:-1]} s for 1 s" not in methods] == []
 
 
+@pytest.mark.long
 def test_sweep_of_labs_states_its_crash_after_many_requests():
     writes = [raft.Request(f"{ms}ms", client=ms, kind="put", key="x") for ms in range(600, 900, 50)]
     actions = [*writes, raft.Crash("1s", raft.LEADER)]
@@ -104,6 +107,7 @@ def test_counterfactual_names_the_setting_that_differs(settings, changes):
     assert changed_settings(base, base.replaced(**settings)) == changes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_sweep_gives_each_warning_once(workers, tmp_path):
     def trial(size, seed):
@@ -118,6 +122,7 @@ def test_sweep_gives_each_warning_once(workers, tmp_path):
     assert found == [("shared", "InputWarning"), ("size 1", "RuntimeWarning"), ("size 2", "RuntimeWarning")]
 
 
+@pytest.mark.long
 def test_timeline_ends_at_the_replicas_that_each_target_needs(backtest):
     last = backtest.timeline.groupby("autoscaler").last()
     assert last[["replicas", "load_replicas", "nodes"]].to_numpy().tolist() == [[3 / 0.5, 3, 3], [3 / 0.75, 3, 3]]

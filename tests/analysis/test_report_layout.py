@@ -34,6 +34,7 @@ def test_heading_is_as_wide_as_its_longest_word():
     assert column_groups(["x " * 20] * 6, []) == [[0, 1, 2, 3, 4, 5]]
 
 
+@pytest.mark.long
 def test_counts_show_the_bad_rows_first_and_say_what_is_left_out():
     counts = pd.DataFrame({"passed": range(12), "failed": [0, 2] + [0] * 10, "unused": 0}, index=list("abcdefghijkl"))
     ax = plot_counts(counts, "Title", "Cases", ["failed"], Figure().subplots())

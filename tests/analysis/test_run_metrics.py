@@ -18,6 +18,7 @@ def cluster():
     return k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 8, "memory": "32Gi", "gpu": 1, "label:tier": "spot"})
 
 
+@pytest.mark.long
 def test_summary_has_the_label_of_each_metric():
     run = k8slab.Simulation(cluster(), sim.Deployment("web", {"cpu": 1})).run("1m")
     summary = run.summary()

@@ -30,6 +30,7 @@ def run_queue(queue, seed=0):
     return k8slab.Simulation(*load_trace(JOBS).pool(1), queue=queue, seed=seed).run("completion", progress=False)
 
 
+@pytest.mark.long
 def test_table_has_the_total_wait_if_a_queue_suspends_jobs():
     result = replay("fcfs", "srtf")
     assert result.table().filter(like="wait").to_dict("list") == {"mean total wait (s)": ["45", "20"]}
@@ -43,6 +44,7 @@ def test_table_keeps_the_first_start_wait_without_suspensions():
     assert "Warning" not in replay("fcfs").to_latex()
 
 
+@pytest.mark.long
 def test_latex_of_the_first_start_wait_says_what_it_omits():
     result = replay("srtf")
     assert "omits the time for which jobs were suspended" in result.to_latex(metrics="wait_p95")
@@ -83,6 +85,7 @@ def test_command_prints_the_total_wait(tmp_path):
     assert "mean first-start wait" not in output
 
 
+@pytest.mark.long
 def test_latex_says_that_an_assumed_pool_may_be_too_small():
     jobs = pd.DataFrame({"submit": 0, "duration": [10] * 30, "processors": 2})
     latex = k8slab.replay(load_trace(jobs), queues="fcfs", **QUIET).to_latex()
@@ -108,7 +111,7 @@ RESULTS = {
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", RESULTS)
 def test_warning_reaches_the_latex_once_also_after_saving(kind, tmp_path, undrawn):
     result = RESULTS[kind]()

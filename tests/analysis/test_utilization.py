@@ -85,6 +85,7 @@ def test_usage_matches_a_worked_example() -> None:
     assert by_namespace.T.tolist() == [[5000, 500, 5, 50], [2000, 200, 2, 20]]
 
 
+@pytest.mark.long
 @given(pods_on_nodes())
 def test_sum_by_code_equals_naive(case: dict[str, Any]) -> None:
     sums = np.full((case["resources"], case["nodes"]), -7, dtype=np.int64)
@@ -123,6 +124,7 @@ def means_of(case: dict[str, Any]) -> tuple[Any, list[Fraction]]:
     return means.ravel().tolist(), exact
 
 
+@pytest.mark.long
 @given(pods_in_time(st.integers(0, 1000), st.integers(-50, 50)))
 def test_window_means_are_within_two_roundings_of_naive(case: dict[str, Any]) -> None:
     found, exact = means_of(case)
@@ -130,12 +132,14 @@ def test_window_means_are_within_two_roundings_of_naive(case: dict[str, Any]) ->
     assert all(abs(Fraction(f) - e) <= abs(e) * Fraction(2, 2**53) for f, e in zip(found, exact, strict=True))
 
 
+@pytest.mark.long
 @given(pods_in_time(st.integers(0, 2**44), st.integers(0, 2**60)))
 def test_window_means_stay_accurate_for_large_values(case: dict[str, Any]) -> None:
     found, exact = means_of(case)
     np.testing.assert_allclose(found, [float(mean) for mean in exact], rtol=1e-12)
 
 
+@pytest.mark.long
 def test_window_means_weight_partial_windows() -> None:
     """1,000 milli from 5 to 25 in windows of 10: half the first, all the second, half the third."""
     means = np.empty((1, 3, 1))
@@ -151,6 +155,7 @@ def usages(draw: Any) -> tuple[Any, Any]:
     return draw(ints(shape)), draw(ints(shape))
 
 
+@pytest.mark.long
 @given(usages())
 def test_utilization_and_spread_equal_naive(case: tuple[Any, Any]) -> None:
     requested, allocatable = case
@@ -164,6 +169,7 @@ def test_utilization_and_spread_equal_naive(case: tuple[Any, Any]) -> None:
     np.testing.assert_array_equal(spread, naive[1])
 
 
+@pytest.mark.long
 @given(
     arrays(np.float64, st.integers(0, 300), elements=st.one_of(st.just(np.nan), st.floats(0, 200))),
     st.lists(st.integers(0, 100), max_size=5),
@@ -174,6 +180,7 @@ def test_quantiles_equal_naive(values: Any, percents: list[int]) -> None:
     np.testing.assert_array_equal(found, [naive_quantile(values.tolist(), percent) for percent in percents])
 
 
+@pytest.mark.long
 @given(usages(), st.data())
 def test_stranded_equals_naive(case: tuple[Any, Any], data: Any) -> None:
     requested, allocatable = case
@@ -198,6 +205,7 @@ def test_stranded_matches_a_worked_example() -> None:
     assert amount.ravel().tolist() == [8, 0, 0]
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**53), st.integers(0, 2**62 - 1), st.integers(1, 2**62 - 1))
 @example(2**40 + 1, 2**41 + 3, 2**39 + 7)  # The product overflows, and the quotient does not.
 def test_multiply_divide_equals_python(a: int, b: int, c: int) -> None:
@@ -222,6 +230,7 @@ def test_utilization_by_node_matches_a_worked_example() -> None:
     assert frame["spread_percent"].tolist() == [6.25, 0.0, 0.0, 12.5]
 
 
+@pytest.mark.long
 def test_utilization_by_zone_and_label_matches_a_worked_example() -> None:
     zones = utilization_frame(small_placement(), "zone")
     assert zones["zone"].tolist()[:2] == ["east", "west"]
@@ -241,6 +250,7 @@ def test_utilization_by_namespace_matches_a_worked_example() -> None:
     assert apps["cpu_requested_milli"].tolist() == [3000, 0, 850]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("by", ["node", "zone", "namespace", "disk", "app"])
 def test_rows_add_up_to_the_cluster(by: str) -> None:
     placement = small_placement()
@@ -256,6 +266,7 @@ def test_unknown_label_suggests_the_closest_name() -> None:
         utilization_frame(small_placement(), "dsik")
 
 
+@pytest.mark.long
 def test_node_quantiles_match_a_worked_example() -> None:
     frame = utilization_quantiles(small_placement(), (0, 50, 100))
     assert frame["cpu_utilization_percent"].tolist() == [0.0, 1.25, 50.0]
@@ -280,6 +291,7 @@ def test_imbalance_matches_a_worked_example() -> None:
     assert imbalance_percent(small_placement()) == pytest.approx(((2 * 21.875**2 + 28.125**2 + 15.625**2) / 4) ** 0.5)
 
 
+@pytest.mark.long
 def test_utilization_over_time_matches_a_worked_example() -> None:
     requests = np.array([[1000, GIB, 1], [500, GIB, 1]])
     frame = utilization_over_time(

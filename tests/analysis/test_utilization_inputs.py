@@ -16,6 +16,8 @@ def cpu(*arguments, **options):
     return utilization_over_time(*arguments, **options)["cpu_requested_milli"].tolist()
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("missing", [np.nan, None, pd.NA, np.inf])
 def test_missing_end_is_running_and_missing_start_never_ran(missing):
     assert cpu(REQUESTS, [0, 10], np.array([20, missing]), [0, 10, 20]) == [500, 2000]
@@ -28,6 +30,7 @@ def test_large_times_stay_exact_beside_a_missing_one():
     assert cpu(REQUESTS, [now, now + 1], [now + 1, None], [now, now + 2]) == [1000]
 
 
+@pytest.mark.long
 def test_fractions_are_summed_and_leave_no_remainder():
     means = cpu([[0.1, 0, 1], [0.2, 0, 1]], [0, 0], [30, 40], range(0, 60, 10))
     assert means == pytest.approx([0.3, 0.3, 0.3, 0.2, 0], abs=0, rel=1e-12)

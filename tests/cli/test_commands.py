@@ -171,7 +171,7 @@ def test_compare_runs_ten_seeds_by_default(inputs: list[str], tmp_path: Path) ->
 # --- errors
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -191,14 +191,17 @@ def test_invalid_options_exit_with_status_2(arguments: Sequence[str], message: s
     assert_fails("compare", *arguments, "--out", str(tmp_path / "out"), message=message)
 
 
+@pytest.mark.long
 def test_node_table_requires_a_workload(inputs: list[str], tmp_path: Path) -> None:
     assert_fails("compare", *inputs[:2], "--out", str(tmp_path / "out"), message="has no pods; give --workload too")
 
 
+@pytest.mark.long
 def test_unknown_command_suggests_the_closest_name() -> None:
     assert "compare" in assert_fails("comapre", message="No such command 'comapre'")
 
 
+@pytest.mark.long
 def test_invalid_table_gives_a_one_line_error(inputs: list[str], tmp_path: Path) -> None:
     frame = pd.read_csv(inputs[1])
     frame.loc[2, "cpu_milli"] = -5
@@ -226,6 +229,7 @@ def test_no_scheduled_pod_writes_the_result_and_exits_with_status_2(
     assert ": 0/12 nodes are available: 12 Insufficient cpu." in stderr
 
 
+@pytest.mark.long
 def test_unwritable_folder_is_reported_before_the_run(inputs, tmp_path, monkeypatch):
     (tmp_path / "file").write_text("mine")
     monkeypatch.setattr(
@@ -293,13 +297,14 @@ def test_schedule_shuffles_like_compare(inputs: list[str]) -> None:
     assert np.array_equal(frame["node_row"], result.placement("best-fit", 3).node_rows)
 
 
+@pytest.mark.long
 def test_policies_lists_every_policy() -> None:
     result = run("policies")
     for name in (*k8slab.policy_names(), *k8slab.policies.gpu_policy_names()):
         assert name in result.stdout
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("arguments", [["--help"], ["compare", "--help"], ["schedule", "-h"], ["policies", "--help"]])
 def test_help_fits_80_columns(arguments: list[str]) -> None:
     result = run(*arguments)
@@ -308,11 +313,13 @@ def test_help_fits_80_columns(arguments: list[str]) -> None:
     assert all(len(line) <= 80 for line in result.stdout.splitlines())
 
 
+@pytest.mark.long
 def test_help_names_every_command_that_uses_a_real_cluster() -> None:
     claim = " ".join(run("--help").stdout.split()).partition("use a real cluster:")[2].partition("Start here")[0]
     assert all(command in claim for command in ("snapshot", "scheduler --bind", "what-if --server-dry-run"))
 
 
+@pytest.mark.long
 def test_help_lists_each_command_once_with_research_first() -> None:
     text = run("--help").stdout
     listed = re.findall(r"^\W+(?:k8slab )?(\S+)(?: --help)?  ", text, re.MULTILINE)
@@ -320,6 +327,7 @@ def test_help_lists_each_command_once_with_research_first() -> None:
     assert text.index("Research") < text.index(" raft ") < text.index("Your cluster")
 
 
+@pytest.mark.long
 def test_no_command_shows_the_help() -> None:
     assert "compare" in run().output
 
@@ -390,6 +398,7 @@ def test_ctrl_c_during_rendering_reports_the_saved_runs(
     assert sorted(path.name for path in tmp_path.iterdir()) == [name for name in FILES if name != "report.html"]
 
 
+@pytest.mark.long
 def test_ctrl_c_during_import_gives_one_error() -> None:
     code = (
         "import sys\n"

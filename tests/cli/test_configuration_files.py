@@ -116,6 +116,7 @@ def test_compare_routes_pods_and_reruns_without_the_file():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @prints_warnings
 @pytest.mark.parametrize(
     ("policy", "options", "expected"),

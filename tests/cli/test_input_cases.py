@@ -62,7 +62,7 @@ def problems(expected, result):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("default::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("name", sorted(path.name for path in FOLDER.iterdir() if path.is_dir()))
 @pytest.mark.usefixtures("undrawn")

@@ -22,6 +22,7 @@ def run(tmp_path, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "command",
     [

@@ -82,7 +82,7 @@ def test_shared_options_are_spelled_alike(name):
         assert "FILE.py:NAME" in found[flag].help
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["", "raft", *COMMANDS])
 def test_help_shows_flags_without_a_type(name):
     text = CliRunner().invoke(app, [*name.split(), "--help"]).stdout

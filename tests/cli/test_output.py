@@ -78,7 +78,7 @@ def raising(error):
     return call
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.usefixtures("must_not_run")
 @pytest.mark.parametrize("out", [".", "link"])
 def test_simulate_refuses_to_overwrite_files_that_the_scenario_names(out):
@@ -122,6 +122,7 @@ def test_schedule_protects_dumps_and_side_files():
         assert "it is an input" in error_of("schedule", *INPUTS, "-o", name)
 
 
+@pytest.mark.long
 def test_schedule_protects_the_policy_file():
     Path("profile.yaml").write_text("apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n")
     assert "it is an input" in error_of("schedule", *INPUTS, "-p", "profile.yaml", "-o", "profile.yaml")
@@ -166,7 +167,7 @@ def test_every_command_that_writes_a_folder_is_listed():
     assert writers == set(FOLDER_COMMANDS)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("name", FOLDER_COMMANDS)
 def test_locked_folder_is_rejected(name):
     with OutputFolder("out"):

@@ -28,7 +28,7 @@ def test_vbp_file_is_packed_and_written(run, tmp_path):
     assert (document["bins"], document["lower_bound"], document["assignment"]) == (3, 2, [0, 0, 1, 2])
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("default::k8slab.errors.InputWarning")
 @pytest.mark.parametrize(
     "command", ["pods.csv --node cpu=8,memory=8Gi,gpu=2", "--workload pods.csv --cluster nodes.csv --time-limit 9"]

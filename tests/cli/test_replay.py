@@ -131,6 +131,7 @@ def test_resampled_replay_prints_its_ranking_as_json(tmp_path):
     assert (rank["queue"], rank["lower"], rank["higher"], rank["ratio"], rank["doubt"]) == ("easy", 0, 0, 1, "")
 
 
+@pytest.mark.long
 def test_help_lists_every_trace_format():
     assert set(TRACE_FORMATS) <= set(replay("--help").stdout.replace(",", " ").split())
 

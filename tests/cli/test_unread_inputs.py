@@ -27,7 +27,7 @@ def project(tmp_path, monkeypatch):
     Path("summary.csv").write_text("mine")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "text"),
     [

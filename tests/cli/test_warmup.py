@@ -28,12 +28,14 @@ def one_kernel(monkeypatch):
     monkeypatch.setattr(warmup, "EXAMPLES", {"pack": lambda policy: kernel(_triple)(1)})
 
 
+@pytest.mark.long
 def test_second_warmup_compiles_nothing(one_kernel, tmp_path, monkeypatch):
     monkeypatch.setattr("numba.core.config.CACHE_DIR", str(tmp_path))
     assert f"Compiled 1 kernel into {tmp_path}" in CliRunner().invoke(app, ["warmup"]).stdout
     assert json.loads(CliRunner().invoke(app, ["warmup", "pack", "--json"]).stdout)["compiled"] == 0
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.name == "nt", reason="no variable sets the user's cache folder on Windows")
 def test_warmup_fails_without_writable_folder(one_kernel, tmp_path, monkeypatch):
     (file := tmp_path / "file").write_text("")
@@ -63,6 +65,7 @@ def test_command_compiles_nothing_after_its_warmup(tmp_path):
     assert entries[0] == entries[1] != set()
 
 
+@pytest.mark.long
 def test_comparison_that_compiles_hands_built_in_policies_to_another_process(monkeypatch):
     jobs = []
 

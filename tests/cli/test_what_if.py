@@ -57,7 +57,7 @@ def test_fail_on_sets_the_exit_status():
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("options", "summary"),
     [
@@ -108,6 +108,7 @@ def test_invalid_question_gives_status_2(options, message, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("default::k8slab.errors.InputWarning")
 @pytest.mark.parametrize(
     ("name", "status", "text"),

@@ -16,10 +16,12 @@ def manifest(release, **changes):
     return {"versions": {"k8slab": release}, "built_in": [], "policies": [{**QUEUE.describe(), **changes}]}
 
 
+@pytest.mark.long
 def test_baseline_of_an_earlier_release_matches_although_its_code_has_changed():
     assert recorded_queues(manifest("0.4.0", allocate="earlier hash"), [QUEUE]) == [QUEUE]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("release", "changes"), [("0.4.0", {"every": "2m"}), (k8slab.__version__, {"allocate": "x"})])
 def test_other_settings_or_another_hash_in_the_same_release_do_not_match(release, changes):
     with pytest.raises(InputError, match="does not match the manifest"):

@@ -38,7 +38,7 @@ def header(file):
         return next(csv.reader(lines))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize(
     ("release", "program"),

@@ -24,6 +24,7 @@ def inputs(name):
         )
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("name", "pods"), [("claims", 1), ("jobs", 2), ("log", 3)])
 def test_rerun_repeats_the_recorded_result_without_what_the_release_skipped(name, pods):
     with pytest.warns(InputWarning, match="repeated without them"):  # another result would give a RuntimeWarning
@@ -31,6 +32,7 @@ def test_rerun_repeats_the_recorded_result_without_what_the_release_skipped(name
     assert again.frame["pods"].tolist() == [pods]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "nodes", "skipped"),
     [("limits", "nodes", "limits"), ("accelerators", "accelerator_nodes", "accelerator counts and limits")],
@@ -44,6 +46,7 @@ def test_rerun_leaves_out_the_columns_that_release_0_3_skipped(name, nodes, skip
     assert again.frame["placed"].tolist() == [3]
 
 
+@pytest.mark.long
 def test_rerun_rejects_another_workload():
     with pytest.raises(InputError, match="the workload does not match the manifest"):
         k8slab.rerun(FOLDER / "jobs.json", *inputs("log"), progress=False)

@@ -15,7 +15,7 @@ from tests.support.raft.marker_logs import ENTRIES
 from tests.support.raft.raft_logs import continue_after_failures, summary, trio_in
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("version", range(1, FORMAT_VERSION + 1))
 def test_cluster_resumes_from_stored_logs(tmp_path, version):
     shutil.copytree(ROOT / "tests" / "compat" / "raft_logs" / f"format-{version}", tmp_path, dirs_exist_ok=True)
@@ -38,7 +38,7 @@ def test_cluster_resumes_from_stored_logs(tmp_path, version):
         leader.pods.state.check()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("version", range(1, FORMAT_VERSION + 1))
 def test_failures_in_progress_end_as_in_the_release_that_stored_them(tmp_path, version):
     shutil.copytree(ROOT / f"tests/compat/raft_logs/format-{version}-failures", tmp_path, dirs_exist_ok=True)
@@ -47,6 +47,7 @@ def test_failures_in_progress_end_as_in_the_release_that_stored_them(tmp_path, v
         assert database.execute("PRAGMA user_version").fetchone() == (FORMAT_VERSION,)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("release", ["b49626d", "3e35c30f"])
 def test_logs_whose_entries_have_marker_keys_open_whole(tmp_path, release):
     shutil.copytree(ROOT / f"tests/compat/raft_logs/markers-{release}", tmp_path, dirs_exist_ok=True)

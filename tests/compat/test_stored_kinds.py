@@ -46,6 +46,7 @@ def restarted_from_a_snapshot(trio):
     return trio.members["a"].get_pod_status("p")
 
 
+@pytest.mark.long
 def test_member_refuses_a_snapshot_with_an_unknown_kind():
     trio = Trio(snapshot_every=1)
     trio.members["a"]._coordinator.commands.keep("Gadget", dict, dict)

@@ -623,12 +623,14 @@ def test_invalid_options_exit_with_status_2(arguments: list[str], message: str) 
     assert message in " ".join(result.stderr.replace("│", " ").split()), result.stderr
 
 
+@pytest.mark.long
 def test_invalid_line_exits_with_status_2(scenarios: Path, tmp_path: Path) -> None:
     result = run("kube-scheduler", scenarios, write(tmp_path / "b.jsonl", "{}"))
     assert result.exit_code == 2
     assert "b.jsonl, line 1: missing or invalid 'id'" in " ".join(result.stderr.split())
 
 
+@pytest.mark.long
 def test_outputs_never_overwrite_the_cases(scenarios: Path) -> None:
     before = scenarios.read_bytes()
     for option in ("--actual", "--report"):
@@ -675,6 +677,7 @@ def test_ctrl_c_prints_one_line_and_keeps_finished_output(
     assert [json.loads(line)["id"] for line in (tmp_path / "actual.jsonl").read_text().splitlines()] == ["scores"]
 
 
+@pytest.mark.long
 def test_help_fits_80_columns() -> None:
     result = run("--help")
     assert result.exit_code == 0

@@ -20,6 +20,7 @@ def recorded(index):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(5)
 @pytest.mark.compiled
 @pytest.mark.parametrize("family", FAMILIES)
 def test_every_recorded_case_passes(family):

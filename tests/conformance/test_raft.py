@@ -46,6 +46,7 @@ def recorded_cases(category):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(6)
 @recorded
 @pytest.mark.parametrize(
     "category", [pytest.param(name, marks=[pytest.mark.long] if name == "statistical" else []) for name in CATEGORIES]
@@ -65,6 +66,7 @@ def test_actual_output_is_a_valid_expectation():
         assert check_case({**parts, **outcome.actual}).passed, case.id
 
 
+@pytest.mark.mostly_long
 @recorded
 @pytest.mark.parametrize(
     ("category", "spoil"),

@@ -67,6 +67,7 @@ def test_synthetic_without_a_cluster_is_sized_for_a_tenth_as_many_nodes():
     assert 0.79 <= (workload.totals() / cluster.totals()).max() <= 0.81
 
 
+@pytest.mark.long
 def test_synthetic_classes_follow_zipf():
     counts = Workload.synthetic(100_000, classes=50, seed=2).classes()["count"].to_numpy()
     expected = 100_000 / np.arange(1, 51) / (1 / np.arange(1, 51)).sum()
@@ -451,6 +452,7 @@ def test_save_without_pods_discards_earlier_bound_pods(tmp_path):
     assert Cluster.load(path).bound is None
 
 
+@pytest.mark.long
 def test_content_hash_covers_every_column():
     cluster = Cluster.from_frame({**NODES, "zone": ["x", "y", None], "label:a": ["1", None, None]})
     others = [
@@ -507,6 +509,7 @@ def test_frames_have_the_documented_columns():
 # -- files -----------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_invalid_csv_row_error_names_file_and_line(tmp_path):
     path = tmp_path / "pods.csv"
     path.write_text("pod,cpu_milli,memory_bytes\na,1,1\n\nb,2,-2\n")

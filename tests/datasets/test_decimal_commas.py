@@ -103,6 +103,7 @@ def test_percentage_in_a_row_is_converted_once(tmp_path):
     assert sim.RecordedUsage({"gpu": tmp_path / "gpu.csv"}).frame["gpu"].tolist() == [0.4]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["wide", "long"])
 def test_conversions_do_not_grow_with_the_number_of_series(form, monkeypatch):
     converted, numbers = [], Cells.numbers

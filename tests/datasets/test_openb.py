@@ -103,6 +103,7 @@ def test_other_published_lists_are_read():
     assert len(openb(PUBLISHED, pods="multigpu50")[1]) == 9061
 
 
+@pytest.mark.long
 def test_csv_rows_are_read_in_order(folder):
     cluster, workload = openb(folder)
     assert list(cluster.names) == ["n-0", "n-1"]
@@ -114,6 +115,7 @@ def test_csv_rows_are_read_in_order(folder):
     assert workload.labels["qos"].to_array().tolist() == ["LS", "BE"]
 
 
+@pytest.mark.long
 def test_custom_file_names_are_accepted(folder, monkeypatch):
     (folder / "mine.csv").write_text(PODS)
     assert len(openb(folder, pods="mine.csv")[1]) == 2
@@ -121,7 +123,7 @@ def test_custom_file_names_are_accepted(folder, monkeypatch):
     assert len(openb(pods="mine.csv", nodes="openb_node_list_gpu_node.csv")[0]) == 2
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
@@ -140,6 +142,7 @@ def test_invalid_cell_error_names_file_line_and_column(folder, old, new, message
         openb(folder)
 
 
+@pytest.mark.long
 def test_unknown_list_folder_or_file_is_reported(folder):
     with pytest.raises(UnknownName, match=r"unknown pod list 'defalt'; did you mean 'default'\?"):
         openb(folder, pods="defalt")

@@ -110,6 +110,7 @@ def test_manifest_from_before_derived_selectors_still_matches():
     assert restored.content_hash() == earlier
 
 
+@pytest.mark.long
 def test_saved_cluster_keeps_its_derived_selectors(tmp_path):
     cluster = k8slab.Cluster.from_kubernetes([node("a"), pod("a")])
     cluster.save(tmp_path / "nodes.csv")

@@ -23,6 +23,7 @@ def test_pods_are_read(text):
     assert k8slab.Workload.load(StringIO(text)).requests[:, :2].tolist() == [[100, 2**30], [2000, 2**31]]
 
 
+@pytest.mark.long
 def test_aligned_load_may_have_spaces_but_no_empty_cell():
     text = "Time               web app   db\n2026-01-01 10:00   1         3\n2026-01-01 10:01   2         4\n"
     assert RecordedLoad.from_file(StringIO(text), column="web app").cpu_milli.tolist() == [1000, 2000]

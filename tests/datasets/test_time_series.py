@@ -34,6 +34,7 @@ def test_forms_of_an_export_give_the_same_load(text, options):
     assert read(text, **options) == EXPECTED
 
 
+@pytest.mark.long
 def test_assumptions_are_reported():
     with pytest.warns(InputWarning, match="1 gap without data"):
         assert read(EXPORT.replace("2.5", "undefined")).cpu_milli.tolist() == [1500, 1500, 3500]

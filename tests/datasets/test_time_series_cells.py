@@ -19,6 +19,7 @@ def test_only_series_and_value_make_a_long_table(text, columns):
     assert list(read_each_series(SeriesTable.read(text, "f", "s"))) == columns
 
 
+@pytest.mark.long
 def test_repeated_sample_must_have_the_same_value():
     assert read_series(b"Time,a\n0,1\n0,1\n5,0\n", "f", time_unit="s", repeats="merge").to_dict() == {0: 1, 5: 0}
     with pytest.raises(InputError, match="different values at the same time"):

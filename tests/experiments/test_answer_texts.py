@@ -27,6 +27,7 @@ def answer(means, loads=None, seeds=8, noise=0.0, **question):
     return k8slab.sweep(trial, grid, seeds, metric="wait", **question, **QUIET).text.splitlines()
 
 
+@pytest.mark.long
 def test_curve_has_both_ends_and_the_baseline():
     assert answer({40: 1, 60: 2, 80: 3, 90: 5}, baseline=80) == [
         "On average over 8 seeds:",
@@ -34,24 +35,28 @@ def test_curve_has_both_ends_and_the_baseline():
     ]
 
 
+@pytest.mark.long
 def test_curve_names_its_turning_point_in_the_order_of_the_values():
     assert answer({"10s": 8, "2m": 9, "30s": 2, "1m": 4})[1] == (
         "As x goes from 10s to 2m, wait falls from 8 to 2 (-75 %) at x=30s, and then rises to 9."
     )
 
 
+@pytest.mark.long
 def test_curve_of_few_seeds_has_its_ends_and_no_trend():
     assert answer({1: 8, 2: 2, 3: 9}, seeds=3)[1] == (
         "As x goes from 1 to 3, wait goes from 8 to 9 (+12 %), which may be chance. In between, it is 2 at x=2."
     )
 
 
+@pytest.mark.long
 def test_curve_with_conditions_gives_the_baseline_if_that_has_most_of_the_change():
     near, between = ({1: [10, 10], 2: [middle, middle], 3: [30, 31]} for middle in (29, 20))
     assert answer(near, [1, 2], baseline={"x": 2})[1].endswith("The baseline, 2, gives 29 there.")
     assert "baseline" not in answer(between, [1, 2], baseline={"x": 2})[1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seeds", "is_claimed"), [(8, False), (10, True)])
 def test_trend_in_one_of_two_conditions_needs_half_the_p_value(seeds, is_claimed):
     def trial(x, load, seed):
@@ -63,12 +68,14 @@ def test_trend_in_one_of_two_conditions_needs_half_the_p_value(seeds, is_claimed
     assert ("rises" in result.text) == is_claimed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("gap", "is_described"), [(0, True), (5, False)])
 def test_stated_baseline_gets_the_trend_of_the_condition_only_if_the_variants_are_alike(gap, is_described):
     means = {"old": [10, 20, 30], "new": [10 + gap, 20 + gap, 30 + gap]}
     assert ("it rises as load grows" in answer(means, [1, 2, 3], baseline={"x": "old"})[1]) == is_described
 
 
+@pytest.mark.long
 def test_curve_claims_no_difference_from_the_baseline_that_the_table_lacks():
     def trial(x, load, seed):
         # At load 2, 7 of 10 seeds differ: p = 0.016 alone, but not significant among the four weak comparisons.
@@ -79,6 +86,7 @@ def test_curve_claims_no_difference_from_the_baseline_that_the_table_lacks():
     assert "rises significantly in 1 of 2 conditions; at load=1" in result.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seeds_with_loss", "has_column"), [(1, False), (5, True)])
 def test_table_gives_a_rare_guardrail_in_its_note(seeds_with_loss, has_column):
     def trial(x, seed):
@@ -89,6 +97,7 @@ def test_table_gives_a_rare_guardrail_in_its_note(seeds_with_loss, has_column):
     assert ("In 1 of 16 runs, the number of jobs unfinished was 3, and in the others" in latex) is not has_column
 
 
+@pytest.mark.long
 def test_zigzag_is_no_trend():
     assert "goes from" not in answer({1: 5, 2: 9, 3: 2, 4: 7})[1]
 
@@ -101,6 +110,7 @@ def test_conditions_with_opposite_curves_are_both_given():
     )
 
 
+@pytest.mark.long
 def test_baseline_that_beats_all_others_is_called_the_best():
     assert answer({"stock": 10, "mine": 11, "other": 15}, better="lower")[1] == (
         "wait is lowest with stock, at 10. It is 10 % higher with mine and 50 % higher with other."
@@ -116,6 +126,7 @@ def test_many_variants_are_counted_with_the_largest_change():
     )
 
 
+@pytest.mark.long
 def test_few_seeds_give_an_estimate_and_no_verdict():
     assert answer({"stock": 10, "mine": 5}, seeds=3)[1:] == [
         "wait is 50 % lower with mine (5 against 10), which may be chance.",
@@ -139,6 +150,7 @@ def test_average_over_conditions_is_tested_if_the_seeds_are_too_few_for_each():
     assert text == "Averaged over load, wait is 10 % lower with mine: 13.5 against 15."
 
 
+@pytest.mark.long
 def test_interval_without_zero_that_the_test_rejects_gives_only_its_far_end():
     def measure(policy, seed):
         return {"bill": 10 + {"old": 0, "new": 5, "rare": 4 * (seed < 3)}[policy]}
@@ -149,6 +161,7 @@ def test_interval_without_zero_that_the_test_rejects_gives_only_its_far_end():
     assert f"It is not clearly different with rare (possibly up to +{10 * high:.0f} %)." in result.text
 
 
+@pytest.mark.long
 def test_second_variant_has_its_range_and_the_exception_is_named():
     def measure(policy, load, seed):
         extra = {"old": 0, "slow": 4, "slower": 8}[policy]
@@ -161,6 +174,7 @@ def test_second_variant_has_its_range_and_the_exception_is_named():
     assert "It is 20 to 40 % higher with slow except at load=4." in text
 
 
+@pytest.mark.long
 def test_curve_that_ends_at_the_baseline_gives_the_change_of_the_table():
     def measure(window, seed):
         return {"bill": window}
@@ -170,6 +184,7 @@ def test_curve_that_ends_at_the_baseline_gives_the_change_of_the_table():
     assert "As window goes from 40 to 10, bill falls from 40 to 10 (-75 %)." in result.text
 
 
+@pytest.mark.long
 def test_significant_result_comes_before_an_unclear_one():
     def measure(policy, seed):
         return {"cost": 10 + {"old": 0, "noisy": (-1) ** seed, "bad": 2, "worse": 4}[policy]}
@@ -179,6 +194,7 @@ def test_significant_result_comes_before_an_unclear_one():
     assert "It is 20 % higher with bad and not clearly different with noisy" in result.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("outlier", "has_note"), [(50, True), (2, False)])
 def test_note_names_a_difference_that_comes_from_one_seed(outlier, has_note):
     def trial(x, seed):
@@ -188,6 +204,7 @@ def test_note_names_a_difference_that_comes_from_one_seed(outlier, has_note):
     assert text.endswith("Note: The difference in value with x=1 comes mostly from one seed.") is has_note
 
 
+@pytest.mark.long
 def test_negative_bound_keeps_its_sign():
     gaps = np.array([-20.0, -9, -3, 4, 11, 18, 25, 33, 44, 57])
     gaps -= 0.2 + paired_differences(gaps[np.newaxis], np.zeros(10))[0].interval.low
@@ -202,6 +219,7 @@ def test_difference_under_a_millionth_is_equal(factor, verdict):
     assert paired_differences(factor * values[np.newaxis], values)[0].verdict == verdict
 
 
+@pytest.mark.long
 def test_variant_that_is_not_ranked_stays_out_of_the_tests_of_the_others():
     def trial(design, seed):
         return {"stock": 10, "mine": 5, "failing": seed or np.nan}[design] + seed

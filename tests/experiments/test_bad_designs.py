@@ -135,6 +135,7 @@ def first_job_only(jobs, capacity):
     return {job: job.pods for job in jobs[:1]}
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("name", ["queues-v1", "queues-v2"])
 def test_rejecting_queue_loses_a_suite(name):

@@ -25,6 +25,7 @@ def pods_of(cpu, **requests):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("others", [{}, {"y": [0, 1]}])
 def test_p_value_belongs_to_the_quoted_pair(others):
     def latency(x, seed, y=0):
@@ -87,11 +88,13 @@ def test_grid_compares_with_the_first_value_within_conditions():
     assert set(result.differences()["baseline"]) == {"protocol=stock, delay=0"}
 
 
+@pytest.mark.long
 def test_range_of_one_parameter_is_followed_by_the_baseline():
     result = k8slab.sweep(lambda x, seed: x + seed, {"x": [5, 1, 9]}, **QUIET)
     assert "Against x=5 in value, x=1 differs by -4: significantly lower" in result.text
 
 
+@pytest.mark.long
 def test_change_that_failed_its_test_is_not_called_significant():
     def trial(policy, load, seed):
         return 12 * (policy and not load) + np.random.default_rng([seed, policy, load]).normal(0, 2)
@@ -101,6 +104,7 @@ def test_change_that_failed_its_test_is_not_called_significant():
     assert "difference is significant" not in text
 
 
+@pytest.mark.long
 def test_each_significant_parameter_is_named_before_another_repeats():
     def trial(a, b, c, seed):
         return {"first": a, "second": a, "third": 9 * a + 2 * b + c}
@@ -109,6 +113,7 @@ def test_each_significant_parameter_is_named_before_another_repeats():
     assert re.findall(r"Against (\w)=0", text)[:3] == ["a", "b", "c"]
 
 
+@pytest.mark.long
 def test_sweep_of_placements_that_do_not_fit_leads_with_the_allocation():
     def place(cores, seed):
         return k8slab.schedule(cluster_of(1), pods_of([cores] * 20))
@@ -132,6 +137,7 @@ def test_one_light_load_does_not_hide_the_allocation():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("packers", [["first-fit"], ["first-fit", "most-allocated"]])
 def test_best_policies_that_place_all_pods_are_given_with_their_nodes(packers):
     pods = pods_of([1] * 8 + [16] * 3)

@@ -48,7 +48,7 @@ def test_shuffled_runs_are_replicates(options):
     assert result.differences()["p_value"].notna().all()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("seeds", "exact"), [(2, False), (10, True)])
 def test_shuffling_identical_pods_gives_no_replicates(seeds, exact):
     pods = k8slab.Workload.from_frame({"pod": list("abcdef"), "cpu": [4] * 6, "memory": ["1Gi"] * 6})

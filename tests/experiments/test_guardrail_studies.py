@@ -92,8 +92,8 @@ def study(function, values, metric, seeds):
     return k8slab.sweep(lambda x, seed: function(x, seed), {"x": values}, seeds, metric=metric, **QUIET)
 
 
-@pytest.mark.mostly_long
-@pytest.mark.ci_cases(2)
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("function", "values", "metric", "catch"),
     [
@@ -175,6 +175,7 @@ def test_raft_outage_that_the_end_cuts_short_is_noted():
     assert text.endswith("6 outages with x=1400 were unfinished at the end, and count with their elapsed time.")
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("metric", [None, "cpu_requested_mean"])
 def test_released_bad_design_has_its_catch(metric):
     def trial(variant, seed):

@@ -34,6 +34,7 @@ def trade_off(metrics, grid=None, metric="cost", **question):
     return "".join(line for line in result.text.splitlines() if line.startswith(("Trade-off", "Side effect")))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("metrics", "expected"),
     [
@@ -65,12 +66,14 @@ def test_winner_is_named_with_what_it_gave_up(metrics, expected):
     assert trade_off(metrics) == (expected and f"Trade-off: {expected}.")
 
 
+@pytest.mark.long
 def test_grid_gives_the_condition_in_which_the_favored_value_gave_up_most():
     grid = {"design": ["old", "new"], "size": [1, 2]}
     text = trade_off({"cost": [2, 20, 1, 10], "placed": [9, 9, 8, 2]}, grid)
     assert text == "Trade-off: against old, new at size=2 leaves 7 more pods unplaced."
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("available", "is_named"), [(96, False), (60, True)])
 def test_lost_time_is_named_unless_the_stated_outages_explain_it(available, is_named):
     # The outages are three times as long, which explains up to five times the 1 % without a leader.
@@ -78,6 +81,7 @@ def test_lost_time_is_named_unless_the_stated_outages_explain_it(available, is_n
     assert ("without a leader" in trade_off(metrics, metric=["cost", "without_leader_max_ms"])) is is_named
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("unfinished", "expected"),
     [
@@ -91,16 +95,19 @@ def test_baseline_that_loses_in_the_first_metric_is_named_unless_it_rarely_loses
     assert trade_off(metrics, metric=["cost", "pending_mean"]) == expected
 
 
+@pytest.mark.long
 def test_stated_guardrail_is_left_to_its_own_sentence():
     assert trade_off({"cost": [2, 1], "overload_percent": [1, 91]}, metric=["cost", "overload_percent"]) == ""
 
 
+@pytest.mark.long
 def test_tie_favors_a_variant_only_if_no_metric_has_a_winner():
     metrics = {"cost": [1, 2], "energy": [5, 5], "placed": [9, 8]}
     assert trade_off(metrics, metric="energy") == "Side effect: against old, new leaves 1 more pod unplaced."
     assert trade_off(metrics, metric=["cost", "energy"]) == ""
 
 
+@pytest.mark.long
 def test_both_ends_are_favored_without_a_direction():
     metrics = {"mine": [1, 2], "placed": [8, 9], "evictions": [0, 3]}
     assert trade_off(metrics, metric="mine") == (
@@ -111,6 +118,7 @@ def test_both_ends_are_favored_without_a_direction():
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["score", "cost", "cache_utilization"])
 def test_name_gives_no_direction_to_a_metric_of_the_user(name):
     result = k8slab.sweep(lambda x, seed: {name: x, "other": x}, {"x": [1, 2]}, 1, **QUIET)
@@ -121,6 +129,7 @@ def test_name_gives_no_direction_to_a_metric_of_the_user(name):
     assert result.trials.record(name).direction is None
 
 
+@pytest.mark.long
 def test_custom_metric_that_replaces_a_built_in_one_stays_the_users_after_loading(tmp_path):
     def run(count, seed):
         return k8slab.Simulation(nodes(count), pods()).run("1s")
@@ -142,6 +151,7 @@ def test_pareto_front_prefers_more_useful_work():
     assert backtest_of(cost=[1, 1], useful_work_percent=[100, 76]).pareto("useful_work_percent") == ["good"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("wait", [0, 60])
 def test_default_pareto_front_has_the_autoscaler_that_serves_the_load(wait):
     result = backtest_of(cost=[5, 1], pending_p95=[wait, 0], overload_percent=[1, 91])
@@ -149,6 +159,7 @@ def test_default_pareto_front_has_the_autoscaler_that_serves_the_load(wait):
     assert result.pareto("pending_p95") == ["bad"]
 
 
+@pytest.mark.long
 def test_overfilling_policy_comes_last_and_has_no_gap():
     with pytest.warns(InputWarning, match=r'with_weight\("NodeResourcesFit", 0\)'):
         result = k8slab.compare(nodes(), pods(), [bad.OVERFILLING, "best-fit"], 1, **QUIET)
@@ -175,6 +186,7 @@ def test_run_counts_the_nodes_that_its_policy_overfilled():
     assert run.metrics[OVERFILLED] == (1, "count")
 
 
+@pytest.mark.long
 def test_node_that_was_overfilled_at_the_start_is_not_blamed_on_the_policy():
     cluster = dataclasses.replace(bad.half_full_cluster(), bound_node=np.full(4, 3))
     policy = k8slab.policy("first-fit").without("NodeResourcesFit")
@@ -182,6 +194,7 @@ def test_node_that_was_overfilled_at_the_start_is_not_blamed_on_the_policy():
     assert OVERFILLED not in k8slab.Simulation(cluster, pods(2), policy=policy).run("1m").metrics
 
 
+@pytest.mark.long
 def test_custom_metrics_keep_the_names_of_added_metrics():
     custom = dict.fromkeys(ADDED_METRICS, lambda placement: 7.5)
     result = k8slab.compare(bad.half_full_cluster(), pods(), ["best-fit", "first-fit"], 1, metrics=custom, **QUIET)
@@ -189,6 +202,7 @@ def test_custom_metrics_keep_the_names_of_added_metrics():
     assert "impossible" not in result.text
 
 
+@pytest.mark.long
 def test_occupied_capacity_stands_beside_the_count_of_unequal_nodes():
     cluster = k8slab.Cluster.from_frame({"node": ["huge", "s"], "cpu": [184, 4], "memory": "64Gi", "count": [1, 4]})
     result = k8slab.compare(cluster, pods(8, cpu=1), ["best-fit", "first-fit"], 1, **QUIET)
@@ -196,6 +210,7 @@ def test_occupied_capacity_stands_beside_the_count_of_unequal_nodes():
     assert "first-fit occupies 88 percentage points more of the cluster's capacity" in result.text
 
 
+@pytest.mark.long
 def test_tenant_without_a_completed_job_leaves_the_fairness_undefined():
     cluster, jobs = bad.two_tenants()
     result = k8slab.replay(jobs, cluster, ["fcfs", bad.REJECTING], **QUIET)
@@ -210,6 +225,7 @@ def test_replay_shows_the_wait_of_a_job_that_never_started():
     assert result.table()["longest wait of jobs never started (s)"].tolist() == ["0", "3,590"]
 
 
+@pytest.mark.long
 def test_load_without_requests_is_named_beside_the_overload():
     def run(cpu, seed):
         web = Deployment("web", {"cpu": cpu, "memory": "1Gi"}, replicas=4, load=Load(cpu=8))
@@ -222,6 +238,7 @@ def test_load_without_requests_is_named_beside_the_overload():
     assert "The overload leaves out 80.0" in run(0, 0).text
 
 
+@pytest.mark.long
 def test_cheapest_autoscaler_is_named_with_the_replicas_that_it_removed():
     result = backtest_of(cost=[5, 1], pending_p95=0, pods_never_placed=0, running_mean=[10, 0.2])
     for shown in (result, result.focus("cost")):
@@ -241,6 +258,7 @@ def test_policy_that_places_only_small_pods_is_named_with_its_allocation():
     assert "CPU allocated (%)" in result.table()
 
 
+@pytest.mark.long
 def test_baseline_alone_keeps_the_winner_and_the_cells_of_a_comparison():
     result = k8slab.compare(
         nodes(8), mixed_pods([8, 1], [2, 6]), ["kube-default", "best-fit", bad.REFUSING], 1, **QUIET
@@ -250,6 +268,7 @@ def test_baseline_alone_keeps_the_winner_and_the_cells_of_a_comparison():
     assert focused.table().iloc[:, :-2].to_dict() == result.table().to_dict()
 
 
+@pytest.mark.long
 def test_tie_in_nodes_does_not_replace_a_difference_in_allocation():
     policies = ["kube-default", "best-fit", "first-fit"]
     result = k8slab.compare(nodes(2), mixed_pods([4, 8], [2, 1]), policies, 1, order="given", **QUIET)
@@ -257,12 +276,14 @@ def test_tie_in_nodes_does_not_replace_a_difference_in_allocation():
     assert result.gaps()["gap"].tolist() == [0, 0, 50]
 
 
+@pytest.mark.long
 def test_refusing_policy_neither_lowers_the_bound_nor_reaches_it():
     policies = ["kube-default", "best-fit", bad.REFUSING]
     result = k8slab.compare(nodes(8), mixed_pods([8, 1], [2, 6]), policies, 1, **QUIET)
     np.testing.assert_equal(result.gaps()[["bound", "gap"]].to_numpy(), [[3, 0], [3, 5], [3, np.nan]])
 
 
+@pytest.mark.long
 def test_sweep_of_comparisons_names_their_bad_variants():
     def run(count, seed):
         policies = {"good": "best-fit", "refusing": bad.REFUSING, "overfilling": bad.OVERFILLING}

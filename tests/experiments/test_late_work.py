@@ -24,6 +24,7 @@ def cheaper(name, old, new, metric="cost"):
     return k8slab.sweep(trial, {"design": ["old", "new"]}, 8, metric=metric, better="lower", **QUIET)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "loss"),
     [
@@ -45,6 +46,7 @@ def test_delay_is_a_loss_from_a_quarter_more(name, loss):
     assert alike.heading(name) not in alike.table()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("old", "new", "is_named"),
     [
@@ -61,6 +63,7 @@ def test_only_a_clear_delay_is_named(old, new, is_named):
     assert ("mean wait" in cheaper("pending_mean", old, new).text) == is_named
 
 
+@pytest.mark.long
 def test_run_without_a_completed_write_has_no_latency_of_zero():
     name = "write_latency_p99_ms"
     assert cheaper(name, 5, np.nan).means(name)[name].isna().tolist() == [False, True]
@@ -71,6 +74,7 @@ def test_every_listed_metric_has_a_record():
     assert [name for name in names if not any(definition_of(name, source) for source in SOURCES)] == []
 
 
+@pytest.mark.long
 def test_tables_mark_only_the_mean_of_unfinished_outages_as_a_lower_limit():
     def trial(members, seed):
         return raft.RaftLab(members, seed).run(raft.Crash("1s", "n1"), raft.Crash("1s", "n2"), until="2s")
@@ -82,6 +86,7 @@ def test_tables_mark_only_the_mean_of_unfinished_outages_as_a_lower_limit():
     assert result.to_latex().count("lower limit") == result._repr_html_().count("lower limit") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "is_limited"), [("wait_mean", True), ("profit", False)])
 def test_possible_fall_of_an_amount_is_at_most_its_value(name, is_limited):
     text = cheaper(name, [1] * 7 + [793], 2, metric=name).text

@@ -30,7 +30,7 @@ def recovering(otherwise):
     return recover
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("value", "kind", "lack"), [("nan", "NaN", "value"), ("inf", "infinite", "finite value")])
 def test_sweep_warns_once_and_counts_the_runs_behind_a_mean(value, kind, lack):
     result = sweep_of(recovering(value), seeds=10)
@@ -100,6 +100,7 @@ def test_undefined_metric_and_runs_without_failures_give_no_warning():
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("metric", ["cost", "pending_p95"])
 def test_autoscaler_with_missing_values_is_neither_best_nor_on_the_front(metric):
     rows = [

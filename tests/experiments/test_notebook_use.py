@@ -75,6 +75,7 @@ def test_index_names_the_rows_unless_a_column_does():
         k8slab.Cluster.from_frame(NODES.reset_index(drop=True))
 
 
+@pytest.mark.long
 def test_progress_of_a_run_is_a_percentage(monkeypatch):
     monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
     monkeypatch.setattr(progress, "REDRAW_S", 0.0)

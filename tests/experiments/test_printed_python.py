@@ -50,7 +50,7 @@ def test_worst_call_keeps_the_names_of_a_policy_and_an_input_as_text(tmp_path):
     assert list(eval(call, {"k8slab": k8slab, "policy": mine}).inputs) == ["two\nlines"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["a\rundefined()", "Cluster.synthetic(1); undefined()"])
 def test_example_of_a_comparison_keeps_names_and_sources_as_text(source):
     cluster = k8slab.Cluster.synthetic(2)

@@ -25,6 +25,7 @@ def swept():
     return k8slab.sweep(trial, GRID, **QUIET)
 
 
+@pytest.mark.long
 def test_first_sentence_has_the_change_and_both_means(swept):
     assert swept.focus("speed", better="higher").text.splitlines() == [
         "Against design=a, on average over 10 seeds:",
@@ -33,6 +34,7 @@ def test_first_sentence_has_the_change_and_both_means(swept):
     assert "noise does not differ clearly with" in swept.focus("noise").text
 
 
+@pytest.mark.long
 def test_winner_is_named_with_what_it_gave_up(swept):
     result = swept.focus("speed", better="lower")
     assert "design=b leaves 3 more pods unscheduled" in result.text
@@ -46,6 +48,7 @@ def test_focus_keeps_the_parts_that_are_not_given(swept):
     assert len(swept.differences()) == 6
 
 
+@pytest.mark.long
 def test_baseline_names_the_compared_parameter(tmp_path):
     grid = {"load": [1, 2], **GRID}
     k8slab.sweep(trial, grid, 2, metric="speed", baseline={"design": "b"}, out=tmp_path, **QUIET)
@@ -70,12 +73,14 @@ def test_invalid_question_is_refused_before_any_run(question, message):
     assert caught.value.partial is None
 
 
+@pytest.mark.long
 def test_unknown_metric_keeps_the_runs():
     with pytest.raises(UnknownName, match="did you mean 'speed'") as caught:
         k8slab.sweep(trial, GRID, 2, metric="sped", **QUIET)
     assert len(caught.value.partial.frame) == 6
 
 
+@pytest.mark.long
 def test_interrupted_study_keeps_its_question():
     def stopping(design, seed):
         if design == "c":
@@ -165,6 +170,7 @@ def test_sweep_command_with_only_a_metric_saves_the_default_tables(tmp_path, mon
     assert {"pending_mean", "pods_placed"} <= set(k8slab.load("sweep").differences()["metric"])
 
 
+@pytest.mark.long
 def test_rerun_and_the_code_of_the_report_keep_the_question():
     inputs = k8slab.Cluster.synthetic(5), k8slab.Workload.synthetic(20)
     result = k8slab.compare(*inputs, ["first-fit", "best-fit"], 1, metric="placed", baseline="best-fit", **QUIET)
@@ -172,6 +178,7 @@ def test_rerun_and_the_code_of_the_report_keep_the_question():
     assert '\ncomparison = comparison.focus(metric=["placed"], baseline="best-fit")\n' in example_code(result, None)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_text_says_why_an_incomplete_mean_is_not_ranked():
     def gaps(design, seed):

@@ -36,6 +36,7 @@ def test_loaded_replay_has_the_sections_of_reporters(tmp_path):
     assert k8slab.load(tmp_path).report() == report
 
 
+@pytest.mark.long
 def test_methods_name_the_faults_and_checkpoints():
     faults = [sim.NodeFailures(mtbf="100d"), sim.PodCrashes(mtbf="1d", enabled=False)]
     result = k8slab.replay(JOBS, nodes(4), "fcfs", faults=faults, checkpoints=k8slab.Checkpoints("1m"))

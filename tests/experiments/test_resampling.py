@@ -47,6 +47,7 @@ def test_load_is_work_over_capacity_and_the_blocks_keep_the_original_days():
         trace.with_load(0.5, gpus=8)
 
 
+@pytest.mark.long
 def test_sample_is_seeded_and_keeps_the_time_of_day():
     trace = load_trace(daily())
     first, again, other = (trace.resample(seed).jobs for seed in (1, 1, 2))
@@ -94,6 +95,7 @@ def test_sample_of_listed_pods_has_separate_gangs_at_the_new_times():
     assert (found["pods"] == 2).all()
 
 
+@pytest.mark.long
 def test_doubtful_blocks_are_reported():
     with pytest.raises(InputError, match="3 blocks of 1d; resampling needs at least 5"):
         load_trace(daily(3)).resample()

@@ -104,7 +104,7 @@ def test_statistics_follow_from_the_runs(result):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 def test_text_names_no_internal_keys(result, tmp_path):
     internal = [name for name in result.trials.metrics if "_" in name]
     latex = result.to_latex(tmp_path / "table.tex", metrics=result.trials.metrics, label="tab:x")
@@ -143,6 +143,7 @@ def test_loaded_result_has_the_same_report(result, tmp_path):
     assert [name for name in result.trials.metrics if "_" in name and name in visible_text(page)] == []
 
 
+@pytest.mark.long
 def test_placement_and_run_have_the_table_of_their_latex():
     for single in k8slab.schedule(CLUSTER, k8slab.Workload.synthetic(9)), queued("fcfs"):
         label, value = single.table().iloc[0]

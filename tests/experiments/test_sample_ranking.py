@@ -41,6 +41,7 @@ def compared(waits, own=None, doubts=(), **columns):
     return result
 
 
+@pytest.mark.long
 def test_order_stands_although_the_size_of_the_difference_is_unknown():
     result = compared({"a": WAITS, "b": WAITS * (0.5 + 0.05 * NOISE)})
     assert result.differences(metric="jct_mean")["verdict"].tolist() == ["not distinguishable"]
@@ -54,6 +55,7 @@ def test_order_stands_although_the_size_of_the_difference_is_unknown():
     )
 
 
+@pytest.mark.long
 def test_answer_doubts_only_the_orders_that_are_in_doubt():
     waits = {"a": WAITS, "noisy": WAITS * (1 + 0.1 * NOISE), "same": WAITS, "slow": 2 * WAITS, "fast": WAITS / 2}
     result = compared(waits, doubts=["drift"])
@@ -110,6 +112,7 @@ def test_order_is_in_doubt_if_one_large_loss_outweighs_many_wins():
     assert order_doubt(pair, np.array([2, 1]), 100, drifts=False) == "spread"
 
 
+@pytest.mark.long
 def test_queue_cannot_win_by_leaving_jobs_unfinished_or_values_out():
     waits = {"a": WAITS, "b": WAITS / 2}
     assert "in doubt for b (other jobs completed)" in compared(waits, jobs_unfinished=[0] * 15 + [1]).text
@@ -119,6 +122,7 @@ def test_queue_cannot_win_by_leaving_jobs_unfinished_or_values_out():
     assert ranks[["samples", "doubt"]].to_numpy().tolist() == [[7, "omissions"]]
 
 
+@pytest.mark.long
 def test_completion_time_has_the_flag_of_the_wait_only_if_their_differences_are_equal():
     waits = {"a": WAITS, "b": WAITS / 2}
     for columns, expected in ({}, True), ({"jct_mean": [110] * 8 + [100] * 8}, False):

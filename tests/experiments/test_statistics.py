@@ -45,6 +45,7 @@ def naive_sign_flip_p(values: list[float]) -> float:
     return sum(outcome >= outcomes[0] - slack for outcome in outcomes) / len(outcomes)
 
 
+@pytest.mark.long
 def test_interval_is_close_to_the_reference() -> None:
     values = np.random.default_rng(7).gamma(2.0, size=10).tolist()
     found = bootstrap_mean(values)
@@ -64,6 +65,7 @@ def test_rounding_error_is_not_a_difference() -> None:
     assert found.verdict == "equal"
 
 
+@pytest.mark.long
 @given(samples.filter(lambda values: len(values) >= 5))
 def test_interval_contains_the_mean_and_stays_within_the_sample(values: list[float]) -> None:
     found = bootstrap_mean(values)
@@ -81,6 +83,7 @@ def test_interval_moves_with_the_sample(values: list[float], shift: int) -> None
     assert there.high - here.high == pytest.approx(shift, abs=1e-6)
 
 
+@pytest.mark.long
 @given(st.floats(-1e9, 1e9), st.integers(2, 20))
 def test_equal_values_give_a_point(value: float, n: int) -> None:
     found = bootstrap_mean([value] * n)
@@ -96,6 +99,7 @@ def test_one_value_has_no_interval() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("draw", "truth", "least"),
     [("normal", 5.0, 0.92), ("exponential", 1.0, 0.87), ("two values", 0.5, 0.90)],

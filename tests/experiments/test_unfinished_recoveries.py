@@ -40,28 +40,33 @@ def test_slower_setting_keeps_its_rank():
     assert "1 recovery with setting=second was unfinished at the end" in text
 
 
+@pytest.mark.long
 def test_slower_baseline_keeps_its_rank():
     _, differences = compare(slow_and_cut_off_once, fast)
     assert differences["verdict"].tolist() == ["lower"]
 
 
+@pytest.mark.long
 def test_setting_that_never_recovers_loses_once_it_has_taken_longer():
     text, differences = compare(fast, lambda seed: ([], [900 + seed]))
     assert differences[["difference", "verdict", "pairs"]].to_numpy().tolist() == [[800, "higher", 8]]
     assert "to 903.5 (" in text
 
 
+@pytest.mark.long
 def test_one_unfinished_recovery_does_not_void_a_lead():
     _, differences = compare(fast, lambda seed: ([10 + seed], [20] if seed == 0 else []))
     assert differences[["difference", "verdict"]].to_numpy().tolist() == [[-90 + 5 / 8, "lower"]]
 
 
+@pytest.mark.long
 def test_settings_that_were_both_cut_off_are_compared():
     text, differences = compare(lambda seed: ([100 + seed], [5] if seed == 1 else []), slow_and_cut_off_once)
     assert differences["verdict"].tolist() == ["higher"]
     assert text.count("unfinished at the end") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("second", [lambda seed: ([], [20]), lambda seed: ([100 + seed], [2])], ids=["never", "short"])
 def test_setting_cannot_win_by_its_unfinished_recoveries(second):
     text, differences = compare(fast, second)
@@ -69,6 +74,7 @@ def test_setting_cannot_win_by_its_unfinished_recoveries(second):
     assert "Not ranked: setting=second" in text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("real_s", "verdict"), [(100, "not distinguishable"), (40, "lower")])
 def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verdict):
     def measure(false_alarms, seed):
@@ -85,6 +91,7 @@ def test_setting_cannot_win_by_the_short_recoveries_of_false_alarms(real_s, verd
     assert f"24 recoveries from false alarms. Without them, the mean is {real_s + 3.5:.3g} with " in result.text
 
 
+@pytest.mark.long
 def test_curve_quotes_a_condition_without_false_alarms():
     def measure(grace, alarms, seed):
         count = alarms * (grace == 10)
@@ -99,6 +106,7 @@ def test_curve_quotes_a_condition_without_false_alarms():
     assert "falls in every condition; at alarms=0, from 43.5 to 13.5 (-69 %)." in result.text
 
 
+@pytest.mark.long
 def test_mean_of_mostly_unfinished_recoveries_is_a_lower_limit():
     def measure(grace, seed):
         is_cut = grace == 40
@@ -124,6 +132,7 @@ def test_figure_marks_the_means_without_false_alarms():
     assert "+: without false alarms" in ax.figure.get_supxlabel().replace("\n", " ")
 
 
+@pytest.mark.long
 def test_result_without_elapsed_times_keeps_its_veto():
     def measure(setting, seed):
         return {"recovery_mean": setting + seed, "recoveries_unfinished": int(seed == 0 and setting == 400)}
@@ -143,6 +152,7 @@ def outage(timeout_s, seed=0):
     return simulation.run("10m", progress=False)
 
 
+@pytest.mark.long
 def test_run_gives_the_elapsed_time_of_an_unfinished_recovery():
     run = outage(300)
     completed_s = run.recoveries["recovery_s"][0]

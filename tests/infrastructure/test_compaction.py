@@ -160,6 +160,7 @@ def test_controllers_can_start_after_a_compaction():
     assert [one.pod_id for one in orchestrator.pods.list_pods()] == ["pod-3", "pod-4", "pod-5", "web-0"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("compact", "rows"), [(None, 10), (True, 4)])
 def test_rows_stay_stable_for_user_code_unless_it_opts_in(compact, rows):
     state, options = ClusterState(), {"clock": VirtualClock(), "compact": compact}

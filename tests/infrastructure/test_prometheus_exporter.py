@@ -29,6 +29,7 @@ def observed(**options):
     return orchestrator, PrometheusExporter(orchestrator, port=None)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("shared_state", [True, False])
 def test_scheduling_and_cluster_metrics(shared_state):
     repositories = {} if shared_state else {"pods": InMemoryPodRepository(), "nodes": InMemoryNodeRepository()}
@@ -115,6 +116,7 @@ def test_healing_is_counted_without_adding_series():
         assert found["k8slab_healing_events_total", event_type] == sum(e.event_type == event_type for e in events) > 0
 
 
+@pytest.mark.long
 def test_consensus_metrics_of_each_member():
     trio = Trio()
     trio.leader().schedule_pod(pod("web"))
@@ -140,6 +142,7 @@ def test_scrape_survives_unavailable_storage(caplog):
     assert "the database is down" in caplog.text
 
 
+@pytest.mark.long
 def test_server_is_on_loopback_until_it_is_closed():
     orchestrator = KubernetesOrchestrator(clock=VirtualClock())
     with PrometheusExporter(orchestrator) as exporter:

@@ -251,6 +251,7 @@ def test_consensus_needs_a_storage_and_serves_one_orchestrator(member, redis_url
     assert consensus.standing[0] is ConsensusRole.LEADER
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("listens", [False, True])
 def test_server_that_refuses_or_never_answers_is_reported(listens):
     with socket.socket() as silent:

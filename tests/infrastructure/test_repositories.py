@@ -31,6 +31,7 @@ def used_state() -> ClusterState:
     return state
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "make",
     [InMemoryPodRepository, PlainPods, lambda: InMemoryPodRepository(used_state())],
@@ -40,7 +41,7 @@ def test_pod_repositories_satisfy_contract(make):
     check_pod_repository(make)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "make",
     [InMemoryNodeRepository, PlainNodes, lambda: InMemoryNodeRepository(used_state())],
@@ -345,6 +346,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.lists(STEPS, max_size=25))
 def test_state_stays_consistent_under_any_operation_sequence(steps):
     pods, nodes = shared()

@@ -81,6 +81,7 @@ def play(request):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_view_reports_workloads_pods_nodes_and_metrics(play):
     script, recorded = play(
         lambda c, a: (c.workloads(), c.pods(workload="web"), c.nodes(), c.metric("queue"), c.metric("absent"))
@@ -99,6 +100,7 @@ def test_view_reports_workloads_pods_nodes_and_metrics(play):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_scale_creates_and_deletes_pods(play):
     script, recorded = play(
         lambda c, a: a.scale("web", 6),
@@ -109,6 +111,7 @@ def test_scale_creates_and_deletes_pods(play):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 def test_deleted_node_is_gone_at_once_and_its_pods_are_replaced_later(play):
     def delete(cluster, actions):
         name = cluster.pod("web-0").node
@@ -132,7 +135,8 @@ def test_tainted_nodes_receive_no_pods_until_untainted(play):
     assert script.results[1:] == [1, "pool-0"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(2)
 def test_evict_respects_the_budget(play):
     script, recorded = play(
         lambda c, a: [a.evict("web-0"), a.evict("web-1"), a.evict("web-0"), c.pod("web-0").terminating],
@@ -149,6 +153,7 @@ def test_evict_respects_the_budget(play):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_cordoned_nodes_receive_no_pods_until_uncordoned(play):
     script, _ = play(
         lambda c, a: [[a.cordon(node.name) for node in c.nodes()], a.scale("web", 5)],
@@ -161,6 +166,7 @@ def test_cordoned_nodes_receive_no_pods_until_uncordoned(play):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_nodes_are_added_and_removed(play):
     def remove(cluster, actions):
         name = cluster.pod("web-0").node
@@ -193,6 +199,7 @@ def test_budget_blocks_a_node_removal_and_uncordon_cancels_it(play):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(1)
 def test_invalid_actions_raise_and_change_nothing(play):
     cases = [
         (lambda c, a: a.scale("wob", 1), "did you mean 'web'"),
@@ -221,6 +228,7 @@ def test_invalid_actions_raise_and_change_nothing(play):
         script.results[0].scale("web", 1)
 
 
+@pytest.mark.mostly_long
 def test_exception_names_the_controller_and_time_and_keeps_the_traceback(play):
     def divide(cluster, actions):
         return 1 / 0

@@ -69,6 +69,7 @@ def test_python_examples_print_the_output_shown(page, tmp_path, monkeypatch, cap
     run_examples(page, blocks(read(page)), tmp_path, monkeypatch, capsys)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", pages_with("toml"))
 def test_toml_examples_are_valid_scenarios(page, tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)

@@ -52,7 +52,8 @@ def test_added_column_can_be_read_back_and_the_others_are_not_copied():
     assert np.shares_memory(*columns) or pd.__version__.startswith("2.")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "make",
     [

@@ -120,7 +120,8 @@ def test_a_node_id_names_the_member_of_the_raft_cluster(clock):
 # -- control loop ----------------------------------------------------------------------
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(4)
 def test_idle_cluster_stays_healthy(orchestrator, clock):
     assert orchestrator.schedule_pod(pod("p"))
     advance(orchestrator, clock, seconds=600)
@@ -151,6 +152,7 @@ def test_failed_pod_is_restarted_three_times_then_rescheduled(orchestrator):
     assert len(orchestrator.get_healing_events(limit=2)) == 2
 
 
+@pytest.mark.mostly_long
 def test_a_silent_node_is_evacuated_and_its_pods_are_placed_elsewhere(orchestrator, clock):
     for number in range(6):
         assert orchestrator.schedule_pod(pod(f"p{number}"))
@@ -176,8 +178,8 @@ def test_unschedulable_pod_stays_pending_until_node_is_added(orchestrator, clock
     assert orchestrator.get_pod_status("p3").node_id == "node-4"
 
 
-@pytest.mark.mostly_long
-@pytest.mark.ci_cases(2)
+@pytest.mark.long
+@pytest.mark.ci_cases(3)
 def test_check_autoscaling_ends_with_a_scheduling_step(orchestrator, clock):
     for number in range(2):
         orchestrator.schedule_pod(pod(f"web-{number}", cpu_request=0.9))

@@ -20,7 +20,7 @@ def marked(pair):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(25)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("pair", [marked(pair) for pair in PAIRS])
 def test_pair_of_features_keeps_the_invariants(pair):
     simulation, plan = build(pair, seed=0)

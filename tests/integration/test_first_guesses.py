@@ -51,6 +51,7 @@ def test_subclass_of_an_input_can_be_abstract():
     assert Mine(cpu=2).cpu == 2
 
 
+@pytest.mark.long
 def test_replay_runs_the_queue_that_is_given_as_in_a_simulation():
     assert list(k8slab.replay(PODS, CLUSTER, queue="easy").runs) == ["easy"]
     with pytest.warns(InputWarning, match="ignores queue="):
@@ -62,6 +63,7 @@ def test_cluster_beside_a_dump_is_not_ignored_silently():
         k8slab.Simulation.from_kubernetes(NODE, cluster=CLUSTER)
 
 
+@pytest.mark.long
 def test_sweep_records_the_metrics_of_a_raft_run():
     def crash(members, seed):
         return raft.RaftLab(members, seed).run(raft.Crash("500ms", raft.LEADER), until="1s")

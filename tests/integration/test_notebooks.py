@@ -58,6 +58,7 @@ def test_notebooks_are_numbered_consecutively() -> None:
     assert [path.name[:3] for path in NOTEBOOKS] == [f"{number:02}-" for number in range(len(NOTEBOOKS))]
 
 
+@pytest.mark.long
 @each_notebook
 def test_notebook_is_committed_executed(path: Path) -> None:
     cells = _code_cells(path)

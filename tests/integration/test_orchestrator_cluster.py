@@ -62,6 +62,7 @@ def check_members(trio, acknowledged, wait_s=10):
         member.pods.state.check()
 
 
+@pytest.mark.long
 def test_all_members_replicate_the_leaders_state():
     trio = Trio()
     check_members(trio, run_scenario(trio))
@@ -97,8 +98,8 @@ def check_leader_killed_at(point):
     check_members(trio, acknowledged)
 
 
-@pytest.mark.mostly_long
-@pytest.mark.ci_cases(6)
+@pytest.mark.long
+@pytest.mark.ci_cases(7)
 @pytest.mark.parametrize("point", [0, 1, 2, 3, 5, 8, 13, 21, 34, 55, 89, 144])
 def test_killed_leader_loses_and_duplicates_no_pod(point):
     check_leader_killed_at(point)
@@ -112,7 +113,8 @@ def test_leader_killed_at_any_point_loses_and_duplicates_no_pod():
         check_leader_killed_at(point)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", range(3))
 def test_message_loss_loses_and_duplicates_no_pod(seed):
     trio = Trio(LocalNetwork(loss=0.15, seed=seed))
@@ -121,6 +123,7 @@ def test_message_loss_loses_and_duplicates_no_pod(seed):
     check_members(trio, acknowledged, wait_s=45)  # Each failed commit has restarted the timeout of node-2.
 
 
+@pytest.mark.long
 def test_partitioned_leader_commits_nothing_and_catches_up():
     trio = Trio()
     old = trio.leader()
@@ -137,6 +140,7 @@ def test_partitioned_leader_commits_nothing_and_catches_up():
     assert {member.get_pod_status("kept").node_id for member in trio.members.values()} == {"node-1"}
 
 
+@pytest.mark.long
 def test_follower_rejects_writes_and_names_the_leader():
     trio = Trio()
     leader = trio.leader()
@@ -158,6 +162,7 @@ def test_follower_rejects_writes_and_names_the_leader():
         alone.schedule_pod(pod("p"))
 
 
+@pytest.mark.long
 def test_configuration_survives_leader_failure():
     trio = Trio()
     leader = trio.leader()
@@ -180,6 +185,7 @@ def test_configuration_survives_leader_failure():
     assert trio.leader() is new
 
 
+@pytest.mark.long
 def test_user_entries_are_replicated_but_not_executed():
     trio = Trio()
     leader = trio.leader()
@@ -288,6 +294,7 @@ def test_concurrent_writes_succeed_on_wall_clock():
             member.close()
 
 
+@pytest.mark.long
 def test_logged_pod_is_a_copy_of_the_callers():
     trio = Trio()
     mine = pod("p", labels={"app": "web"})
@@ -298,6 +305,7 @@ def test_logged_pod_is_a_copy_of_the_callers():
     assert replace(mine, labels={"app": "web"}) == trio.leader().get_pod_status("p")
 
 
+@pytest.mark.long
 def test_follower_rejects_writes_while_applying_entries():
     trio = Trio()
     leader = trio.leader()
@@ -329,7 +337,7 @@ def test_closed_leader_steps_down():
         member.close()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("leader", NAMES)
 def test_recreated_cluster_is_independent_of_the_previous_one(leader, caplog):
     """For example, a notebook cell is run again while the threads of the old members continue."""
@@ -350,6 +358,7 @@ def test_recreated_cluster_is_independent_of_the_previous_one(leader, caplog):
     assert not caplog.records
 
 
+@pytest.mark.long
 def test_member_restarted_with_empty_log_stops_and_logs_error(caplog):
     trio = Trio()
     trio.leader().schedule_pod(pod("p"))
@@ -363,6 +372,7 @@ def test_member_restarted_with_empty_log_stops_and_logs_error(caplog):
     assert [f"member '{name}' stopped" in record.getMessage() for record in caplog.records] == [True]
 
 
+@pytest.mark.long
 def test_failure_reported_to_all_members_is_healed_once():
     """A reporter may not know the leader. A follower's copy of the report is stale when it becomes leader."""
     trio = Trio(names=())

@@ -101,6 +101,7 @@ def assert_same_behavior(fast, general, seed, rounds):
     return events
 
 
+@pytest.mark.long
 def test_both_paths_give_the_same_results_and_events():
     fast = KubernetesOrchestrator(clock=VirtualClock())
     assert assert_same_behavior(fast, on_entities(VirtualClock(), health=OwnHealth(NODES[:3])), 1, 6)

@@ -84,6 +84,7 @@ def test_restart_keeps_the_stored_data_instead_of_the_cluster(start):
     ]
 
 
+@pytest.mark.long
 def test_workload_has_the_outcome_of_each_pod_in_turn_in_every_mode(start):
     pods = workload(30)
     single = KubernetesOrchestrator(cluster=PLAIN, clock=VirtualClock())
@@ -98,6 +99,7 @@ def test_workload_has_the_outcome_of_each_pod_in_turn_in_every_mode(start):
     assert nodes_by_pod(lab.leader) == nodes_by_pod(single)
 
 
+@pytest.mark.long
 def test_members_hold_the_same_state_after_a_workload():
     lab = OnRaft(cluster=Cluster.synthetic(20))  # Enough nodes to share one command for their heartbeats.
     lab.leader.schedule_workload(workload(10))
@@ -110,7 +112,8 @@ def test_members_hold_the_same_state_after_a_workload():
     assert len({repr(member.nodes.list_nodes()) for member in lab.trio.members.values()}) == 1
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("policy", ["kube-default", "best-fit", "random", "sampling"])
 def test_workload_has_the_outcome_of_each_pod_in_turn_under_other_policies(policy):
     """These have random ties, preempt, or resume their search where the last one ended."""
@@ -149,6 +152,7 @@ def test_workload_keeps_its_constraints():
     assert sorted(nodes_by_pod(service).values()) == list("abcde")
 
 
+@pytest.mark.long
 def test_quota_rejects_the_same_pods_and_the_others_are_scheduled():
     namespaces = [Namespace(name="default", quotas=[Quota(hard={"requests.cpu": "9"})])]
     single, batch = (KubernetesOrchestrator(cluster=CLUSTER, namespaces=namespaces, clock=VirtualClock()) for _ in "ab")
@@ -164,6 +168,7 @@ def test_quota_rejects_the_same_pods_and_the_others_are_scheduled():
     assert batch.frames.pods["cpu_milli"].sum() <= 9000  # The cluster's running pods count too.
 
 
+@pytest.mark.long
 def test_own_repositories_take_a_cluster_once_and_a_workload():
     cluster = replace(PLAIN, bound=workload(1).take([0], Names(["old"])), bound_node=np.array([1]))
     options = {"pods": InMemoryPodRepository(), "nodes": InMemoryNodeRepository(), "clock": VirtualClock()}

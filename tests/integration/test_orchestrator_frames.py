@@ -31,6 +31,7 @@ def service():
     return service
 
 
+@pytest.mark.long
 def test_scaling_frame_has_the_steps_of_the_threshold_rule(service):
     rows = service.frames.scaling[["autoscaler", "workload", "replicas", "desired", "metric", "utilization_percent"]]
     assert rows.to_numpy().tolist() == [["rule", "web", 2, 3, "cpu", 90], ["rule", "web", 3, 4, "cpu", 90]]
@@ -92,6 +93,7 @@ def test_history_is_bounded_and_says_that_it_lost_its_beginning(monkeypatch):
     assert frame["pods_running"].tolist() == [4, 5, 6, 7, 8]
 
 
+@pytest.mark.long
 def test_roles_record_each_change_of_leader_once():
     members = OnRaft().trio.members
     members["a"].consensus.conduct_election()
@@ -100,6 +102,7 @@ def test_roles_record_each_change_of_leader_once():
     assert roles[-3:] == [["candidate", ""], ["leader", "a"], ["follower", ""]]
 
 
+@pytest.mark.long
 def test_ready_replicas_dip_during_an_outage():
     service = KubernetesOrchestrator(cluster=CLUSTER, clock=VirtualClock())
     service.deploy("web", pod("web"), 6)
@@ -111,6 +114,7 @@ def test_ready_replicas_dip_during_an_outage():
     assert "8 of 8 pods running, 6 ready" in repr(service)
 
 
+@pytest.mark.long
 def test_card_text_and_frames_agree_that_the_ready_nodes_are_full():
     amounts = {"cpu": 4, "memory": "8Gi", "gpu": 1}
     service = KubernetesOrchestrator(cluster=Cluster.from_frame({"node": ["a", "b"], **amounts}), clock=VirtualClock())
@@ -134,6 +138,7 @@ def test_wrong_calls_are_explained(service):
         threaded.run(1)
 
 
+@pytest.mark.long
 def test_columns_are_those_of_a_run(service):
     run = Simulation(CLUSTER, Deployment("web", {"cpu": 1})).run("1m", progress=False)
     for name in ("scaling", "healing"):
@@ -159,6 +164,7 @@ def test_roles_and_plot_show_a_change_of_leader():
     assert [label.get_text() for label in second.plot.timeline().axes[-1].get_yticklabels()] == sorted(leaders)
 
 
+@pytest.mark.long
 def test_new_leader_has_the_scaling_steps_of_the_old_one():
     lab = OnRaft(cluster=CLUSTER)
     lab.leader.deploy("web", pod("web", 0.9), 2)

@@ -45,7 +45,7 @@ def idempotent(act, *messages):
 # -- drains -----------------------------------------------------------------------------
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("verb", ["drain", "drain_node"])
 def test_drain_continues_under_next_leader(verb):
     trio = Trio()
@@ -91,6 +91,7 @@ def test_grace_period_survives_leader_change():
     assert trio.ask(lambda leader: leader.get_pod_status("web-0")) is None
 
 
+@pytest.mark.long
 def test_all_members_report_controller_events():
     trio = Trio()
     leader = trio.leader()
@@ -118,6 +119,7 @@ def healing(**options):
     return trio, leader
 
 
+@pytest.mark.long
 def test_taint_eviction_timer_survives_leader_change():
     trio, leader = healing()
     lost = pods_on(leader, "node-2")
@@ -147,6 +149,7 @@ def test_taint_eviction_timer_survives_leader_change():
     assert snapshots[0] == snapshots[1]
 
 
+@pytest.mark.long
 def test_new_leader_restarts_grace_period_but_keeps_unknown_nodes():
     trio, _ = healing()
     trio.health.silence("node-2")
@@ -162,6 +165,7 @@ def test_new_leader_restarts_grace_period_but_keeps_unknown_nodes():
     assert state("node-3") is NodeState.UNKNOWN
 
 
+@pytest.mark.long
 def test_restart_backoff_survives_leader_change():
     trio, leader = healing()
     for _ in range(3):
@@ -176,6 +180,7 @@ def test_restart_backoff_survives_leader_change():
     assert [row["detail"] for row in rows] == [*details, "CrashLoopBackOff, 40 s"]
 
 
+@pytest.mark.long
 def test_failing_probe_restarts_container_under_next_leader():
     trio, leader = healing()
     leader.report_ill("web-0")
@@ -189,6 +194,7 @@ def test_failing_probe_restarts_container_under_next_leader():
         assert int(member.pods.state.pod_restarts[row]) == 1
 
 
+@pytest.mark.long
 def test_invalid_healing_requests_are_rejected_in_a_cluster():
     trio = Trio()
     leader = trio.leader()
@@ -279,7 +285,8 @@ def test_scenario_converges_with_and_without_message_loss():
         check_members(trio)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("point", [40, 77, 150, 400, 900])
 def test_drain_and_node_failure_survive_killed_leader(point):
     check_leader_killed_at(point)
@@ -296,7 +303,8 @@ def test_drain_and_node_failure_survive_leader_killed_at_any_point(step):
         check_leader_killed_at(point)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("verb", ["healer.pod_failed", "update_pod_phase"])
 def test_uncommitted_healing_is_retried(verb):
     trio = Trio()

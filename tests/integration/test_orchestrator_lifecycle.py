@@ -48,7 +48,7 @@ def nodes_of(cluster):
     return sorted(one.node_id for one in cluster.leader.pods.list_pods())
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_rollout_keeps_its_limits_through_restarts(start):
     cluster = start()
     assert cluster.leader.apply("web", OLD, replicas=4, max_surge=1, max_unavailable=0) == "created"
@@ -136,7 +136,7 @@ def test_added_node_stays_ready_and_removed_node_loses_its_pods(start):
     assert nodes_of(cluster) == ["", ""]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["least-used", "kube-default"])
 def test_manifests_give_pods_gpus_and_affinity(start, policy):
     quota = Namespace(name="default", quotas=[Quota(hard={f"requests.{GPU}": 8})])
@@ -179,7 +179,7 @@ def test_shared_gpus_keep_their_devices(start):
     assert cluster.leader.pods.state.node_devices.used[-1].tolist() == [0, 600]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @durable
 def test_hpa_history_survives(start):
     cluster = start()
@@ -202,6 +202,7 @@ def test_hpa_history_survives(start):
     assert run(50, cpu=0.01) == 1
 
 
+@pytest.mark.long
 def test_start_up_script_can_run_again(tmp_path):
     outcomes = []
     for _ in range(2):
@@ -216,6 +217,7 @@ def test_start_up_script_can_run_again(tmp_path):
     assert outcomes == ["created", "created", "unchanged", "unchanged"]
 
 
+@pytest.mark.long
 def test_database_remembers_its_resources(tmp_path):
     with SqlStorage(f"sqlite:///{tmp_path}/lab.db") as storage:
         earlier = KubernetesOrchestrator(storage=storage, clock=VirtualClock())
@@ -238,6 +240,7 @@ def test_raft_member_with_other_resources_serves_nothing():
         trio.members["a"].get_cluster_stats()
 
 
+@pytest.mark.long
 def test_file_is_applied_and_any_change_of_its_template_is_rolled_out(tmp_path):
     cluster, file, web = InMemory(priority_classes={"high": 7}), tmp_path / "web.yaml", deployment("web", replicas=2)
     web["spec"]["template"]["spec"]["priorityClassName"] = "high"

@@ -68,7 +68,7 @@ def run_with_faults(seed):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_history_under_partitions_is_linearizable(seed):
     history = run_with_faults(seed)
@@ -131,6 +131,7 @@ def test_replaced_leader_answers_no_call_from_its_own_state(name):
     assert isinstance(raised.value, NotCommitted) or "no majority confirms" in str(raised.value)
 
 
+@pytest.mark.long
 def test_replaced_leader_does_not_call_an_outdated_template_unchanged():
     old, new = replaced_leader()
     assert new.apply("web", replace(pod("web"), container_image="web:2")) == "configured"
@@ -140,6 +141,7 @@ def test_replaced_leader_does_not_call_an_outdated_template_unchanged():
     assert "3 of 3 nodes" in repr(old)
 
 
+@pytest.mark.long
 def test_confirmation_writes_nothing_and_survives_lost_messages():
     trio = Trio(LocalNetwork(loss=0.3))
     trio.ask(lambda leader: leader.apply("web", pod("web")))

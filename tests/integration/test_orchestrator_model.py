@@ -9,6 +9,8 @@ CASES = [("basic", 0), ("threshold", 0), ("kubernetes", 0), ("rules", 0), ("outa
 CASES += [pytest.param(name, seed, marks=pytest.mark.release) for name in PROFILES for seed in range(1, 10)]
 
 
+@pytest.mark.mostly_long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", PROFILES)
 def test_orchestrator_in_memory_follows_the_model(name):
     assert run(PROFILES[name], draw(PROFILES[name], name, 25), ["Memory"]) is None

@@ -33,6 +33,7 @@ def mode(request, tmp_path):
         yield opened
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("outage", ["restart", "fail_commits", "cut_off"])
 def test_node_gets_one_full_timeout_after_an_outage(mode, outage):
     getattr(mode, outage)(60)
@@ -43,6 +44,7 @@ def test_node_gets_one_full_timeout_after_an_outage(mode, outage):
     assert mode.failed_nodes() == {"worker"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", [Sqlite, pytest.param(Raft, marks=pytest.mark.long)], indirect=True)
 def test_kubernetes_healing_gives_a_full_timeout_after_the_store_was_unreachable(mode):
     """A Raft leader that is cut off needs more steps than the timeout has to give up its role."""
@@ -71,7 +73,8 @@ def test_node_gets_one_full_timeout_after_postgres_was_stopped(postgres, postgre
         assert seconds_until_failure(service) == 35
 
 
-@pytest.mark.ci_cases(3)
+@pytest.mark.long
+@pytest.mark.ci_cases(5)
 @pytest.mark.parametrize("outage", ["fail_commits", "cut_off"])
 @pytest.mark.parametrize("listening_s", [5, 25])
 def test_recurring_outage_hides_no_dead_node(mode, outage, listening_s):
@@ -152,6 +155,7 @@ class FailingSource(ReportedHealth):
         return getattr(super(), method)(*arguments)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["failed_pods", "heard_from"])
 @pytest.mark.parametrize(("detector", "expected_s"), [(None, 35), (FixedTimeout("30s"), 30)])
 def test_node_gets_one_full_timeout_after_the_health_source_has_failed(method, detector, expected_s):
@@ -207,6 +211,7 @@ def test_node_gets_one_full_timeout_after_an_overdue_step(detector, expected_s):
     assert seconds_until_failure(service) == expected_s
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("detector", [None, FixedTimeout("30s")])
 @pytest.mark.parametrize("period_s", [5, 30])
 def test_recurring_pause_hides_no_dead_node(detector, period_s):
@@ -270,6 +275,7 @@ def test_stopped_process_fails_no_node():
         assert child.communicate("\n")[0] == "ready\n"
 
 
+@pytest.mark.long
 def test_failed_commit_loses_no_heartbeat(mode):
     mode.wait(35)
     assert mode.failed_nodes() == {"worker"}
@@ -281,6 +287,8 @@ def test_failed_commit_loses_no_heartbeat(mode):
     assert not mode.failed_nodes()
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_failure_is_handled_once_despite_failed_commits(mode):
     mode.health.report_failure("db")
     for _ in range(2):
@@ -289,6 +297,7 @@ def test_failure_is_handled_once_despite_failed_commits(mode):
         assert mode.leader.get_pod_status("db").restart_count == 1
 
 
+@pytest.mark.long
 def test_sources_of_heartbeats_survive_a_restart(mode):
     mode.leader.add_node(Node("automatic", "automatic", NodeState.READY))
     mode.restart()

@@ -40,7 +40,7 @@ def ready(mode):
     return mode.leader.rollout_status("web").ready
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("passes_it_again", [True, False])
 def test_edit_of_a_rule_survives_a_write_of_another_process(mode, rule, passes_it_again):
     rule.min_replicas = 4
@@ -52,6 +52,7 @@ def test_edit_of_a_rule_survives_a_write_of_another_process(mode, rule, passes_i
     assert [one.min_replicas for one in mode.leader.autoscaler.configs] == [4]
 
 
+@pytest.mark.long
 def test_edited_rule_applies_only_once_a_call_succeeds(mode, rule):
     rule.min_replicas = 4
     with failing_commit(mode):
@@ -61,6 +62,7 @@ def test_edited_rule_applies_only_once_a_call_succeeds(mode, rule):
     assert ready(mode) == 4
 
 
+@pytest.mark.long
 def test_rule_records_only_committed_steps(mode, rule):
     mode.leader.scale("web", 1)
     with failing_commit(mode):
@@ -88,7 +90,7 @@ def test_rule_that_is_passed_again_keeps_the_cooldown_that_another_process_has_s
     assert rule.last_scale_time.timestamp() == 10
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["remove", "stop heartbeats"])
 def test_failed_call_revives_no_dead_node(mode, call):
     mode.health.silence("n0")
@@ -114,6 +116,7 @@ def test_failed_healing_leaves_the_callers_objects_unchanged(mode):
     assert (node.state, node.pods) == (NodeState.READY, ["web-0"])
 
 
+@pytest.mark.long
 def test_failed_step_reaches_neither_the_observer_nor_the_history(mode):
     attempts = []
     observer = SimpleNamespace(attempted=lambda result, _: attempts.append(result), retried_pending=int)

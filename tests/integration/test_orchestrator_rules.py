@@ -29,6 +29,8 @@ def state(lab, name="node-1"):
     return lab.leader.get_node_status(name).state
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 def test_added_replicas_belong_to_the_deployment(lab):
     lab.leader.add_node(node("gpus", {GPU: 8}))
     lab.leader.apply([deployment("web", limits={GPU: 1, "cpu": "250m"}), deployment("web-db")])
@@ -67,6 +69,7 @@ def test_manifest_may_have_zero_replicas_but_no_fewer():
         lab.leader.apply(deployment("web", replicas=-1))
 
 
+@pytest.mark.long
 def test_edited_requests_still_drive_the_threshold_rule():
     service = InMemory().leader
     service.deploy("web", pod("web", cpu_request=0.1), 40)
@@ -79,6 +82,7 @@ def test_edited_requests_still_drive_the_threshold_rule():
     assert service.rollout_status("web").ready == 50
 
 
+@pytest.mark.long
 def test_autoscalers_of_a_study_follow_a_load_after_a_restart(lab):
     for name in ("web", "api"):
         lab.leader.deploy(name, pod(name, cpu_request=1), 2)
@@ -118,6 +122,7 @@ def test_subclass_of_load_is_sampled():
     assert service.frames.loads["cpu_milli"].tolist() == [1000, 2000, 3000, 1000]
 
 
+@pytest.mark.long
 def test_subclass_may_assign_every_name_but_that_of_the_first_property():
     class Recorder(KubernetesOrchestrator):
         pass
@@ -177,6 +182,7 @@ def test_only_the_node_without_a_cordon_returns_after_a_restart(lab):
     assert lab.leader.rollout_status("web").ready == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["least-used", "best-fit"])
 def test_dead_node_takes_no_pod_after_uncordon_or_with_a_toleration(policy):
     lab = InMemory(policy=policy)
@@ -263,6 +269,7 @@ def test_node_that_is_added_again_stays_last_after_a_restart(lab):
     assert lab.leader.frames.nodes["node"].tolist() == ["node-3", "node-2", "node-1"]
 
 
+@pytest.mark.long
 def test_different_pods_with_taken_names_are_refused(lab):
     def workload(**changed):
         return Workload.from_frame({"pod": list("abcd"), "cpu": 1, "memory": "1Gi", "label:app": "x", GPU: 1} | changed)

@@ -49,7 +49,8 @@ def first_index(member):
     return member.get_raft_state().log[0]["index"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("how", ["cut off", "killed"])
 def test_member_that_missed_compaction_catches_up_by_snapshot(how):
     trio = Trio(snapshot_every=SNAPSHOT_EVERY)
@@ -81,6 +82,7 @@ def test_member_that_missed_compaction_catches_up_by_snapshot(how):
         trio.leader().protect("budget", "web", min_available=1)
 
 
+@pytest.mark.long
 def test_all_members_restart_from_snapshots():
     trio = Trio(snapshot_every=SNAPSHOT_EVERY)
     configure(trio)
@@ -101,6 +103,7 @@ def test_all_members_restart_from_snapshots():
         trio.leader().heal_as_kubernetes()
 
 
+@pytest.mark.long
 def test_lost_snapshot_is_resent():
     class Lossy(LocalNetwork):
         """Loses the first snapshots."""
@@ -123,6 +126,7 @@ def test_lost_snapshot_is_resent():
     assert_members_equal(trio)
 
 
+@pytest.mark.long
 def test_cluster_log_stays_bounded():
     trio = Trio(snapshot_every=SNAPSHOT_EVERY)
     trio.run(300)

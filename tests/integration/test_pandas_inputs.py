@@ -33,6 +33,7 @@ def test_sample_of_a_metric_holds_until_the_next():
     assert [read(0), read(7199 * 10**9), read(7200 * 10**9)] == [30, 30, None]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("log", [LOG, LOG.astype({"at": str}), LOG.drop(columns="at").set_axis(DATES)])
 @pytest.mark.parametrize(
     "read", [sim.ListedFailures.from_file, lambda log, **start: sim.ListedFailures(events=log, **start)]
@@ -91,6 +92,7 @@ def test_series_is_the_source_of_a_controllers_metric():
     assert run.controllers["QueueReader"].seen[-4:] == [3, 3, 7, 7]
 
 
+@pytest.mark.long
 def test_frame_of_updates_keeps_the_values_of_empty_cells():
     changes = {"replicas": [3, None], "requests": [None, {"cpu": 2}]}
     updates = pd.DataFrame({"workload": "web", "at": pd.to_timedelta(["1min", "2min"]), **changes})

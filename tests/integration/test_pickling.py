@@ -58,6 +58,7 @@ def test_pickling_a_run_fails_and_suggests_alternatives():
     assert round_trip(simulation).run("1m").metrics == run.metrics
 
 
+@pytest.mark.long
 def test_pod_spec_from_another_process_has_the_hash_of_an_equal_one():
     code = "import pickle, sys, k8slab.domain.pod_spec as m; pickle.dump(m.PodSpec(gates=('a',)), sys.stdout.buffer)"
     environment = {**os.environ, "PYTHONHASHSEED": "123"}

@@ -248,6 +248,7 @@ def test_what_if_predicts_the_outcome_of_random_changes(first, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", RECORDED)
 def test_what_if_predicts_recorded_changes_whose_outcome_depends_on_order(seed):
     """A waiting pod takes the place of a replaced one (135, 162), two replacements compete for a node (213), and a

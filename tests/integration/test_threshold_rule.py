@@ -87,6 +87,7 @@ def test_invalid_rule_is_refused_at_once(value):
         service.configure_autoscaling(AutoScalingConfig("rule", "web", "default", **value))
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("reads_usage", [False, True])
 def test_cooldown_ends_with_its_deployment(lab, reads_usage):
     if not reads_usage:

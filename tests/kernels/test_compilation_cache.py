@@ -197,6 +197,7 @@ def doubled(value):
     return double(value), bool(double.stats.cache_hits)
 
 
+@pytest.mark.long
 @needs_cache_internals
 @pytest.mark.parametrize("suffix", ["nbi", "nbc"])
 @pytest.mark.parametrize("damage", ["empty", "truncated", "zeroed"])
@@ -210,6 +211,7 @@ def test_damaged_cache_file_costs_one_recompile(cache_folder, suffix, damage):
     assert [doubled(21), doubled(21)] == [(42, False), (42, True)]
 
 
+@pytest.mark.long
 @needs_cache_internals
 def test_code_for_another_signature_is_never_run(cache_folder):
     doubled(21)
@@ -220,6 +222,7 @@ def test_code_for_another_signature_is_never_run(cache_folder):
     assert doubled(0.25) == (0.5, False)
 
 
+@pytest.mark.long
 @needs_cache_internals
 def test_signatures_saved_by_concurrent_processes_are_all_kept(cache_folder):
     doubled(21)
@@ -233,6 +236,7 @@ def test_signatures_saved_by_concurrent_processes_are_all_kept(cache_folder):
     assert [doubled(21), doubled(0.25)] == [(42, True), (0.5, True)]
 
 
+@pytest.mark.long
 @needs_cache_internals
 def test_read_only_cache_folder_is_read_and_user_cache_gets_the_rest(cache_folder, tmp_path_factory, monkeypatch):
     home = tmp_path_factory.mktemp("home")
@@ -301,6 +305,7 @@ def _add_often(numbers, more):
     return _add_twice(numbers, more) + _add(numbers, 10)
 
 
+@pytest.mark.long
 def test_kernel_gives_same_result_to_python_and_kernel_callers():
     numbers = np.zeros(1, dtype=np.int64)
     assert _add_often(numbers, np.int64(5)) == (1 + 5 + 3) + (1 + 5 + 10)
@@ -316,6 +321,7 @@ def uncached_copy(function):
     return Kernel(function.py_func, {"error_model": "numpy", "nogil": True}, lambda args: None)
 
 
+@pytest.mark.long
 @needs_fast_compiler
 def test_callee_is_compiled_once_for_literal_and_variable_arguments():
     uncached_copy(_add_often)(np.zeros(1, dtype=np.int64), np.int64(5))
@@ -370,6 +376,7 @@ def _sum_over(whole, maybe):
     return total, _same(whole).half
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on", [False, True])
 @pytest.mark.parametrize("with_part", [False, True])
 def test_passing_tuples_by_reference_matches_python(on, with_part):
@@ -402,12 +409,14 @@ def _largest(numbers):
     return best.sign, best
 
 
+@pytest.mark.long
 def test_returned_by_reference_tuple_is_not_overwritten():
     sign, best = _largest(np.arange(2))
     assert sign == best.sign == 3
     assert best.numbers.tolist() == [0, 1]
 
 
+@pytest.mark.long
 @needs_fast_compiler
 def test_by_reference_tuple_is_one_llvm_argument():
     uncached_copy(_sum_over)(_Whole(True, _Part(np.arange(3), 2), np.zeros((3, 2)), 0.5), None)
@@ -417,6 +426,7 @@ def test_by_reference_tuple_is_one_llvm_argument():
     assert len(list(function.arguments)) == 4
 
 
+@pytest.mark.long
 def test_compilation_restores_gc_state():
     @kernel
     def add(a):
@@ -481,6 +491,7 @@ def test_compile_notice_is_printed_only_on_terminal_without_listener(listens, lo
     assert capsys.readouterr().err == f"{compile_notice.MESSAGE}\n" * said
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["0.61.0", "99.0.0rc1"])
 def test_untested_numba_version_uses_standard_dispatcher_with_a_cache(cache_folder, monkeypatch, version):
     if version == "0.61.0" and versions.is_newer_than_tested():

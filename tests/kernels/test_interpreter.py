@@ -40,6 +40,7 @@ def test_small_input_is_not_compiled(uncached):
     assert not count.signatures
 
 
+@pytest.mark.long
 def test_overflow_of_narrow_integer_gives_compiled_result(uncached):
     assert uncached()(np.array([0, 2**20], dtype=np.int32), 2) == (2, 2**40)
 
@@ -55,6 +56,7 @@ def test_interrupted_call_changes_nothing(uncached, monkeypatch):
     assert numbers.tolist() == [0, 3]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reason", ["environment", "module"])
 def test_kernel_is_compiled_if_it_may_not_be_interpreted(uncached, monkeypatch, reason):
     if reason == "environment":
@@ -191,6 +193,7 @@ def test_interpreted_autoscalers_equal_compiled(compared):
     assert compared["find_consolidatable"]
 
 
+@pytest.mark.long
 def test_interpreted_usage_equals_compiled(compared):
     rng = np.random.default_rng(0)
     codes = [rng.integers(-1, 4, size, dtype=np.int32) for size in (50, 50, 4)]

@@ -48,6 +48,7 @@ def specialization_of(count):
     return tiers._tiers.specialization(count, describe((np.array([0, 3]), 2), []))
 
 
+@pytest.mark.long
 def test_all_kernels_are_compiled_together_once_their_times_add_up(new_process, monkeypatch):
     reports = []
     monkeypatch.setattr(compile_notice, "progress_listeners", [lambda *report: reports.append(report)])
@@ -58,6 +59,7 @@ def test_all_kernels_are_compiled_together_once_their_times_add_up(new_process, 
     assert reports == [(0, 2), (1, 2), (0, 0)]
 
 
+@pytest.mark.long
 def test_long_call_is_undone_compiled_and_then_cached(new_process):
     assert new_process()(np.array([0, 3]), 10**7) == (10**7, 9)
     again = new_process()
@@ -65,18 +67,21 @@ def test_long_call_is_undone_compiled_and_then_cached(new_process):
     assert again.stats.cache_hits
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("calls", "first_compiled"), [(2, 3), (4, 2)])
 def test_repeated_script_is_compiled_once_its_earlier_runs_add_up(new_process, calls, first_compiled):
     compiled = [call(new_process(), calls) for _ in range(first_compiled + 1)]
     assert compiled == [0] * first_compiled + [1]
 
 
+@pytest.mark.long
 def test_later_kernel_of_a_large_run_is_compiled_at_once_without_an_idle_core(new_process):
     count = new_process()
     assert call(count, 6) == 1
     assert call(count, 1, np.float64) == 2
 
 
+@pytest.mark.long
 def test_later_kernel_that_is_left_to_an_idle_core_is_compiled_by_the_next_process(new_process):
     count = new_process(has_idle_core=True)
     assert call(count, 6) == 1
@@ -84,12 +89,14 @@ def test_later_kernel_that_is_left_to_an_idle_core_is_compiled_by_the_next_proce
     assert call(new_process(has_idle_core=True), 1, np.float64) == 1
 
 
+@pytest.mark.long
 def test_always_compiles_nothing_and_ignores_the_cache(new_process, monkeypatch):
     assert call(new_process(), 6) == 1
     monkeypatch.setenv("K8SLAB_INTERPRET", "always")
     assert call(new_process(), 20) == 0
 
 
+@pytest.mark.long
 def test_kernel_that_another_process_has_claimed_is_compiled_last(new_process, monkeypatch):
     count = new_process()
     call(count, 4)
@@ -106,6 +113,7 @@ def test_kernel_that_another_process_has_claimed_is_compiled_last(new_process, m
     assert [str(signature[0].dtype) for signature in count.signatures] == ["float64", "int64"]
 
 
+@pytest.mark.long
 def test_claim_of_a_suspended_process_is_ignored_after_a_while(new_process, monkeypatch):
     monkeypatch.setattr(specialization, "MAX_WAIT_S", 0.0)
     count = new_process()
@@ -113,6 +121,7 @@ def test_claim_of_a_suspended_process_is_ignored_after_a_while(new_process, monk
         assert call(count, 6) == 1
 
 
+@pytest.mark.long
 def test_large_run_is_compiled_without_a_writable_cache(new_process, tmp_path, monkeypatch):
     (file := tmp_path / "file").write_text("")
     monkeypatch.setattr("numba.core.config.CACHE_DIR", str(file))
@@ -130,6 +139,7 @@ def frequent_switches():
     sys.setswitchinterval(interval_s)
 
 
+@pytest.mark.long
 def test_threads_get_right_results_while_their_kernel_changes_tier(new_process, frequent_switches, monkeypatch):
     monkeypatch.setattr(tiers, "OUTGROWN_S", 300.0)
     count = new_process()

@@ -24,6 +24,7 @@ def value(run, name):
 # -- A Job's times count from its submission --------------------------------------------------
 
 
+@pytest.mark.long
 def test_quota_that_delays_jobs_raises_their_jct():
     jobs = [replace(JOB, name=f"job{number}") for number in range(4)]
     assert value(k8slab.Simulation(NODE, jobs).run("completion"), "jct_mean") == 900
@@ -70,7 +71,7 @@ def nodes(count):
     )
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "settings"),
     [
@@ -167,7 +168,7 @@ def measured_and_used(run, at_s):
     return measured, 100 * usage["cpu_used_milli"].sum() / usage["cpu_requested_milli"].sum()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("usage", [None, "workloads"])
 def test_hpa_measures_no_cpu_of_hung_pods(usage):
     hangs = sim.PodHangs(mtbf=100, shape=0, duration=100, share=0.5)
@@ -188,6 +189,7 @@ def test_hpa_measures_no_cpu_of_ready_pods_whose_application_has_not_started():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "scaler", [sim.HorizontalAutoscaler("web", 2, 10, target=60), sim.ThresholdAutoscaler("web", 2, 10)]
 )

@@ -19,6 +19,8 @@ from tests.support.seeds import seeds
 EVERYDAY_LAWS = ["conservation", "capacity", "agreement", "jobs", "usage", "metrics", "placement"]
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(102, 112))
 def test_frames_and_metrics_of_a_study_agree(seed):
     if violations := report(seed, EVERYDAY_LAWS):
@@ -28,7 +30,7 @@ def test_frames_and_metrics_of_a_study_agree(seed):
 # The last seeds have evictions in rare moments: just before a success, just after a binding, for memory,
 # and after the end of the run. The very last starts within an outage.
 @pytest.mark.long
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", [*seeds(25, 100), 7241, 7309, 7333, 7472, 31164, 41028])
 def test_study_obeys_the_laws(seed):
     if violations := report(seed):

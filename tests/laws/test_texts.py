@@ -146,6 +146,7 @@ def test_run_plots_its_leading_outcome(title):
     assert PICTURES[title]().plot(Figure().subplots()).get_title(loc="left") == title
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("title", ["Replicas of web", "Power of all nodes"])
 def test_loaded_run_opens_with_the_same_picture(title, first_plot, tmp_path):
     run = PICTURES[title]()

@@ -79,7 +79,7 @@ CHANGES = {
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("objects", "change", "expected"), CHANGES.values(), ids=CHANGES)
 def test_rewording_changes_no_verdict_finding_or_remedy(monkeypatch, objects, change, expected):
     original = k8slab.ClusterWhatIf([*NODES, *objects]).change(**change)

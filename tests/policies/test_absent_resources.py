@@ -39,6 +39,7 @@ def warnings_of(function, *arguments, **options):
     return messages
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("entry", ENTRY_POINTS)
 def test_weight_of_an_absent_resource_warns_once(entry):
     assert warnings_of(ENTRY_POINTS[entry], PODS, weighted("nvidia.com/gpu", "kube-default")) == [
@@ -47,6 +48,7 @@ def test_weight_of_an_absent_resource_warns_once(entry):
     ]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("entry", ENTRY_POINTS)
 def test_request_under_another_name_warns_once(entry):
     (message,) = warnings_of(ENTRY_POINTS[entry], NVIDIA_PODS, weighted("nvidia.com/gpu"))
@@ -105,6 +107,7 @@ def replay_warnings(queue):
     return warnings_of(k8slab.replay, load_trace(JOBS), queues=queue, processors=2, **QUIET)
 
 
+@pytest.mark.long
 def test_order_that_reads_absent_gpus_names_the_requests_of_the_jobs():
     # Only the second job takes the branch that reads the GPUs.
     assert replay_warnings(lambda job: job.gpus if job.cpu > 1 else 0) == [
@@ -113,6 +116,7 @@ def test_order_that_reads_absent_gpus_names_the_requests_of_the_jobs():
     ]
 
 
+@pytest.mark.long
 def test_built_in_order_that_falls_back_to_cores_does_not_warn():
     assert replay_warnings("srsf") == []
 

@@ -57,6 +57,7 @@ def named(*names: str) -> NodeTerm:
 # -- gates --------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_gated_pod_is_not_attempted() -> None:
     workload = pods_of((1, 1), (1, 1), specs=Codes.of([PodSpec(gates=("quota", "image")), None]))
     cluster = nodes_of((10, 10), (0, 0))

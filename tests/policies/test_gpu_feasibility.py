@@ -86,6 +86,7 @@ def test_kernels_match_the_numpy_reference():
         assert held.tolist() == (free - left).tolist() == default_allocation(free, want).tolist()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("name", [*k8slab.policy_names(), *gpu_policy_names()])
 def test_a_share_never_spans_two_gpus(name):
     assert k8slab.schedule(nodes([2]), pods([600] * 3), name).node_rows.tolist() == [0, 0, -1]
@@ -122,6 +123,7 @@ def test_compiled_paths_match_numpy_with_departures(name):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(4))
 def test_compiled_preemption_matches_numpy(seed):
@@ -148,6 +150,7 @@ def test_an_explicit_device_filter_is_compiled():
     assert_paths_agree(*random_input(2), k8slab.policy("best-fit").with_filter(GpuDevices()))
 
 
+@pytest.mark.long
 def test_a_policy_without_filters_respects_devices():
     check_placement(k8slab.schedule(*random_input(3), k8slab.Policy("mine", "", (), ())))
 
@@ -274,7 +277,7 @@ def karpenter(types):
     return Karpenter(node_pools=[NodePool(instance_types=types, initial={types[0].name: 1})])
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("make", [cluster_autoscaler, karpenter])
 def test_node_autoscalers_launch_and_keep_the_nodes_that_shares_need(make):
     autoscaler = make([instance("t4", 2, "T4", 2.0), instance("a10", 4, "A10", 1.0)])
@@ -303,7 +306,7 @@ def test_filters_need_no_devices_if_all_pods_request_whole_gpus(milli, spec, gpu
     assert tracks_devices(with_pooled_gpus(policy, cluster, workload)) == tracks
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("make", [cluster_autoscaler, karpenter])
 @pytest.mark.parametrize(("gpu", "node_count"), [("600m", 3), (1, 3), (2, 5)])
 def test_node_autoscalers_count_whole_gpus_and_pack_shares_under_a_gpu_policy(make, gpu, node_count):
@@ -316,7 +319,7 @@ def test_node_autoscalers_count_whole_gpus_and_pack_shares_under_a_gpu_policy(ma
     assert (state.node_count, (state.pod_node >= 0).sum()) == (node_count, 5)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_device_table_loads_recorded_devices_as_it_would_pod_by_pod(seed, monkeypatch):
     cluster, workload = random_input(seed)

@@ -30,6 +30,7 @@ SCORED = {label: name for label, name in POLICIES.items() if label != "01-Random
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.compiled
 @pytest.mark.parametrize(("label", "name"), SCORED.items())
 @settings(max_examples=examples(25))
@@ -92,6 +93,7 @@ def test_placement_on_embedded_trace_matches_study():
         assert placement.node_rows[order].tolist() == rank[expected].tolist()
 
 
+@pytest.mark.long
 def test_kubernetes_gpus_are_whole_devices():
     cluster = cluster_of([(64_000, 9, 2, 0), (64_000, 9, 4, 0)], "nvidia.com/gpu", 1)
     workload = workload_of([(1000, 1000, 1, "")], [(0, 0)] * 7, "nvidia.com/gpu", 1000)
@@ -100,6 +102,7 @@ def test_kubernetes_gpus_are_whole_devices():
     assert placement.node_rows[6] == -1
 
 
+@pytest.mark.long
 def test_gpu_share_must_fit_one_device():
     """Each of two GPUs has 400 free: 800 in total, but neither fits 500."""
     cluster = cluster_of([(64_000, 9, 2, 0)])
@@ -110,6 +113,7 @@ def test_gpu_share_must_fit_one_device():
     assert "0/1 nodes are available: 1 Insufficient free GPU devices." in str(told)
 
 
+@pytest.mark.long
 def test_gpu_model_constraint_is_respected():
     cluster = cluster_of([(64_000, 9, 2, 0), (64_000, 9, 2, 1)])
     workload = workload_of([(0, 600, 1, "P100"), (0, 600, 1, "V100")], [(0, 0), (1, 0)])
@@ -118,6 +122,7 @@ def test_gpu_model_constraint_is_respected():
     assert "2 node(s) didn't have a GPU of a model that the pod accepts" in str(placement.explain("p-1"))
 
 
+@pytest.mark.long
 def test_gpus_are_reserved_for_nominated_pod():
     """One of two GPUs is reserved for the higher-priority pod, which arrives last."""
 
@@ -140,6 +145,7 @@ def snapshot_of(name, rows, shapes, pods):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", SCORED.values())
 @settings(max_examples=examples(25))
 @given(case=CASES.filter(lambda case: len(case[1][1])))
@@ -165,6 +171,7 @@ def test_forget_and_trial_restore_device_state(name, case):
     assert all(np.array_equal(a, b) for a, b in zip(start, end, strict=True))
 
 
+@pytest.mark.long
 def test_assume_all_allocates_devices_in_sequence():
     """The last pod takes 4 of 8 cores. Charging it first would send the second pod to the other GPU."""
     rows, shapes = [(8000, 9, 2, 0)], [(0, 200, 1, ""), (1000, 500, 1, ""), (4000, 600, 1, "")]
@@ -178,6 +185,7 @@ def test_fractional_request_above_one_gpu_raises():
         k8slab.schedule(cluster_of([(9, 9, 2, 0)]), workload_of([(0, 500, 3, "")], [(0, 0)]), "fgd")
 
 
+@pytest.mark.long
 def test_typical_pods_can_be_configured():
     """If typical pods need whole GPUs, the 700 left on a used one are already fragmented."""
     cluster = cluster_of([(64_000, 9, 2, 0)])

@@ -58,6 +58,7 @@ def test_each_plugin_matches_reference(plugin: str, data: st.DataObject) -> None
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("category", CATEGORIES)
 @few
@@ -120,6 +121,7 @@ def test_generated_scenarios_cover_every_plugin() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("category", ["mixed", "preemption"])
 @some
 @given(data=st.data())

@@ -237,6 +237,7 @@ def test_numpy_draw_matches_reference(seed, pod_row):
 # -- tie rules ---------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_ties_go_to_the_lowest_row():
     nodes, pods = nodes_of(*[(1000, 1000, 10)] * 5), pods_of(*[(100, 100)] * 5)
     assert by_every_path(policies.policy("least-allocated"), nodes, pods) == [0, 1, 2, 3, 4]
@@ -267,6 +268,7 @@ def test_random_draw_is_independent_of_earlier_pods():
 # -- filter examples ---------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_cordons_and_taints_filter_nodes():
     gpu = (Taint("dedicated", "gpu"),)
     nodes = nodes_of(
@@ -289,6 +291,7 @@ def test_unschedulable_pod_reports_reasons():
     assert evaluation.message() == f"0/5 nodes are available: 1 {reason}, 2 Too many pods, 4 Insufficient cpu."
 
 
+@pytest.mark.long
 def test_overcommitted_resource_is_ignored_if_not_requested():
     nodes = nodes_of((1000, 1000, 10), requested=[(5000, 0, 1)])
     assert by_every_path(policies.policy("best-fit"), nodes, pods_of((0, 5), (1, 5))) == [0, -1]

@@ -269,6 +269,7 @@ def test_yaml_and_json_are_read_from_text_and_files(tmp_path: Path) -> None:
         assert is_the_packer(policy_from_configuration(source))
 
 
+@pytest.mark.long
 def test_policy_from_file_is_named_after_file(tmp_path: Path) -> None:
     paths = [tmp_path / name for name in ("spread.json", "pack.v2.json")]
     for path in paths:

@@ -22,8 +22,8 @@ MIB = 2**20
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(5)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(6)
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_reference_matches_recordings(category: str) -> None:
     wrong, cases = [], 0

@@ -48,7 +48,7 @@ def mixed_workload(seed, pods=300):
     return assigned(Workload.synthetic(pods, classes=8, seed=seed), rng.choice([None, "batch"], pods).tolist())
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.compiled
 @pytest.mark.filterwarnings("ignore:Created no pods for")  # the generated controllers have only selectors
 @pytest.mark.filterwarnings("ignore:.*, which no node has")  # weights and requests are drawn apart from the nodes
@@ -76,6 +76,7 @@ def test_routing_matches_the_reference_scheduler(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.compiled
 @pytest.mark.parametrize("feature", ["preemption", "partial preemption", "sampling", "departures"])
 def test_compiled_scan_matches_stepwise_placement_and_explanations(feature):
@@ -96,6 +97,7 @@ def test_compiled_scan_matches_stepwise_placement_and_explanations(feature):
         assert fast.explain(row).text == slow.explain(row).text
 
 
+@pytest.mark.long
 def test_profiles_share_gpu_devices():
     cluster = Cluster.from_frame({"node": ["a", "b"], "cpu": 64, "memory": "64Gi", "gpu_milli": 2000})
     pods = Workload.from_frame({"pod": list("pqrstu"), "cpu": 1, "memory": "1Gi", "gpu_milli": 600})
@@ -163,6 +165,7 @@ def test_simulated_preemption_follows_the_profile(plugins, node):
     assert run.frames["pods"].set_index("pod")["node"].fillna("")["urgent-0"] == node
 
 
+@pytest.mark.long
 def test_cluster_autoscaler_grows_the_group_that_the_profile_allows():
     small = InstanceType(name="small", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2)
     groups = [NodeGroup(name=zone, instance_type=small, initial=1, zone=zone) for zone in ("zone-1", "zone-2")]

@@ -92,6 +92,7 @@ def test_hash_includes_closures_defaults_and_attributes() -> None:
     assert code_hash(partial(with_default, limit=1)) != code_hash(partial(with_default, limit=2))
 
 
+@pytest.mark.long
 def test_hash_falls_back_to_bytecode_without_source() -> None:
     def made(text: str) -> Any:
         names: dict[str, Any] = {}

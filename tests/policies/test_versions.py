@@ -126,6 +126,7 @@ def test_invalid_version_is_rejected(name, version, message):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.compiled
 @pytest.mark.parametrize("path", ["tree", "groups", "scan"])
 def test_compiled_paths_use_the_formula_of_the_version(path):
@@ -147,7 +148,7 @@ def cases_of(family):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(2)
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("family", sorted({case["family"] for case in CASES}))
 def test_bare_default_policy_decides_as_the_recorded_scheduler_1_36(family):

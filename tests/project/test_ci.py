@@ -56,6 +56,7 @@ def results(done):
     return dict(re.findall(r"^(\w+) +\d+  (\w+)$", done.stdout, re.MULTILINE))
 
 
+@pytest.mark.long
 def test_ci_runs_only_the_named_stage(run_ci):
     done = run_ci("everyday", first="false")
     assert results(done) == {"everyday": "passed", "total": "passed"}
@@ -77,6 +78,7 @@ def test_example_may_print_no_traceback_and_use_no_other_program(run_ci, command
     assert results(run_ci("example", first=command))["example"] == result
 
 
+@pytest.mark.long
 def test_everyday_stage_runs_without_ci_and_with_an_empty_kernel_cache(run_ci, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     check = 'test -z "${CI:-}${NUMBA_CACHE_DIR:-}${K8SLAB_INTERPRET:-}" -a ! -e "$XDG_CACHE_HOME"'

@@ -44,6 +44,7 @@ def test_hint_installs_into_the_running_environment(monkeypatch, installers, com
     assert shlex.split(extras.install_hint("parquet")) == expected
 
 
+@pytest.mark.long
 def test_no_text_suggests_installing_k8slab_from_pypi():
     files = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("k8slab/**/*.py")]
     assert [file for file in files if re.search(r"pip install\W+k8slab", file.read_text(encoding="utf-8"))] == []

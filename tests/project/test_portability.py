@@ -3,6 +3,8 @@
 import pickle
 import re
 
+import pytest
+
 import k8slab
 from tests.support.kubernetes.cluster_objects import node, running
 from tests.support.paths import ROOT
@@ -15,6 +17,7 @@ def test_shared_test_code_imports_no_unix_module_at_the_top():
     assert [file.name for file in files if UNIX_IMPORT.search(file.read_bytes())] == []
 
 
+@pytest.mark.long
 def test_pickle_of_a_cluster_has_no_iterator_of_itertools():
     """Python 3.14 cannot pickle these."""
     cluster = k8slab.ClusterWhatIf([node("a"), *running("Deployment", "web", "a")], progress=False)

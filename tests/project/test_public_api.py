@@ -104,6 +104,7 @@ def test_original_service_names_are_importable():
         assert [name for name in names if not hasattr(found, name)] == [], module
 
 
+@pytest.mark.long
 def test_import_loads_no_heavy_library():
     assert run_python(f"import k8slab; {PRINT_LOADED_HEAVY}") == "[]"
 

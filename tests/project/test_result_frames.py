@@ -21,6 +21,7 @@ PODS = k8slab.Workload.from_frame({"pod": ["p", "q"], "cpu": [1, 1], "memory": [
 QUIET = {"workers": 1, "progress": False}
 
 
+@pytest.mark.long
 def test_every_result_with_rows_has_to_frame():
     results = [result for result in result_classes() if not issubclass(result, enum.Enum)]
     assert {result.__name__ for result in results if not hasattr(result, "to_frame")} == WITHOUT_ROWS.keys()
@@ -32,6 +33,7 @@ def test_every_result_with_trials_has_the_same_means():
     assert {inspect.unwrap(result.means) for result in compared} == {inspect.unwrap(TrialResult.means)}
 
 
+@pytest.mark.long
 def test_means_has_one_row_per_variant():
     result = k8slab.sweep(lambda size, seed: {"cost": size + seed, "nodes": size}, {"size": [1, 5]}, 2, **QUIET)
     assert result.means().to_dict("list") == {"size": [1, 5], "cost": [1.5, 5.5], "nodes": [1, 5]}
@@ -40,6 +42,7 @@ def test_means_has_one_row_per_variant():
         result.means("costs")
 
 
+@pytest.mark.long
 def test_editing_the_frame_leaves_the_result_unchanged():
     result = k8slab.sweep(lambda size, seed: {"cost": size}, {"size": [1]}, 1, **QUIET)
     frame = result.to_frame()

@@ -10,6 +10,7 @@ from k8slab.errors import InputError
 from tests.support.results import result_classes
 
 
+@pytest.mark.long
 def test_every_result_class_has_text():
     results = result_classes()
     names = {result.__name__ for result in results}
@@ -26,6 +27,7 @@ def inputs():
     return cluster, k8slab.Workload.from_frame(pods)
 
 
+@pytest.mark.long
 def test_text_of_placement_survives_saving(inputs, tmp_path):
     placement = k8slab.schedule(*inputs, policy="first-fit")
     assert placement.text.startswith(
@@ -35,6 +37,7 @@ def test_text_of_placement_survives_saving(inputs, tmp_path):
     assert k8slab.load(tmp_path).text == placement.text
 
 
+@pytest.mark.long
 def test_text_of_stepped_and_finished_run(inputs):
     stepped = k8slab.Simulation(*inputs).start("5m")
     stepped.advance("30s")

@@ -188,6 +188,7 @@ def test_wrong_attribute_and_plot_get_the_nearest_name():
         k8slab.schedule(CLUSTER, PODS).plot()
 
 
+@pytest.mark.long
 def test_metrics_are_a_plain_dict():
     metrics = k8slab.schedule(CLUSTER, PODS).metrics
     assert marshal.loads(marshal.dumps(metrics))["placed"] == 1

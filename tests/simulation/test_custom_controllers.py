@@ -87,6 +87,7 @@ def test_backtest_compares_a_controller_with_a_node_autoscaler():
     assert frame["cost"].tolist() == pytest.approx([0.5 * 12 / 60, 0.5 * 22 / 60] * 2)
 
 
+@pytest.mark.long
 def test_added_nodes_boot_and_get_daemon_sets_faults_and_cost():
     script = Script(lambda c, a: a.add_node("pool"), lambda c, a: [pod.workload for pod in c.pods(node="pool-2")])
     outage = sim.ListedFailures(events=[{"at": "5m", "duration": "5m", "label": "node-group", "value": "pool"}])
@@ -98,6 +99,7 @@ def test_added_nodes_boot_and_get_daemon_sets_faults_and_cost():
     assert run.metrics["nodes_launched"][0] == 1
 
 
+@pytest.mark.long
 def test_a_failed_node_can_be_removed():
     script = Script(wait, wait, lambda c, a: a.remove_node("pool-0"), wait, lambda c, a: c.workload("web").ready)
     outage = sim.ListedFailures(events=[{"at": "1m", "duration": "1h", "node": "pool-0"}])
@@ -128,8 +130,8 @@ KARPENTER = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[MACHINE], ini
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize("scaler", [None, sim.ClusterAutoscaler(groups=[POOL]), KARPENTER], ids=["alone", "ca", "kp"])
 def test_fast_forwarding_does_not_change_the_result(scaler, seed, monkeypatch):
@@ -214,6 +216,7 @@ def test_invalid_controllers_are_rejected(controllers, message):
         k8slab.Simulation(sim.cluster_of([POOL]), WEB, controllers=controllers).check()
 
 
+@pytest.mark.long
 def test_conflicts_with_node_autoscalers_are_rejected():
     with pytest.raises(InputError, match="one set of node groups"):
         simulation(Script(), autoscalers=[sim.ClusterAutoscaler(groups=[replace(POOL, max_size=9)])]).check()

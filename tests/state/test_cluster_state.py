@@ -712,7 +712,7 @@ class History(RuleBasedStateMachine):
         assert (pods, nodes) == (state.pod_alive.tolist(), state.node_alive.tolist())
 
 
-TestHistory = History.TestCase
+TestHistory = pytest.mark.long(History.TestCase)
 TestHistory.settings = settings(max_examples=examples(60), stateful_step_count=50, deadline=None)
 
 

@@ -201,6 +201,7 @@ def test_slice_combinations_match_a100_manual():
     assert ("1g.5gb", "7g.40gb") not in fit
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", SLICINGS)
 @given(data=st.data())
 @settings(max_examples=examples(40))
@@ -243,6 +244,7 @@ def test_state_allocates_and_releases_slices():
     assert state.node_devices.slots.tolist() == [[0b111111, 0b1111]]
 
 
+@pytest.mark.long
 def test_policy_and_state_agree_on_slices():
     wanted = ["3g.20gb", "4g.20gb", "1g.5gb", "4g.20gb", "7g.40gb"]
     milli = [500, 500, 125, 500, 1000]
@@ -327,7 +329,7 @@ class History(RuleBasedStateMachine):
             assert pods.amounts[pod].tolist()[: len(own)] == own
 
 
-TestHistory = History.TestCase
+TestHistory = pytest.mark.long(History.TestCase)
 TestHistory.settings = settings(max_examples=examples(25), stateful_step_count=20, deadline=None)
 
 
@@ -345,6 +347,7 @@ def test_node_with_more_than_63_gpus_has_no_tracked_devices():
     assert device_capacity(GPUS.names, np.array([[1], [1], [1], [64_000]])).shape == (1, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["fgd", "fgd-best-fit", "fgd-gpu-packing"])
 def test_policy_uses_device_allocation_from_state(name):
     """The pods are bound as no built-in rule would bind them, so a recomputed allocation would differ."""
@@ -361,7 +364,7 @@ def test_policy_uses_device_allocation_from_state(name):
     state.check()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.compiled
 @pytest.mark.parametrize("name", ["fgd", "fgd-gpu-clustering", "fgd-random"])
 def test_placement_state_has_devices_chosen_by_policy(name):
@@ -376,6 +379,7 @@ def test_placement_state_has_devices_chosen_by_policy(name):
     assert frame["gpu_index"][row] == "-".join(map(str, np.flatnonzero(placement.devices[row])))
 
 
+@pytest.mark.long
 def test_smallest_change_uses_current_device_allocation():
     cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [2000]})
     asked = {"pod": list("abc"), "cpu": [1] * 3, "memory": ["1Gi"] * 3, "gpu_milli": [600, 600, 500]}
@@ -386,6 +390,7 @@ def test_smallest_change_uses_current_device_allocation():
     assert "n) if it requested 0.1 less gpu." in str(placement.explain("c").smallest_change())
 
 
+@pytest.mark.long
 def test_smallest_change_for_multi_gpu_pod_counts_whole_gpus():
     cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [2000]})
     asked = {"pod": list("ab"), "cpu": [1] * 2, "memory": ["1Gi"] * 2, "gpu_milli": [500, 2000]}
@@ -411,6 +416,7 @@ def naive_change(rows, shape, memory, requested, taken):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", ["fgd", "fgd-best-fit"])
 @settings(max_examples=examples(25))
 @given(case=CASES.filter(lambda case: len(case[1][1])))
@@ -434,6 +440,7 @@ def test_smallest_change_matches_per_device_reference(name, case):
             assert change.cuts.get("gpu", 0) == needs[int(change.best.removeprefix("n-"))][1]
 
 
+@pytest.mark.long
 def test_smallest_change_suggests_other_gpu_model():
     cluster = cluster_of([(64_000, 9, 1, 0), (64_000, 9, 1, 1)])
     placement = k8slab.schedule(cluster, workload_of([(0, 600, 1, "T4")], [(0, 0)] * 2), "fgd")
@@ -443,6 +450,7 @@ def test_smallest_change_suggests_other_gpu_model():
     )
 
 
+@pytest.mark.long
 def test_named_slice_request_cannot_shrink_to_other_slice():
     """Half of the GPU is in use. A pod that names the full slice can get nothing; a plain request can get half."""
     cluster = Cluster.from_frame(

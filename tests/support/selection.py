@@ -1,49 +1,41 @@
-"""Which tests run every day, in CI, and before a release. Markers and recorded times decide, and never the clock."""
+"""Which tests run every day, in CI, and before a release. Only the markers in a test's source decide."""
 
-import json
 import zlib
 from collections import defaultdict
 
 import pytest
 
-from tests.support.paths import ROOT
-
-# By file and test, the seconds of the tests that are too slow for every day. `.ci/select_tests.py --record` writes it.
-SECONDS_FILE = ROOT / "tests" / "seconds.json"
-# From this time on, only the quickest long case of a test function runs in CI.
-SLOW_CASE_S = 0.3
-# Here, each case covers another release, page, kernel, plugin or reported fault, so no time removes it from CI.
-WITHOUT_TIME_LIMIT = (
-    "tests/compat/",
-    "tests/conformance/test_kube_scheduler.py",
-    "tests/experiments/test_late_work.py",
-    "tests/integration/test_documentation.py",
-    "tests/integration/test_edited_code.py",
-    "tests/integration/test_notebooks.py",
-    "tests/kernels/",
-    "tests/policies/incremental/test_least_used.py",
-    "tests/policies/test_policies.py",
-    "tests/project/",
-    "tests/simulation/jobs/test_fast_forward.py::test_loop_runs_with_scores_that_the_index_lacks",
-)
+# The option `-m` in pyproject.toml, which a command can replace.
+DEFAULT_MARKERS = "not (long or servers)"
 
 
 def mark_tests(items):
-    """Add the markers `long` and `release` that follow from other markers and from the recorded times."""
-    for cases in _grouped(items, "[").values():
+    """Add the markers `long` and `release` that follow from `mostly_long` and `ci_cases`."""
+    for cases in _by_function(items).values():
         _mark_further_cases(cases)
-    recorded = json.loads(SECONDS_FILE.read_bytes())
-    for file, tests in _grouped(items, "::").items():
-        seconds = {test: recorded.get(file, {}).get(test.nodeid.partition("::")[2], 0) for test in tests}
-        _mark_slow_tests(tests, seconds)
-        for name, cases in _grouped(tests, "[").items():
-            if not name.startswith(WITHOUT_TIME_LIMIT):
-                _mark_slow_cases(cases, seconds)
+
+
+def select_named_tests(config, items):
+    """Without `-m`, also run the long tests that an ID or `-k` names."""
+    if config.option.markexpr != DEFAULT_MARKERS:
+        return
+    config.option.markexpr = "not servers"
+    named = [argument.partition("::") for argument in config.args if "::" in argument]
+    named = [((config.invocation_params.dir / file).resolve(), name) for file, _, name in named]
+
+    def is_named(item):
+        own = item.nodeid.partition("::")[2]
+        files = [file for file, name in named if own == name or own.startswith((f"{name}[", f"{name}::"))]
+        return bool(config.option.keyword) or (bool(files) and item.path.resolve() in files)
+
+    omitted = {item for item in items if item.get_closest_marker("long") and not is_named(item)}
+    config.hook.pytest_deselected(items=[item for item in items if item in omitted])
+    items[:] = [item for item in items if item not in omitted]
 
 
 def missing_from_ci(items):
     """Return the test functions of which every case is marked `release`."""
-    return [name for name, cases in _grouped(items, "[").items() if not _without(cases, "release")]
+    return [name for name, cases in _by_function(items).items() if not _without(cases, "release")]
 
 
 def _mark_further_cases(cases):
@@ -59,28 +51,12 @@ def _mark_further_cases(cases):
             case.add_marker(pytest.mark.release)
 
 
-def _mark_slow_tests(tests, seconds):
-    """Mark the tests of one file that have a recorded time as `long`, but keep its quickest test."""
-    for test in sorted(_without(tests, "long", "servers"), key=seconds.get)[1:]:
-        if seconds[test]:
-            test.add_marker(pytest.mark.long)
-
-
-def _mark_slow_cases(cases, seconds):
-    """Mark the slow cases of one test function as `release`. One long case stays, because only those are compiled."""
-    candidates = [case for case in _without(cases, "release", "servers") if case.get_closest_marker("long")]
-    for case in sorted(candidates, key=seconds.get)[1:]:
-        if seconds[case] >= SLOW_CASE_S:
-            case.add_marker(pytest.mark.release)
-
-
 def _without(items, *markers):
     return [item for item in items if not any(map(item.get_closest_marker, markers))]
 
 
-def _grouped(items, separator):
-    """Group tests by the part of their ID before a separator."""
+def _by_function(items):
     groups = defaultdict(list)
     for item in items:
-        groups[item.nodeid.partition(separator)[0]].append(item)
+        groups[item.nodeid.partition("[")[0]].append(item)
     return groups

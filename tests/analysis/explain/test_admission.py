@@ -26,7 +26,7 @@ def test_quota_is_named_along_with_full_nodes(cores, expected):
     assert bottlenecks(run(nodes(1, cpu=cores), queued, one_team(4))) == {expected: 90}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("cores", "expected"), [(8, "queue order/a/queueingStrategy"), (3, "full/cpu/queue order")])
 def test_job_with_quota_to_spare_waits_for_the_head_of_a_strict_queue(cores, expected):
     queued = jobs(("first", "a", 0, 100, 3), ("head", "a", 10, 100, 3), ("small", "a", 20, 100, 1))
@@ -37,16 +37,19 @@ def test_job_with_quota_to_spare_waits_for_the_head_of_a_strict_queue(cores, exp
         assert bottlenecks(run(nodes(1, cpu=cores), queued, one_team(4)), "small") == {}
 
 
+@pytest.mark.long
 def test_later_job_with_a_higher_priority_takes_the_quota():
     queued = jobs(("first", "a", 0, 100, 4), ("low", "a", 10, 100, 4), ("high", "a", 20, 100, 4), priority=[5, 0, 5])
     assert bottlenecks(run(nodes(1, cpu=64), queued, one_team(4)), "low") == {"quota/a/overtaken": 100, "quota/a": 90}
 
 
+@pytest.mark.long
 def test_preemptor_waits_for_the_eviction():
     queued = jobs(("borrower", "b", 0, 900, 8), ("owner", "a", 10, 100, 4))
     assert bottlenecks(run(nodes(1, cpu=64), queued, two_teams(), eviction_delay=30), "owner") == {"preemption/a": 30}
 
 
+@pytest.mark.long
 def test_job_that_no_quota_would_admit_does_not_wait_for_quota():
     queued = jobs(("job", "a", 0, 100, 1))
     tainted = {"nodeTaints": [{"key": "spot", "effect": "NoSchedule"}]}
@@ -71,6 +74,7 @@ def racks(gangs, quota=1000):
     return run(cluster, workload, topology_queue("rack", "kubernetes.io/hostname", quota=quota))
 
 
+@pytest.mark.long
 def test_job_that_lacks_a_rack_waits_for_the_topology_once_the_nodes_have_room():
     found = racks("g")
     assert bottlenecks(found) == {"topology": 900, "full/cpu": 50}
@@ -78,5 +82,6 @@ def test_job_that_lacks_a_rack_waits_for_the_topology_once_the_nodes_have_room()
     assert total_wait(racks("g", quota=100_000)) == total_wait(found)
 
 
+@pytest.mark.long
 def test_topology_is_the_second_obstacle_if_the_nodes_cannot_hold_the_backlog():
     assert bottlenecks(racks("gh")) == {"full/cpu/topology": 1800, "full/cpu": 100}

@@ -124,6 +124,7 @@ def test_drained_node_is_named():
     assert ") had cordoned n1. kube-scheduler" in detail
 
 
+@pytest.mark.long
 def test_outage_is_the_cause_if_the_pod_starts_when_it_ends():
     # The first failure is over before the pods arrive.
     events = [{"node": "n1", "at": 1, "duration": 2}, {"node": "n1", "at": 10, "duration": 190}]
@@ -144,6 +145,7 @@ def test_capacity_of_a_nominated_pod_is_reserved():
     assert found[:2] == ("reservation", "It would have fit without the nominated pods (high).")
 
 
+@pytest.mark.long
 def test_filter_that_rejects_the_nodes_with_room_is_named():
     def with_port(name, on=None):
         ports = [{"containerPort": 80, "hostPort": 80}]

@@ -46,6 +46,7 @@ def test_cluster_is_fragmented_only_if_packing_removes_the_wait(sizes, shares, l
     assert total_wait(packed) / total_wait(spread) == pytest.approx(1 if cause == "full" else 0, abs=0.1)
 
 
+@pytest.mark.long
 def test_free_pieces_that_no_packing_could_use_are_full():
     assert bottlenecks(run(nodes(2), pods(name=list("abc"), cpu=[3, 3, 2]))) == {"full/cpu": 1000}
     assert bottlenecks(run(nodes(2), pods(name=list("abc"), cpu=[2, 2, 3]))) == {"fragmented/cpu": 1000}
@@ -96,12 +97,14 @@ def test_gpu_shares_are_packed_by_device(shares, cause):
     assert [key.partition("/")[0] for key in found] == [cause]
 
 
+@pytest.mark.long
 def test_shares_that_fit_a_node_but_none_of_its_devices_find_it_full():
     found = run(nodes(1, gpu=2), pods(name=list("abc"), cpu=1, gpu="600m")).explain()
     assert found.cause == "full"
     assert "on devices in partial use" in found.text
 
 
+@pytest.mark.long
 def test_taint_on_idle_nodes_is_the_cause():
     workload = pods(name=["first", "second"], cpu=[4, 1])
     tainted = run(nodes(4, taints=["", TAINT, TAINT, "gpu:NoSchedule"]), workload)
@@ -119,6 +122,7 @@ def test_excluded_node_that_cannot_hold_the_backlog_is_the_second_obstacle():
     assert found == {"full/cpu/excluded nodes": 2000}
 
 
+@pytest.mark.long
 def test_excluded_node_needs_room_and_must_be_available():
     workload = pods(name=list("ab"), cpu=4, arrival_s=10)
     assert bottlenecks(run(nodes(2, cpu=[4, 3], taints=["", TAINT]), workload)) == {"full/cpu": 990}
@@ -172,6 +176,7 @@ def test_overtaking_counts_in_the_total_only_for_the_oldest_pod_and_needs_room_f
     assert result.longest_waits()["cause"].tolist()[:3] == ["overtaken", "overtaken", "full"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, {"queue": k8slab.QueuePolicy(lambda job: -job.cpu, "skip")}])
 def test_later_pod_that_starts_only_because_it_is_smaller_does_not_overtake(settings):
     # At 100 s, b does not fit beside c. From 200 s, it would fit in place of d.
@@ -196,6 +201,7 @@ def test_impossible_anti_affinity_is_named_beside_the_lack_of_room():
     assert "InterPodAffinity rejected all 2 nodes that it could otherwise use. At the same" in small.explain().answer
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cpu", "expected"), [(1, "constraints/NodePorts"), (4, "full/cpu/constraints")])
 def test_constraint_on_the_nodes_with_room_is_the_main_cause_if_they_hold_the_backlog(cpu, expected):
     # a fills n0, and b has the port on n1.
@@ -220,6 +226,7 @@ def test_gang_that_would_fit_across_racks_waits_for_its_topology():
     assert bottlenecks(run(*racked("gh"))) == {"full/cpu/topology": 2000}
 
 
+@pytest.mark.long
 def test_gang_that_is_larger_than_any_rack_waits_for_its_topology():
     cluster = nodes(2, **{"label:rack": list("xy")})
     gang = pods(name=list("ab"), cpu=4, gang="g", topology_key="rack")
@@ -237,7 +244,8 @@ def test_backlog_that_an_outage_leaves_behind_is_due_to_the_outage():
     assert "The backlog had built up between 3m 40s and 11m 41s, with n1 down" in result.explain("p12").text
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("duration_s", "cause"), [(400, "nodes unavailable"), (401, "full")])
 def test_past_outage_must_have_taken_half_of_the_work_of_the_backlog(duration_s, cause):
     # n1 is down during the first 200 s of the waits of b and c.

@@ -62,6 +62,7 @@ def test_limits_that_just_allow_the_node_are_not_reached():
     assert bottlenecks(found) == {"node booting/g/boot": 90, "scale-up delay/g/scan_interval": 10}
 
 
+@pytest.mark.long
 def test_nodes_in_no_group_count_against_the_totals():
     scalers = (
         sim.ClusterAutoscaler(groups=[sim.NodeGroup(name="g", instance_type=MACHINE, max_size=2)], **settings)
@@ -71,12 +72,14 @@ def test_nodes_in_no_group_count_against_the_totals():
     assert found == [{"scale-up limit/g/max_nodes_total": 60}, {"scale-up limit/g/cores_total": 60}]
 
 
+@pytest.mark.long
 def test_pod_for_which_the_booting_node_has_no_room_waits_for_the_limit():
     found = scaled(pods(name=list("abc"), cpu=3))
     assert bottlenecks(found, "c") == {"scale-up limit/g/max_size": 290, "scale-up delay/g/scan_interval": 10}
     assert "One more node would have exceeded max_size of group g (2 nodes)." in found.explain("c").answer
 
 
+@pytest.mark.long
 def test_pod_that_starts_elsewhere_while_a_node_boots_waits_for_the_boot():
     found = scaled(pods(name=list("ab"), cpu=3, duration_s=[50, 500]))
     assert bottlenecks(found) == {"node booting/g/boot": 40, "scale-up delay/g/scan_interval": 10}
@@ -87,6 +90,7 @@ def test_later_pod_waits_for_its_own_launch_while_an_earlier_node_boots():
     assert bottlenecks(found, "c") == {"node booting/g/boot": 30, "scale-up delay/g/scan_interval": 5}
 
 
+@pytest.mark.long
 def test_cutoff_and_limit_are_both_named():
     found = bottlenecks(scaled(group={"max_size": 1}, expendable_pods_priority_cutoff=1))
     assert found == {"priority cutoff/g/expendable_pods_priority_cutoff/scale-up limit": 300}
@@ -99,7 +103,7 @@ def test_autoscaler_is_not_the_cause_if_no_group_could_run_the_pod():
     assert list(bottlenecks(scaled(elsewhere))) == ["no matching node/NodeAffinity"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("key", "expected"),
     [
@@ -114,12 +118,14 @@ def test_limit_is_the_cause_only_if_a_new_node_would_satisfy_the_anti_affinity(k
     assert bottlenecks(scaled(db, group={"max_size": 1, "zone": "east"}, until=30)) == {expected: 30}
 
 
+@pytest.mark.long
 def test_outage_in_a_group_at_its_limit_comes_first():
     outage = sim.ListedFailures(events=[{"node": "g-1", "at": 1, "duration": 900}])
     found = scaled(pods(name=list("ab"), cpu=3, arrival_s=100), group={"initial": 2}, faults=[outage])
     assert bottlenecks(found) == {"nodes unavailable/scale-up limit": 200}
 
 
+@pytest.mark.long
 def test_autoscaler_that_launches_nothing_is_not_merely_late():
     # With its only node down, the autoscaler halts.
     outage = sim.ListedFailures(events=[{"node": "g-0", "at": 1, "duration": 900}])
@@ -127,6 +133,7 @@ def test_autoscaler_that_launches_nothing_is_not_merely_late():
     assert bottlenecks(found) == {"nodes unavailable": 200}
 
 
+@pytest.mark.long
 def test_launch_that_a_fault_rejects_points_to_the_faults():
     found = scaled(faults=[sim.UnavailableOfferings(at=0, duration=900, nodes={"node-group": "g"})])
     assert bottlenecks(found) == {"launch failed/g/faults": 280, "scale-up delay/g/scan_interval": 20}
@@ -160,6 +167,7 @@ def test_karpenter_avoids_an_option_after_a_failed_launch():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("boot", "max_size", "cause"), [("10m", 100, "node booting"), ("1s", 5, "scale-up limit")])
 def test_wait_that_one_setting_removes_is_put_down_to_it(boot, max_size, cause):
     shapes = pods(name=list("sml"), cpu=[1.1, 2.3, 3.1])
@@ -184,6 +192,7 @@ def test_pod_is_too_large_for_a_group_without_nodes():
     assert bottlenecks(tainted) == {"no matching node": 300}
 
 
+@pytest.mark.long
 def test_pod_is_too_large_if_each_type_lacks_another_resource():
     wide = replace(MACHINE, name="wide", resources={"cpu": 8, "memory": "2Gi"})
     karpenter = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[MACHINE, wide])])

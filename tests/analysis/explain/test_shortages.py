@@ -30,6 +30,7 @@ def test_resources_that_are_short_on_different_nodes_are_all_named():
     assert "but no node had enough of each." in text
 
 
+@pytest.mark.long
 def test_gang_needs_a_piece_for_each_pod():
     # Two nodes of 3 cores hold only two of three pods of 2 cores.
     text = explained(nodes(2, cpu=3), pods(name=list("abc"), cpu=2, gang="g", min_count=3))
@@ -42,6 +43,7 @@ def test_list_counts_the_names_beyond_three_unless_there_is_only_one():
     assert listed("abcde") == "a, b, c and 2 more"
 
 
+@pytest.mark.long
 def test_wait_reaches_the_end_of_the_run_only_if_the_pod_never_starts():
     workload = pods(name=list("abc"), cpu=4, duration_s=[60, 500, 500])
     run = k8slab.Simulation(nodes(1), workload).run(100)

@@ -26,7 +26,7 @@ def test_preempted_pod_has_one_row_for_each_stay(tmp_path):
     pd.testing.assert_frame_equal(k8slab.load(tmp_path).frames.pod_intervals, run.frames.pod_intervals)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("event", "reason"),
     [

@@ -18,6 +18,7 @@ def causes(cluster, workload, **settings):
     return dict(zip(frame["cause"], frame["wait_s"], strict=True))
 
 
+@pytest.mark.long
 def test_wait_is_split_into_full_and_fragmented():
     # Each node has a pod of 2 cores, and until 100 s a second one.
     workload = pods(name=list("abcde"), cpu=[2, 2, 2, 2, 3], duration_s=[400, 400, 100, 100, 50])
@@ -32,6 +33,7 @@ def test_pods_that_can_never_run():
     assert causes(nodes(1), [agent, pods(name=["a"], cpu=4, arrival_s=10)]) == {"too large": 990}
 
 
+@pytest.mark.long
 def test_cordoned_node_is_the_cause_only_if_it_could_hold_the_backlog():
     health = sim.Health(drains=[sim.Drain(node="n1", at=0)])
     workload = pods(name=list("abc"), cpu=4, arrival_s=10, duration_s=100)
@@ -58,11 +60,13 @@ def test_outage_is_the_cause_if_anti_affinity_rejects_the_other_nodes(duration):
     assert run.explain(stuck, at=600).answer.endswith("It was terminating. The state of b was unknown.")
 
 
+@pytest.mark.long
 def test_preemptor_waits_for_its_victim():
     workload = pods(name=["low", "high"], cpu=4, priority=[0, 9], arrival_s=[0, 100], duration_s=[1000, 200])
     assert causes(nodes(1), workload) == {"overtaken": 200, "preemption": 30}
 
 
+@pytest.mark.long
 def test_booting_node_is_the_cause_from_its_launch():
     machine = sim.InstanceType(name="m", resources={"cpu": 4, "memory": "8Gi"}, price_per_hour=1, boot="90s")
     groups = [sim.NodeGroup(name="g", instance_type=machine, initial=1, max_size=2)]

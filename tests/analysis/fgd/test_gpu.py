@@ -68,6 +68,7 @@ def test_departed_pod_frees_its_gpu():
     assert gpu_classes(placement)["gpus"].sum() == pytest.approx(0.8)
 
 
+@pytest.mark.long
 def test_preempted_pod_frees_its_gpu_and_is_not_a_failure():
     shapes, pods = [(0, 1000, 1, ""), (0, 500, 1, "")], [(0, 0), (1, 0), (0, 0)]
     ranked = k8slab.Workload.from_frame(workload_of(shapes, pods).to_frame().assign(priority=[0, 9, 0]))
@@ -83,7 +84,7 @@ def placements():
     return {name: k8slab.schedule(cluster, workload, name) for name in ("fgd", "fgd-best-fit")}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("column", ["allocated_percent", "fragmented_percent", "fragmented_of_idle_percent"])
 def test_curve_plot_shows_the_frame_values(column):
     ax = gpu_curve(placements(), column)
@@ -91,6 +92,7 @@ def test_curve_plot_shows_the_frame_values(column):
         assert line.get_ydata().tolist() == gpu_curves(placement)[column].tolist()
 
 
+@pytest.mark.long
 def test_unknown_curve_suggests_the_closest_name():
     with pytest.raises(UnknownName, match="unknown curve 'fragmented'; did you mean 'fragmented_percent'"):
         gpu_curve(placements(), "fragmented")

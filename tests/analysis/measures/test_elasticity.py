@@ -44,6 +44,7 @@ def values(run):
     return [run.metrics[name][0] for name in NAMES]
 
 
+@pytest.mark.long
 def test_metrics_of_a_worked_case():
     # Pods that are added at 120 s serve from 150 s.
     updates = [WorkloadUpdate("web", at=120, replicas=5), WorkloadUpdate("web", at=260, replicas=3)]
@@ -59,6 +60,7 @@ def test_supply_that_oscillates_has_positive_jitter():
     assert elasticity_metrics(frame)["jitter"] == (8, "replicas/min")
 
 
+@pytest.mark.long
 def test_demand_of_a_cosine_changes_at_the_exact_times():
     # The load is above 3 cores for a third of its period, and below 1 core for another third.
     load = Load(cpu=2000, swing=1, peak=0, period=600)
@@ -67,7 +69,7 @@ def test_demand_of_a_cosine_changes_at_the_exact_times():
     assert frame["end_s"].tolist() == pytest.approx([100, 150, 200, 300, 300, 400, 450, 500, 600], abs=0.1)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("peak", [0, 77, "14h"])
 def test_demand_agrees_with_samples_of_the_load(peak):
     load = Load(cpu=7.3, swing=0.8, peak=peak, period=130)
@@ -77,6 +79,7 @@ def test_demand_agrees_with_samples_of_the_load(peak):
     assert demand.tolist() == np.ceil(load.at((times_s * 1e9).astype(np.int64)) / 700).tolist()
 
 
+@pytest.mark.long
 def test_replicas_on_a_failed_node_are_no_supply():
     outage = ListedFailures(events=[{"at": 100, "duration": 20, "node": "a"}])
     run = simulation(load=Load(cpu=2), faults=[outage]).run(110)
@@ -115,6 +118,7 @@ def test_invalid_input_is_refused(build, message):
         build()
 
 
+@pytest.mark.long
 def test_start_without_replicas_and_changing_requests_warn():
     with pytest.warns(InputWarning, match="no replica served in the first 30s"):
         simulation(startup=30).run(60)
@@ -122,6 +126,7 @@ def test_start_without_replicas_and_changing_requests_warn():
         simulation(autoscalers=[VerticalAutoscaler("web")]).run(10)
 
 
+@pytest.mark.long
 def test_plot_shows_supply_and_demand():
     curves = {patch.get_label(): patch.get_data() for patch in simulation().run(400).plot.elasticity("web").patches}
     assert curves["demand"].values.tolist() == [2, 5, 1]

@@ -103,7 +103,7 @@ GPU = "nvidia.com/gpu"
 GKE = {"cloud.google.com/gke-max-shared-clients-per-gpu": "3"}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("resources", "labels", "gpus", "is_estimated"),
     [
@@ -174,6 +174,7 @@ def test_notice_names_what_is_unused_or_missing(arguments, settings, message):
         run_with(Energy(*arguments), **settings)
 
 
+@pytest.mark.long
 def test_assumed_usage_is_a_notice():
     with pytest.warns(InputWarning, match="Energy: The CPU usage of 1 pod is assumed"):
         run_with(Energy(LINEAR), Deployment("web", {"cpu": 1}))

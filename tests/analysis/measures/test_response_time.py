@@ -106,6 +106,7 @@ def test_text_names_the_assumed_values_and_the_range_of_the_p99(tmp_path, undraw
     assert k8slab.load(tmp_path).text == run.text
 
 
+@pytest.mark.long
 def test_given_values_are_not_varied():
     run = run_with(web(load=0.2), reporter=GIVEN)
     assert values(run)["p99_low"] == values(run)["p99"] == values(run)["p99_high"]
@@ -119,7 +120,7 @@ class OwnThrottling(k8slab.Reporter):
         return {"response_time_throttled_periods_percent": (7, "EUR")}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("reporters", [[GIVEN, OwnThrottling()], [OwnThrottling(), GIVEN]])
 def test_later_metric_gives_way_to_that_of_a_user(reporters):
     cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
@@ -208,6 +209,7 @@ def test_requests_to_a_machine_that_is_down_fail_before_that_is_detected():
     assert run.frames.response_time["requests"].sum() == pytest.approx(30_000)
 
 
+@pytest.mark.long
 def test_workload_that_never_runs_misses_every_goal():
     with warnings.catch_warnings(action="ignore", category=InputWarning):
         run = run_with(web(32))
@@ -215,7 +217,8 @@ def test_workload_that_never_runs_misses_every_goal():
     assert values(run)["p95"] == pytest.approx(30_000)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("workloads", "settings", "message"),
     [

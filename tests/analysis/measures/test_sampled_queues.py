@@ -13,6 +13,7 @@ def sample(**changes):
     return sample_queues([MM1._replace(**changes)])[0]
 
 
+@pytest.mark.long
 def test_request_waits_for_the_next_period_when_the_quota_is_spent():
     # A lone request that needs 2.5 quotas starts in the middle of a period on average, and ends 0.05 into the third.
     found = sample(limit=0.1, work=0.25, sigma=0, utilization=0.001)

@@ -22,6 +22,7 @@ def values(run):
     return [run.metrics[name][0] for name in run.custom_metrics]
 
 
+@pytest.mark.long
 def test_bytes_and_cost_follow_the_placement():
     run = run_with(Traffic(FLOW, price_between_zones=0.02, price_between_nodes=0.001))
     assert run.custom_metrics == [
@@ -30,22 +31,25 @@ def test_bytes_and_cost_follow_the_placement():
     assert values(run) == pytest.approx([0.25, 0.5, 0.25, 0.25 * 0.02 + 0.5 * 0.001])
 
 
+@pytest.mark.long
 def test_traffic_within_a_workload_covers_all_pairs_of_its_pods():
     assert values(run_with(Traffic(FLOW | {"destination": "default/web"}))) == pytest.approx([4 / 16, 6 / 16, 6 / 16])
 
 
+@pytest.mark.long
 def test_pair_without_traffic_keeps_its_row():
     run = run_with(Traffic({"source": ["db", "web"], "destination": ["web", "db"], "bytes_per_second": [0, 1e6]}))
     assert run.frames.traffic["between_zones_bytes"].tolist() == [0, 0.25e9]
 
 
+@pytest.mark.long
 def test_pods_on_a_machine_that_is_down_send_nothing():
     outage = ListedFailures(events=[{"at": 600, "duration": "1h", "node": "d"}])
     expected = [0.6 / 4 + 0.4 / 3, 0.6 / 2 + 0.4 * 2 / 3, 0.6 / 4]
     assert values(run_with(Traffic(FLOW), faults=[outage])) == pytest.approx(expected)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("startup_s", [100, 1000])
 def test_traffic_without_a_serving_end_is_reported_as_unsent(startup_s):
     with pytest.warns(InputWarning, match="from web to db, is not counted"):
@@ -70,6 +74,7 @@ def test_rate_may_have_a_unit(cell, rate):
     assert Traffic(FLOW | {"bytes_per_second": cell}).flows.frame["bytes_per_second"].item() == rate
 
 
+@pytest.mark.long
 def test_invalid_input_is_rejected():
     with pytest.raises(UnknownName, match=r"unknown workload 'cache'.*traffic table"):
         run_with(Traffic(FLOW | {"destination": "cache"}))

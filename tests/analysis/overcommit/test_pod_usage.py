@@ -12,6 +12,7 @@ def nodes(count=1):
     return k8slab.Cluster.from_frame({"node": [f"n{i}" for i in range(count)], "cpu": 4, "memory": "16Gi"})
 
 
+@pytest.mark.long
 def test_pod_is_split_between_bins_and_its_neighbor_bounds_what_it_could_get():
     pods = {"pod": ["a", "b"], "cpu": [1, 2], "memory": "1Gi", "arrival_s": [0, 30], "duration_s": [90, 60]}
     usage = k8slab.Simulation(nodes(), k8slab.Workload.from_frame(pods)).run(200).pod_usage(60)
@@ -28,6 +29,7 @@ def test_pod_is_split_between_bins_and_its_neighbor_bounds_what_it_could_get():
     ]
 
 
+@pytest.mark.long
 def test_only_serving_pods_share_a_load_and_a_limit_bounds_what_is_available():
     load = pd.Series([2.0, 3.0], index=pd.to_timedelta([0, 90], unit="s"))
     web = Deployment("web", {"cpu": 1}, replicas=2, startup=30, load=load, limits={"cpu": "1200m"})
@@ -41,6 +43,7 @@ def test_only_serving_pods_share_a_load_and_a_limit_bounds_what_is_available():
     pd.testing.assert_frame_equal(usage, everything[everything["workload"] == "web"].reset_index(drop=True))
 
 
+@pytest.mark.long
 def test_cosine_load_adds_up_to_node_usage():
     web = Deployment("web", {"cpu": 1}, replicas=3, load=Load(2, swing=0.8))
     run = k8slab.Simulation(nodes(2), web).run("1d")
@@ -48,6 +51,7 @@ def test_cosine_load_adds_up_to_node_usage():
     assert by_pods.tolist() == pytest.approx((run.node_usage("6h")["cpu_used_percent"] * 40).tolist(), rel=1e-4)
 
 
+@pytest.mark.long
 def test_pod_does_not_run_during_a_backoff_or_on_a_failed_machine():
     hog = Deployment("hog", {"memory": "1Gi"}, usage=Usage(memory=2))
     # It is killed at 100 s and restarts at once, and again at 200 s, after which it waits for 10 s.

@@ -40,6 +40,7 @@ def bars(ax, color):
     return sorted((p.get_x(), p.get_x() + p.get_width()) for p in found)
 
 
+@pytest.mark.long
 def test_timeline_shows_leader_and_down_intervals(run):
     ax = run.plot.timeline()
     led = run.leadership()
@@ -87,6 +88,7 @@ def test_distribution_reaches_100_percent_and_shows_published_values():
     assert distribution_plot({"a": [1.0, 2.0, np.inf, np.inf]}).lines[0].get_ydata().max() == 50.0
 
 
+@pytest.mark.long
 def test_latency_plot_shows_commit_latencies(run):
     assert run.plot.latency().lines[0].get_xdata().max() == pytest.approx(run.commit_latency_ns().max() / MS)
     with pytest.raises(InputError, match="no write"):
@@ -99,6 +101,7 @@ def test_empty_distribution_is_rejected(times):
         distribution_plot(times)
 
 
+@pytest.mark.long
 def test_ablation_plot_has_one_line_per_configuration():
     ablation = raft.ablate_elections("loss", [0.0, 0.3], trials=5, minutes=0.1, progress=False)
     ax = ablation.plot("leaders_per_minute")
@@ -137,6 +140,7 @@ def test_empty_time_range_is_rejected(run, draw):
         getattr(run.plot, draw)(300, 300)
 
 
+@pytest.mark.long
 def test_published_curves_match_the_thesis():
     curve = raft.published_curve("9.10", "f=2")
     assert isinstance(curve, pd.DataFrame)
@@ -152,6 +156,7 @@ def test_published_curves_match_the_thesis():
         raft.published_curve("17", "150-300")
 
 
+@pytest.mark.long
 def test_elections_add_curves_of_their_own_color_to_shared_axes():
     ax = None
     for members in (3, 5):

@@ -35,6 +35,7 @@ def values(run, *names):
     return pytest.approx([run.metrics[name][0] for name in names])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("queue", QUEUES)
 def test_only_jobs_that_are_not_retried_have_failed(queue):
     jobs = [sim.Job(f"job-{limit}", {"cpu": 1}, durations=300, backoff_limit=limit) for limit in (0, 6)]
@@ -43,6 +44,7 @@ def test_only_jobs_that_are_not_retried_have_failed(queue):
     assert run.frames.jobs["lost_work_s"].tolist() == [60, 60]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("queue", QUEUES[:2])
 def test_job_that_a_quota_rejects_is_refused_and_has_not_failed(queue):
     quota = [sim.Namespace(quotas=[sim.Quota(hard={"pods": 1})])]
@@ -50,6 +52,7 @@ def test_job_that_a_quota_rejects_is_refused_and_has_not_failed(queue):
     assert values(run, "failed_jobs", "pods_refused") == [0, 1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("queue", QUEUES[1:])
 def test_time_on_a_dead_machine_is_neither_lost_nor_useful_work(queue):
     run = simulation(pods("train", cpu=2, duration_s=60), faults=outage(20, "1h"), queue=queue).run(1200)
@@ -57,6 +60,7 @@ def test_time_on_a_dead_machine_is_neither_lost_nor_useful_work(queue):
     assert values(run, "lost_cpu_hours", "useful_work_percent") == [2 * 20 / 3600, 100 * 60 / 430]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("queue", QUEUES[1:])
 def test_pod_of_a_gang_that_has_finished_loses_no_work(queue):
     gang = pods("p", "q", cpu=[1, 2], duration_s=[10, 60], gang="g")
@@ -64,11 +68,13 @@ def test_pod_of_a_gang_that_has_finished_loses_no_work(queue):
     assert values(run, "lost_cpu_hours", "useful_work_percent") == [2 * 20 / 3600, 100 * 60 / 85]
 
 
+@pytest.mark.long
 def test_job_on_a_partitioned_node_loses_at_most_its_work():
     run = simulation(pods("train", cpu=2, duration_s=60), faults=outage(20, "1h", "partition")).run(1200)
     assert run.frames.jobs["lost_work_s"].tolist() == [60]
 
 
+@pytest.mark.long
 def test_load_goes_only_to_ready_pods():
     web = sim.Deployment("web", {"cpu": "2500m"}, replicas=1, load=sim.Load(cpu=3))
     run = simulation(web, updates=[sim.WorkloadUpdate("web", at=60, startup="1d")]).run(1200)
@@ -76,6 +82,7 @@ def test_load_goes_only_to_ready_pods():
     assert values(run, "cpu_used_mean", "overload_percent") == [37.5, 100 / 6]
 
 
+@pytest.mark.long
 def test_mean_usage_includes_a_spike_between_the_centers_of_two_bins():
     load = sim.RecordedLoad(pd.Series(np.where(np.arange(3360) % 10, 0, 4.0), index=np.arange(3360.0)))
     run = simulation(sim.Deployment("web", {"cpu": 1}, load=load), cores=[4]).run(3360)
@@ -102,6 +109,7 @@ def test_mean_share_is_exact_if_the_capacity_changes_within_a_bin():
     assert values(run, "cpu_requested_mean") == [(100 * 2 + 25 * 166) / 168]
 
 
+@pytest.mark.long
 def test_pod_that_crashes_in_its_grace_period_was_still_evicted():
     web = sim.Deployment("web", {"cpu": "200m"}, replicas=16)
     run = simulation(web, health=drain(10), faults=[sim.PodCrashes(mtbf="2m")]).run(60)
@@ -109,6 +117,7 @@ def test_pod_that_crashes_in_its_grace_period_was_still_evicted():
     assert run.frames.pod_intervals.query("node == 'a'")["ended_by"].tolist() == ["evicted"] * 16
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("effect", ["partition", "down"])
 def test_pod_that_is_bound_to_an_unreachable_node_starts_once(effect):
     job = sim.Job("etl", {"cpu": 1}, at=65, durations=100)
@@ -121,6 +130,7 @@ def test_pod_that_is_bound_to_an_unreachable_node_starts_once(effect):
     assert run.pod_usage(600)["running_s"].tolist() == [100]
 
 
+@pytest.mark.long
 def test_preemption_on_a_dead_node_is_counted():
     jobs = pods("low", "high", cpu=3, submit_s=[0, 70], duration_s=200, priority=[0, 9])
     run = simulation(jobs, cores=[4], faults=outage(60, 30), policy="kube-default").run(900)
@@ -131,18 +141,21 @@ def test_pod_that_waits_for_room_is_attempted_twice():
     assert values(simulation(pods("p", "q", cpu=3, duration_s=60), cores=[4]).run(200), "attempts") == [1 + 2]
 
 
+@pytest.mark.long
 def test_many_replica_years_do_not_overflow():
     web = sim.Deployment("web", {"cpu": "200m"}, replicas=40, tolerations=["node.kubernetes.io/unreachable:NoExecute"])
     run = simulation(web, faults=outage(DAY, 1000 * DAY)).run(4000 * DAY)
     assert values(run, "unavailable_mean", "lost_replica_seconds") == [12.5, 20 * 1000 * DAY]
 
 
+@pytest.mark.long
 def test_work_that_a_false_alarm_loses_does_not_overflow():
     web = sim.Deployment("web", {"cpu": "100m"}, replicas=40)
     run = simulation(web, faults=outage(3000 * DAY, "1h", "silent")).run(3001 * DAY)
     assert run.frames.detectors["work_lost_s_for_nothing"].item() == pytest.approx(40 * 3000 * DAY, rel=1e-5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("queue", QUEUES[1:])
 def test_gang_whose_pods_leave_in_two_commits_is_requeued_once(queue):
     gang = pods("p", "q", cpu=3, duration_s=60, gang="g")
@@ -150,6 +163,7 @@ def test_gang_whose_pods_leave_in_two_commits_is_requeued_once(queue):
     assert values(run, "job_requeues") == [1]
 
 
+@pytest.mark.long
 def test_gang_ends_although_its_replaced_pod_stays_on_a_dead_node():
     ring = sim.Job("ring", {"cpu": 3}, labels={GANG: "ring"}, completions=2, parallelism=2, durations=100)
     run = simulation(ring, cores=[4, 8], faults=outage(20, "1h")).run(1200)
@@ -163,6 +177,7 @@ def test_elastic_job_completes_without_the_pods_that_a_quota_rejects():
     assert run.frames.jobs[["status", "end_s"]].to_numpy().tolist() == [["completed", 30]]
 
 
+@pytest.mark.long
 def test_false_alarm_that_changes_no_condition_is_in_the_metric_as_in_the_frame():
     events = [{"node": "a", "at": 540, "effect": "delete"}, {"node": "a", "at": 540, "effect": "silent"}]
     run = simulation(sim.Deployment("web", {"cpu": 1}), faults=[sim.ListedFailures(events=events)]).run(700)

@@ -26,6 +26,7 @@ def whole(run):
     return [run.metrics[name][0] for name in ("overload_percent", "unavailable_mean")]
 
 
+@pytest.mark.long
 def test_service_with_spare_capacity_is_not_called_overloaded():
     run = simulate()
     assert (whole(run), after_start(run)) == ([10, 10], [0, 0])
@@ -35,12 +36,14 @@ def test_service_with_spare_capacity_is_not_called_overloaded():
     assert "start_ready" not in simulate(start_ready=True).text
 
 
+@pytest.mark.long
 def test_ordered_start_through_a_store_is_left_out():
     run = simulate(sim.StatefulSet("db", {"cpu": 1}, replicas=3, startup="1m", load=WEB.load), store=sim.Store())
     assert whole(run) == pytest.approx([10, 20], abs=0.01)
     assert after_start(run) == [0, 0]
 
 
+@pytest.mark.long
 def test_wait_for_the_first_nodes_is_left_out():
     scaler = sim.ClusterAutoscaler(groups=[{"name": "pool", "instance_type": "general-16", "max_size": 2}])
     run = simulate(cluster=sim.cluster_of(scaler.groups), autoscalers=[scaler])
@@ -48,6 +51,7 @@ def test_wait_for_the_first_nodes_is_left_out():
     assert after_start(run) == [0, 0]
 
 
+@pytest.mark.long
 def test_wait_for_room_is_not_left_out():
     run = simulate([WEB, sim.Job("batch", {"cpu": 4}, completions=2, parallelism=2, durations="3m", priority=10)])
     assert (whole(run), after_start(run)) == ([40, 40], [30, 30])
@@ -68,6 +72,7 @@ def test_later_harm_is_what_a_run_with_ready_replicas_has():
     assert f"{whole(cold)[0]:.1f}" not in cold.text
 
 
+@pytest.mark.long
 def test_startup_time_has_no_effect_on_a_service_that_never_scales():
     result = simulate().counterfactual(startups={"web": "3m"}, **QUIET)
     assert result.frame.set_index("metric")["difference"]["overload_percent"] == pytest.approx(20)

@@ -40,35 +40,41 @@ def tolerating(seconds):
     return replace(WEB, tolerations=[f"node.kubernetes.io/unreachable:NoExecute@{seconds}"])
 
 
+@pytest.mark.long
 def test_first_start_and_scale_ups_are_not_unserved():
     run = simulate(updates=[scale(6), scale(7, at=950)])
     assert run.metrics["unserved_replicas_percent"] == (0, "percent")
     assert run.metrics["unavailable_mean"][0] > 10
 
 
+@pytest.mark.long
 def test_refused_and_pending_replicas_are_unserved():
     assert measure("unserved_replicas_percent", namespaces=quota(1)) == 75
     # Two of ten replicas have no room for 500 s.
     assert measure("unserved_replicas_percent", updates=[scale(10)]) == 100 * 1000 / 7000
 
 
+@pytest.mark.long
 def test_start_of_a_replacement_is_unserved_even_beside_a_scale_up():
     web = replace(WEB, requests={"cpu": 0.5})
     assert measure("unserved_replicas_percent", web, health=DRAIN) == 100 * 200 / 4000
     assert measure("unserved_replicas_percent", web, health=DRAIN, updates=[scale(6, at=550)]) == 100 * 200 / 4900
 
 
+@pytest.mark.long
 def test_replicas_on_a_dead_node_are_unserved():
     # Two replicas are down for 100 s, and start again for 100 s.
     assert measure("unserved_replicas_percent", faults=outage()) == 10
 
 
+@pytest.mark.long
 def test_replica_that_never_becomes_ready_is_unserved():
     assert measure("unserved_replicas_percent", replace(WEB, startup="1d")) == 100
     # The node of two replicas fails while they start, and they tolerate that.
     assert measure("unserved_replicas_percent", tolerating(5000), faults=outage(at=50, duration=5000)) == 50
 
 
+@pytest.mark.long
 def test_ordered_replicas_wait_for_their_turn_but_not_for_room():
     database = sim.StatefulSet("db", {"cpu": 2}, replicas=3, startup=100)
     assert measure("unserved_replicas_percent", database, updates=[scale(4, workload="db")]) == 0
@@ -84,7 +90,7 @@ def test_boot_of_a_node_is_part_of_a_start_but_the_wait_for_its_launch_is_not():
     assert run.metrics["unserved_replicas_percent"][0] == pytest.approx(launched_s / 10)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("changes", "settings", "expected"),
     [
@@ -123,6 +129,7 @@ def trace(*durations_s, **columns):
     return k8slab.Workload.from_frame({"pod": names, "cpu": 4, "memory": "1Gi", "duration_s": durations_s, **columns})
 
 
+@pytest.mark.long
 def test_running_pending_and_refused_pods_are_unfinished():
     pods = trace(100, 2000, 2000, 100, 100, arrival_s=[0, 0, 0, 500, 2000])
     assert measure("pods_unfinished", pods) == 3
@@ -130,6 +137,7 @@ def test_running_pending_and_refused_pods_are_unfinished():
     assert measure("pods_unfinished", [trace(100), WEB, sim.Job("work", {"cpu": 1}, durations="1d")]) == 0
 
 
+@pytest.mark.long
 def test_completions_without_a_pod_are_unfinished():
     job = sim.Job("work", {"cpu": 1}, completions=40, durations=300)
     later = replace(job, name="later", at=2000)
@@ -138,6 +146,7 @@ def test_completions_without_a_pod_are_unfinished():
     assert measure("completions_unfinished", job, namespaces=quota(0.5)) == 40
 
 
+@pytest.mark.long
 def test_drains_disrupt_pods_but_rollouts_and_scale_downs_do_not():
     assert measure("pods_disrupted", health=DRAIN) == 2
     assert measure("pods_disrupted", updates=[sim.WorkloadUpdate("web", 200, restart=True), scale(1, at=900)]) == 0
@@ -196,12 +205,14 @@ def test_replay_counts_the_unfinished_jobs_of_its_warmup_and_preempted_pods():
     assert frame.columns[-1] == "warmup_jobs_unfinished"
 
 
+@pytest.mark.long
 def test_replica_hours_and_scaling_actions_follow_the_desired_replicas():
     run = simulate(updates=[scale(6, at=100), scale(6, at=200), scale(1, at=600)])
     assert run.metrics["replica_hours"][0] == pytest.approx((400 + 3000 + 400) / 3600)
     assert run.metrics["scaling_actions"] == (2, "count")
 
 
+@pytest.mark.long
 def test_downtime_is_the_time_without_any_serving_replica():
     failing = {"faults": outage(), "start_ready": True}
     assert measure("downtime_percent", **failing) == 0
@@ -212,6 +223,7 @@ def test_downtime_is_the_time_without_any_serving_replica():
     assert measure("downtime_percent", [WEB, replace(WEB, name="unused", replicas=0)]) == 10
 
 
+@pytest.mark.long
 def test_scaling_to_zero_is_downtime_only_under_load():
     settings = {"updates": [scale(0)], "start_ready": True}
     assert measure("downtime_percent", **settings) == 0

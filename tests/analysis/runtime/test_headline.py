@@ -15,6 +15,7 @@ def plain(run):
     return run.text.replace("\u00a0", " ")
 
 
+@pytest.mark.long
 def test_text_leads_with_an_outage_of_all_nodes():
     outage = sim.ListedFailures(events=[{"at": "10m", "duration": "50m", "node": name} for name in "abcdef"])
     run = k8slab.Simulation(nodes("abcdef"), web(replicas=12, startup=0), faults=[outage]).run("1h", progress=False)
@@ -30,22 +31,26 @@ def test_quiet_run_mentions_no_event():
     assert run.text.startswith("3 pods arrived in 15m; 3 were running on average. Every pod was scheduled")
 
 
+@pytest.mark.long
 def test_unfinished_recovery_is_named_beside_the_time_of_the_others():
     run = incident([DOWN], [web(), sim.StatefulSet("db", {"cpu": 1}, replicas=3)])
     assert re.search(r"one recovery took 6m[ \ds]*, but 1 workload was still recovering", run.text)
 
 
+@pytest.mark.long
 def test_heavy_overload_comes_before_a_brief_failure():
     run = incident([{**DOWN, "duration": 10}], web(load=sim.Load(cpu=12, swing=0)))
     assert re.match(r"Pods were overloaded: 7\d\.\d % of the CPU demand exceeded their requests", plain(run))
     assert "first start. 1 node" in plain(run)
 
 
+@pytest.mark.long
 def test_lost_replicas_are_named_if_no_node_failed():
     run = incident([{**DOWN, "effect": "taint", "taint": "broken:NoExecute"}])
     assert run.text.startswith("Replicas were first lost at 1m 40s (taint); recovery took 20s.")
 
 
+@pytest.mark.long
 def test_causes_of_overlapping_failures_are_named_once():
     events = [{**DOWN, "effect": "taint", "taint": "broken:NoExecute"}, {"at": 105, "node": "b", "duration": 30}]
     run = incident([*events, {"at": 600, "node": "c", "duration": 30}])
@@ -57,6 +62,7 @@ def failing_job():
     return incident([], job, faults=[sim.PodCrashes(mtbf=60, shape=0)])
 
 
+@pytest.mark.long
 def test_failed_job_leads():
     assert failing_job().text.startswith("1 job failed. Containers crashed 1 time.")
 
@@ -68,6 +74,7 @@ def test_loaded_run_keeps_its_failed_jobs(tmp_path):
     assert k8slab.load(tmp_path).text == run.text
 
 
+@pytest.mark.long
 def test_oom_kills_of_a_fault_are_named():
     hungry = sim.Deployment("web", {"cpu": 1, "memory": "1Gi"}, usage=sim.Usage(memory=2.0))
     run = incident([], hungry, faults=[sim.OomKills()])

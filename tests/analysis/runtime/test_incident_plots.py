@@ -40,6 +40,7 @@ def value_at(steps, minute):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("is_loaded", [False, True])
 def test_plots_show_the_whole_incident(run, is_loaded, tmp_path, undrawn):
     if is_loaded:
@@ -73,6 +74,7 @@ def test_gap_follows_a_long_interval_or_an_outage_of_a_whole_interval(outages, e
     np.testing.assert_array_equal(_with_gaps(samples, outages)[1], expected)
 
 
+@pytest.mark.long
 def test_timeline_shows_the_desired_replicas_without_an_autoscaler():
     run = k8slab.Simulation(CLUSTER, sim.Deployment("web", {"cpu": 16}, replicas=5)).run("10m")
     curves = by_label(run.plot.timeline(workload="web"))

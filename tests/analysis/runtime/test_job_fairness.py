@@ -17,6 +17,7 @@ def run_of(text, queue, until="completion", **settings):
     return k8slab.Simulation(cluster, pods, queue=queue, **settings).run(until, progress=False)
 
 
+@pytest.mark.long
 def test_fairness_compares_with_an_equal_share_of_the_cluster():
     run = run_of(JOBS, "fcfs")
     # On average, 1.8 jobs are present during "long", and 170 / 90 during "short".
@@ -33,13 +34,14 @@ def test_deadlines_count_from_the_start_of_the_trace_and_keep_their_distance_fro
     assert [run_of(text, queue).metrics["deadline_misses"][0] for queue in ("fcfs", earliest)] == [1, 0]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:The run ended")
 @pytest.mark.parametrize(("until", "misses"), [("30s", 0), ("50s", 1)])
 def test_unfinished_job_misses_its_deadline_only_when_that_has_passed(until, misses):
     assert run_of(JOBS, "fcfs", until).metrics["deadline_misses"][0] == misses
 
 
+@pytest.mark.long
 def test_deadline_before_the_submission_is_not_guessed():
     relative = JOBS.replace("1110", "110")
     with pytest.warns(InputWarning) as caught:
@@ -61,6 +63,7 @@ def test_gantt_chart_marks_preemptions_also_after_loading(tmp_path):
     assert k8slab.load(tmp_path).report() == result.report()
 
 
+@pytest.mark.long
 def test_deadline_column_of_elasticflow_is_recognized():
     assert run_of(JOBS.replace("deadline", "ddl"), "fcfs").metrics["deadline_misses"][0] == 1
 
@@ -70,7 +73,7 @@ def test_speed_model_without_effect_on_a_pool_is_reported():
         run_of(JOBS, "fcfs", speed=k8slab.simulation.LocalitySpeed(across_nodes=0.5))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:The run ended")
 @pytest.mark.parametrize("until", ["completion", "3h"])
 def test_total_wait_is_the_time_outside_the_segments(until):
@@ -109,6 +112,7 @@ def test_chronus_deadlines_count_from_the_submission_and_spare_best_effort_jobs(
     assert trace.jobs["due_in_s"].fillna(-1).tolist() == [20, -1, 30]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:The cluster is too small")
 def test_total_wait_leaves_out_the_jobs_that_never_start():
     metrics = run_of(JOBS + "huge,1000,10,5,\n", "fcfs").metrics

@@ -26,6 +26,7 @@ def shares(run, at_s):
     return pytest.approx([row["pods_running"], row["cpu_requested_percent"], row["cpu_used_percent"]])
 
 
+@pytest.mark.long
 def test_pods_on_a_machine_that_is_off_use_nothing_and_count_until_it_is_noticed():
     run = k8slab.Simulation(nodes(2), WEB, faults=outage("n0")).run(3360)
     assert [shares(run, at_s) for at_s in (990, 1000, 3350)] == [[4, 100, 60], [2, 100, 30], [2, 100, 60]]
@@ -36,6 +37,7 @@ def test_pods_on_a_machine_that_is_off_use_nothing_and_count_until_it_is_noticed
     assert usage["cpu_requested_percent"].tolist() == pytest.approx([100] * 4)
 
 
+@pytest.mark.long
 def test_load_moves_to_the_other_replicas_once_the_outage_is_noticed():
     web = sim.Deployment("web", {"cpu": "2"}, replicas=4, load=sim.Load(cpu=2))
     run = k8slab.Simulation(nodes(2), web, faults=outage("n0")).run(3360)
@@ -46,12 +48,14 @@ def test_load_moves_to_the_other_replicas_once_the_outage_is_noticed():
     assert shares(both, 1000) == [0, 100, 0]
 
 
+@pytest.mark.long
 def test_pods_that_a_budget_keeps_on_a_cordoned_node_run_but_do_not_count_in_the_shares():
     budget = sim.DisruptionBudget(name="pdb", workload="web", max_unavailable=0)
     health = sim.Health(drains=[sim.Drain(node="n0", at=1000)], budgets=[budget])
     assert shares(k8slab.Simulation(nodes(2), WEB, health=health).run(3360), 2000) == [4, 100, 60]
 
 
+@pytest.mark.long
 def test_booting_node_counts_from_its_join():
     machine = sim.InstanceType(name="m", resources={"cpu": 4, "memory": "8Gi"}, price_per_hour=1, boot="90s")
     groups = [sim.NodeGroup(name="g", instance_type=machine, initial=1, max_size=2)]
@@ -61,6 +65,7 @@ def test_booting_node_counts_from_its_join():
     assert not len(run.history.outages.node)
 
 
+@pytest.mark.long
 def test_jobs_on_an_unready_node_count_for_neither_utilization_nor_tenants():
     workload = pods(name=list("ab"), cpu=4, duration_s=9000)
     run = k8slab.Simulation(nodes(2), workload, queue="fcfs", faults=outage("n0", at=100)).run(300)

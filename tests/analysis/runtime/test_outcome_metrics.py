@@ -22,6 +22,7 @@ def test_undisturbed_run_has_no_incidents():
 # -- Causes
 
 
+@pytest.mark.long
 def test_store_outage_is_the_length_of_the_intervals_without_a_leader():
     run = simulate(store=sim.Store(members=1, losses=[{"at": "1m", "duration": "2m"}, {"at": "9m", "duration": "1h"}]))
     intervals = run.frames.leaderless
@@ -57,6 +58,7 @@ def evicted_jobs(backoff_limit):
     return simulate([*jobs, WEB], health=sim.Health(drains=drains))
 
 
+@pytest.mark.long
 def test_failed_jobs_are_those_with_more_failed_pods_than_their_backoff_limit():
     run = evicted_jobs(backoff_limit=0)
     pods = run.frames.pods.query("workload != 'web'")
@@ -64,10 +66,12 @@ def test_failed_jobs_are_those_with_more_failed_pods_than_their_backoff_limit():
     assert value(run, "failed_jobs") == evicted["workload"].nunique() == 2
 
 
+@pytest.mark.long
 def test_job_that_may_retry_has_not_failed():
     assert value(evicted_jobs(backoff_limit=1), "failed_jobs") == 0
 
 
+@pytest.mark.long
 def test_false_alarms_are_the_suspicions_of_nodes_that_were_up():
     silent = [{"at": at, "duration": "90s", "node": "a", "effect": "silent"} for at in ("1m", "5m")]
     run = simulate(faults=[sim.ListedFailures(events=[*silent, {"at": "2m", "node": "b"}])])
@@ -75,6 +79,7 @@ def test_false_alarms_are_the_suspicions_of_nodes_that_were_up():
     assert value(run, "false_alarms") == (suspicions["truth"] == "up").sum() == run.frames.detectors["wrong"][0] == 2
 
 
+@pytest.mark.long
 def test_detected_outage_is_no_false_alarm():
     run = simulate(faults=[sim.ListedFailures(events=[{"at": "2m", "node": "b"}])])
     assert (run.frames.detectors["found"][0], value(run, "false_alarms")) == (1, 0)
@@ -85,10 +90,12 @@ def test_stuck_rollouts_are_those_that_never_ended():
     assert value(run, "rollouts_stuck") == run.frames.rollouts["end_s"].isna().sum() == 1
 
 
+@pytest.mark.long
 def test_completed_rollout_is_not_stuck():
     assert value(simulate(updates=[sim.WorkloadUpdate("web", at="1m", startup="5s")]), "rollouts_stuck") == 0
 
 
+@pytest.mark.long
 def test_oom_kills_are_the_healing_events_with_that_reason():
     run = using_memory(1.3)
     assert value(run, "oom_kills") == (run.frames.healing["reason"] == "OOMKilled").sum() > 0
@@ -106,6 +113,7 @@ def test_pods_never_scheduled_have_no_binding():
 # -- Harms
 
 
+@pytest.mark.long
 def test_undisturbed_run_has_no_harm():
     run = simulate(sim.Deployment("web", {"cpu": 1}, replicas=6, load=sim.Load(cpu=6)), health=sim.Health())
     harms = "pods_never_placed overload_percent lost_replica_seconds recoveries_completed pods_evicted pending_max"
@@ -132,6 +140,7 @@ def losing_a_node(**settings):
     return simulate(faults=[sim.ListedFailures(events=[{"at": "2m", "node": "a"}])], **settings)
 
 
+@pytest.mark.long
 def test_recovery_lasts_while_replicas_are_missing_after_a_failure():
     run = losing_a_node()
     steps = run.frames.availability.query("time_s >= 120")
@@ -139,11 +148,13 @@ def test_recovery_lasts_while_replicas_are_missing_after_a_failure():
     assert value(run, "recovery_mean") == pytest.approx(steps["time_s"].iloc[-1] - 120)
 
 
+@pytest.mark.long
 def test_unavailability_is_the_share_of_missing_replicas():
     run = losing_a_node()
     assert value(run, "unavailable_mean") == pytest.approx(100 * (1 - serving_by_second(run).mean() / 6), abs=0.06)
 
 
+@pytest.mark.long
 def test_evictions_are_the_stays_that_an_eviction_or_a_preemption_ended():
     urgent = sim.Job("urgent", {"cpu": 4}, at="5m", durations="1m", priority=1000)
     run = simulate([WEB, urgent], health=sim.Health(drains=[sim.Drain(node="a", at="1m")]))
@@ -168,6 +179,7 @@ def test_jobs_that_fit_at_once_neither_wait_nor_lose_work():
     assert value(run, "jct_mean") == 180
 
 
+@pytest.mark.long
 def test_lost_work_is_the_cpu_time_of_the_stays_that_were_cut_short():
     run = batch(3, health=sim.Health(drains=[sim.Drain(node="a", at="1m")]))
     stays = run.frames.pod_intervals.query("ended_by != 'succeeded'")

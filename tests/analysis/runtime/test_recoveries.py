@@ -38,6 +38,7 @@ def marked_s(run):
     return at_s
 
 
+@pytest.mark.long
 def test_outage_is_split_into_detection_toleration_and_startup():
     run = incident([DOWN])
     seen = marked_s(run)
@@ -52,6 +53,7 @@ def test_short_outage_is_never_detected():
     assert_row(only_row(incident([{**DOWN, "duration": 10}])), "node down", [100, NAN, NAN, NAN, 130])
 
 
+@pytest.mark.long
 def test_replacement_waits_for_the_node_in_a_full_cluster():
     run = incident([{**DOWN, "duration": 600}], web(cpu=4))
     row, ready_s = only_row(run), run.frames.health["time_ns"].iloc[-1] / 1e9
@@ -59,6 +61,7 @@ def test_replacement_waits_for_the_node_in_a_full_cluster():
     assert 700 <= ready_s <= row["rescheduled_s"] == row["recovered_s"] - 20 <= 720
 
 
+@pytest.mark.long
 def test_stateful_set_does_not_recover_while_its_node_is_down():
     run = incident([DOWN], sim.StatefulSet("db", {"cpu": 1}, replicas=3))
     seen = marked_s(run)
@@ -75,6 +78,7 @@ def test_unreachable_node_loses_replicas_only_from_its_detection(effect, cause):
     assert_row(only_row(run), cause, [100, seen, seen + 300, seen + 300, seen + 320], lost_replica_s=320)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("event", "cause", "times"),
     [
@@ -87,6 +91,7 @@ def test_faults_that_the_control_plane_sees_at_once(event, cause, times):
     assert_row(only_row(incident([{**DOWN, **event}])), cause, times)
 
 
+@pytest.mark.long
 def test_overlapping_failures_share_a_row_and_separate_ones_do_not():
     short = {**DOWN, "duration": 10}
     run = incident([short, {**short, "at": 120, "node": "b"}, {**short, "at": 500}])
@@ -108,7 +113,7 @@ def test_hang_begins_before_its_probe_fails():
     assert_row(only_row(run), "hang", [505, 530, NAN, NAN, 610], lost_replica_s=105)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:1 interrupted node had no node group")
 @pytest.mark.parametrize("is_handled", [True, False])
 def test_spot_interruption_begins_at_the_drain_or_at_the_termination(is_handled):
@@ -122,11 +127,13 @@ def test_spot_interruption_begins_at_the_drain_or_at_the_termination(is_handled)
     )
 
 
+@pytest.mark.long
 def test_scale_down_ends_a_recovery():
     run = incident([DOWN], updates=[sim.WorkloadUpdate("web", at=200, replicas=2)])
     assert_row(only_row(run), "node down", [100, marked_s(run), 200, NAN, 200], lost_replica_s=100)
 
 
+@pytest.mark.long
 def test_scale_up_during_an_outage_adds_no_lost_replicas():
     run = incident([DOWN], updates=[sim.WorkloadUpdate("web", at=200, replicas=5)])
     row = only_row(run)
@@ -143,6 +150,7 @@ def test_pod_that_is_still_starting_can_be_lost():
     assert_row(only_row(incident([{**DOWN, "at": 5, "duration": 10}])), "node down", [5, NAN, NAN, NAN, 35])
 
 
+@pytest.mark.long
 def test_drains_rollouts_and_scale_ups_are_no_failures():
     updates = [sim.WorkloadUpdate("web", at=300, restart=True), sim.WorkloadUpdate("web", at=600, replicas=6)]
     run = incident([], updates=updates, health=sim.Health(drains=[sim.Drain(node="a", at=100)]))
@@ -151,6 +159,7 @@ def test_drains_rollouts_and_scale_ups_are_no_failures():
     assert run.metrics["recoveries_completed"][0] == 0
 
 
+@pytest.mark.long
 def test_run_that_cannot_fail_has_an_empty_frame_and_no_metrics():
     run = incident([])
     assert "recovery_mean" not in run.metrics
@@ -159,6 +168,7 @@ def test_run_that_cannot_fail_has_an_empty_frame_and_no_metrics():
         run.plot.recoveries()
 
 
+@pytest.mark.long
 def test_plot_has_the_phases_and_marks_an_unfinished_recovery():
     run = incident([DOWN], [web(), sim.StatefulSet("db", {"cpu": 1}, replicas=3)])
     ax = run.plot.recoveries(ax=Figure().subplots())
@@ -181,6 +191,7 @@ def test_loaded_run_has_the_same_recoveries_text_and_report(tmp_path):
     assert report.count("but 1 workload was still recovering at the end") == 2
 
 
+@pytest.mark.long
 def test_custom_frame_of_the_same_name_does_not_hide_the_recoveries():
     class Own(k8slab.Reporter):
         def frames(self, run):

@@ -53,6 +53,7 @@ def reporter(**methods):
     return type("Custom", (Reporter,), {name: staticmethod(method) for name, method in methods.items()})()
 
 
+@pytest.mark.long
 def test_example_is_short_and_matches_a_calculation_by_hand(slack):
     assert len(EXAMPLE.splitlines()) < 40
     run = run_with(slack(0.043), usage=USAGE)
@@ -66,6 +67,7 @@ def test_example_is_short_and_matches_a_calculation_by_hand(slack):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("suffix", [".csv", pytest.param(".parquet", marks=pytest.mark.long)])
 @pytest.mark.usefixtures("undrawn")
 def test_frames_metrics_and_report_survive_saving(slack, tmp_path, suffix):

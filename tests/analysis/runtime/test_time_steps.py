@@ -37,6 +37,7 @@ def test_limit_itself_is_accepted():
         check_reporter_steps([REPORTERS["Energy"](1)], 20_000_000 * 10**9 + 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["Energy", "ResponseTime"])
 def test_too_many_rows_of_nodes_are_refused_before_the_usage_of_pods_is_built(name, monkeypatch):
     monkeypatch.delattr(RunRecord, "pod_usage")

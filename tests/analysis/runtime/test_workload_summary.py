@@ -41,6 +41,7 @@ def test_workloads_are_ranked_by_the_time_for_which_they_were_affected(tmp_path)
         assert [title.split()[1] for title in plots.figures] == ["wide", "spiky", "calm"]
 
 
+@pytest.mark.long
 def test_first_start_affects_no_workload():
     assert workload_sections(k8slab.Simulation(nodes(1), [service("a"), service("b")]).run(60)) == []
 

@@ -60,6 +60,7 @@ def test_direct_snapshot_matches_incremental_replay(placement: Placement) -> Non
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("name", gpu_policy_names())
 @settings(max_examples=examples(10))
 @given(case=CASES.filter(lambda case: len(case[1][1])), preempts=st.booleans(), data=st.data())
@@ -83,6 +84,7 @@ def test_replayed_gpu_assignments_match_the_run(name: str, case, preempts: bool,
 # -- Worked examples -----------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_departure_frees_only_its_own_gpu_share() -> None:
     """p-0 and p-2 share a GPU, and p-1 has the other. After p-0 leaves, neither is entirely free for p-3."""
     cluster = gpu_cluster_of([(64_000, 9, 2, 0)])

@@ -180,6 +180,7 @@ def test_invalid_admission_arguments_raise(clock):
         KubernetesOrchestrator(clock=clock).quotas("default")
 
 
+@pytest.mark.long
 def test_new_leader_charges_existing_pods():
     class Ruled(Trio):
         def start(self, name):

@@ -84,6 +84,7 @@ def test_rejected_workload_retries_after_another_reader_sees_released_quota():
     assert len(world.workloads.pods(1)) == 1
 
 
+@pytest.mark.long
 def test_finished_pods_count_toward_object_count_quota():
     job = Job("j", ONE, completions=20, parallelism=2, durations="1m")
     for hard, made in (({"count/pods": 5, "pods": 2}, 5), ({"pods": 2}, 20)):
@@ -158,6 +159,7 @@ def test_limit_range_derives_missing_defaults():
     assert len(simulated(Deployment("web", ONE, replicas=3), bounds).frames.pods) == 3
 
 
+@pytest.mark.long
 def test_rejections_appear_in_metrics_and_answer():
     parts = [Deployment("web", ONE, replicas=3), Job("heavy", {"cpu": "9", "memory": "1Gi"})]
     run = simulated(parts, Namespace(quotas=[Quota(hard={"pods": 1})], limits=[LimitRange(max={"cpu": 8})]))

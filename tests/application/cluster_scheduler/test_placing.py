@@ -52,6 +52,7 @@ def test_gang_comes_from_labels_or_a_group(labels, spec, objects, expected):
         assert (gang and (gang.problem or gang.min_count)) == expected
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("needed", "key", "nodes"),
     [(4, "", ["a", "b", "b", "c"]), (5, "", []), (3, "rack", ["b", "b", "c"]), (4, "rack", []), (1, "absent", [])],

@@ -87,7 +87,7 @@ def test_drain_respects_disruption_budget_and_retries():
     assert len(refused) == 1  # one event for all retries
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("begin", [KubernetesOrchestrator.drain, KubernetesOrchestrator.drain_node])
 @pytest.mark.parametrize("given", ["at construction", "by protect"])
 def test_evictions_respect_budgets_and_uncordon_cancels_drain(given, begin):

@@ -41,6 +41,7 @@ def seconds_since(rows, began_ns):
     return [(row["time_ns"] - began_ns) / S for row in rows]
 
 
+@pytest.mark.long
 def test_silent_node_becomes_unknown_then_tainted_and_pods_are_evicted(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes()
@@ -94,6 +95,7 @@ def test_recovered_node_becomes_ready_and_keeps_pods(made, clock):
     assert made.pods.state.node_taints(made.pods.state.node_row(lost)) == ()
 
 
+@pytest.mark.long
 def test_crash_loop_backoff_doubles(made, clock):
     made.deploy("web", pod("template"), 1)
     made.heal_as_kubernetes()
@@ -195,6 +197,7 @@ def test_invalid_healing_calls_raise(made):
         made.report_ill("web-9")
 
 
+@pytest.mark.long
 def test_healthy_cluster_emits_no_events(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes()

@@ -41,6 +41,7 @@ def test_label_of_the_gpu_model():
     assert NodeCapacity("n", {"other": "x"}, 1, 1, 1).gpu_label == {}
 
 
+@pytest.mark.long
 def test_job_could_run_only_on_nodes_that_are_large_enough():
     seen = []
 

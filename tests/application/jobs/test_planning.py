@@ -7,6 +7,7 @@ from k8slab.errors import PluginError
 from tests.support.simulation.allocation_inputs import nodes_of, pods_of, run_with, stays
 
 
+@pytest.mark.long
 def test_job_starts_where_the_plan_leaves_room_and_keeps_its_bid_while_it_runs():
     bids, sizes = [], []
 

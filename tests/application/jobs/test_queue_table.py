@@ -3,6 +3,7 @@
 import re
 from dataclasses import replace
 
+import pytest
 from typer.testing import CliRunner
 
 import k8slab
@@ -28,6 +29,7 @@ def test_docstring_of_simulation_names_every_queue():
     assert set(QUEUES) <= words(k8slab.Simulation.__doc__)
 
 
+@pytest.mark.long
 def test_new_queue_is_accepted_listed_and_cited(monkeypatch):
     queue = k8slab.QueuePolicy(name="newest", allocate=run_all)
     monkeypatch.setitem(QUEUES, "newest", queue)

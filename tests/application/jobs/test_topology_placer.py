@@ -129,6 +129,7 @@ def test_smaller_last_pod_fits_beside_the_others_or_is_left_out():
     assert chosen([2, 2, 1], [4, 0, 0], needed=2) == [0, 0]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:The cluster is too small")
 def test_required_level_of_the_queue_makes_a_job_wait_for_one_rack():
     cluster = nodes(2, **{"label:rack": ["a", "b"]})

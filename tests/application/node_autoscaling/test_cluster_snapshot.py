@@ -175,6 +175,7 @@ def test_sequential_drains_match_reference_and_restore_snapshot(case, random, da
         assert not snapshot.charged.any()
 
 
+@pytest.mark.long
 @given(refit_cases(), st.data())
 def test_first_fit_cache_follows_node_changes(case, data):
     request, free, allowed, classes, _, is_open = case
@@ -197,6 +198,7 @@ def test_first_fit_cache_follows_node_changes(case, data):
         )
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2), st.integers(0, 2)), max_size=20))
 def test_pods_by_node_index_keeps_binding_order(events: list[tuple[int, int, Any]]):
     on: dict[int, list[int]] = {0: [], 1: [], 2: []}
@@ -243,6 +245,7 @@ def test_incremental_node_counts_match_recount(rounds):
 POD = st.tuples(st.integers(0, 3), st.booleans(), st.sampled_from([MOVES, STAYS, 2]), st.booleans())
 
 
+@pytest.mark.long
 @given(st.lists(POD, max_size=10), st.lists(st.integers(0, 3), unique=True))
 def test_pods_to_evict_match_reference(pods, nodes):
     home, there, kind, leaving = np.array(pods, dtype=np.int64).reshape(-1, 4).T

@@ -385,7 +385,7 @@ def test_relaxed_spread_constraint_is_swapped_with_last():
     assert left == [["zone", "rack", "row"], ["rack", "row"], ["rack"], []]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("heeded", [True, False])
 def test_prefer_no_schedule_taint_is_tolerated_last(heeded):
     pod, first, second = (1, 0, [], [], -1), (0, 8, 1, 0), (1, 8, 2, 1)

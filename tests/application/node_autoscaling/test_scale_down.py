@@ -120,6 +120,7 @@ def random_simulation(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(3))
 def test_every_scan_agrees_with_the_reference_rules(seed, monkeypatch):
@@ -191,6 +192,7 @@ def test_pod_of_a_custom_controller_blocks_scale_down():
     ]
 
 
+@pytest.mark.long
 def test_system_pod_blocks_scale_down_for_an_hour():
     objects = two_nodes(owner=("ReplicaSet", "dns"), namespace="kube-system")
     # The node is checked again every 5 minutes, and must then be unneeded for 10.
@@ -222,6 +224,7 @@ def test_each_scan_soft_taints_a_limited_number_of_unneeded_nodes():
     assert soft_tainted([], "1m", 25, max_bulk_soft_taint_count=0)[0] == []
 
 
+@pytest.mark.long
 def test_soft_taint_steers_pods_away_until_the_node_is_needed():
     web, small = Deployment("web", {"cpu": "3"}), Job("small", {"cpu": "500m"}, at="1m")
     tainted, state = soft_tainted([web, small], "2m", 2)
@@ -230,7 +233,7 @@ def test_soft_taint_steers_pods_away_until_the_node_is_needed():
     assert soft_tainted([web, Job("large", {"cpu": "3"}, at="1m")], "2m", 2)[0] == []
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("value", "first_s"), [("20m", 1200), ("true", None), ("1d", 0), ("0s", 0)])
 def test_karpenter_waits_for_the_do_not_disrupt_duration(value, first_s):
     large = replace(SMALL, name="large", resources={"cpu": 16, "memory": "64Gi"}, price_per_hour=1.0)

@@ -163,6 +163,7 @@ def test_oom_kill_raises_memory_recommendation():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("mode", ["recreate", "in-place"])
 def test_quick_oom_kill_triggers_immediate_update(mode):
     """All requests are within the recommended bounds, so without this rule the kills would continue for 12 hours."""
@@ -174,6 +175,7 @@ def test_quick_oom_kill_triggers_immediate_update(mode):
     assert set(run.frames.right_sizing["pod"]) == set(killed["pod"])
 
 
+@pytest.mark.long
 def test_pods_in_restart_backoff_count_as_running():
     """Their phase is Running in Kubernetes. Otherwise the last two would wait until both are up, at 6 minutes."""
     run = simulated("recreate", "8m", usage=Usage(cpu=0.5, memory=1.3), faults=[OomKills(ramp="10s")])
@@ -206,6 +208,7 @@ def test_timely_resize_prevents_oom_kill():
     assert not run.frames.pods["restarts"].any()
 
 
+@pytest.mark.long
 def test_hpa_utilization_uses_resized_requests():
     web = Deployment("web", OVERSIZED, replicas=4, usage=Usage(cpu=0.1))
     scaler = HorizontalAutoscaler("web", 4, 8, [Metric(utilization=99)])
@@ -261,6 +264,7 @@ def test_resize_respects_quota():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("mode", ["initial", "in-place"])
 def test_rejected_pod_is_admitted_after_requests_shrink(mode):
     """Two of three 4-core pods fit the quota. The other workload's pod fits only after those two are resized."""
@@ -303,6 +307,7 @@ def test_resizing_class_representative_does_not_corrupt_score_index():
     state.bind(pods[1:], rows)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("make", "error", "message"),
     [

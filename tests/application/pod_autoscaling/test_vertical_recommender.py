@@ -110,6 +110,7 @@ def test_recommender_matches_scalar_rule(given_samples):
     check_frame("recommendations", found.to_frame(["a", "b", "c"]))
 
 
+@pytest.mark.long
 def test_batched_samples_match_sequential_samples():
     rng = np.random.default_rng(0)
     fast, slow = VerticalRecommender(20, 20), ReferenceRecommender(20, 20)

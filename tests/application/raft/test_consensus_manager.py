@@ -108,6 +108,7 @@ def test_send_and_transport_are_mutually_exclusive():
         ConsensusManager("n", send=print, transport=QueueTransport("a"))
 
 
+@pytest.mark.long
 def test_slow_store_failure_stops_member_without_deadlock():
     class Full(MemoryLogStore):
         def save(self, ready):

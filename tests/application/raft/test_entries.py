@@ -31,6 +31,7 @@ def assert_ends_with(state, entries):
     assert [unlisted(item, entry) for item, entry in zip(listed, entries, strict=True)] == entries
 
 
+@pytest.mark.long
 @given(json_entries)
 def test_entry_of_markers_is_read_back_as_a_callers_entry(entry):
     for original in (entry, {**DELETE_WEB, **entry}, to_stored(entry)):
@@ -60,7 +61,7 @@ def test_entries_and_labels_of_markers_survive_messages_restarts_and_snapshots(t
             assert {one.pod_id: one.labels for one in entities(member)[0]} == {"web": LABELS, "later": {}}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "entry", [{"image": "nginx:1.28"}, *LOOKALIKES, "image", ["intent"], 5, None, MembershipChange((), "auto")]
 )

@@ -52,6 +52,7 @@ class Pair:
         return sorted(entry["number"] for entry in self.members[name].get_raft_state().log)
 
 
+@pytest.mark.long
 def test_waiting_proposals_share_one_flush_and_return_only_after_the_commit():
     pair = Pair()
     with ThreadPoolExecutor(8) as pool:

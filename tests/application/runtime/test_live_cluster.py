@@ -147,6 +147,7 @@ def test_eviction_charges_budget_and_pod_is_replaced_or_requeued(orchestrator, c
     assert orchestrator.get_pod_status("bare").phase is PodPhase.RUNNING  # requeued and scheduled again
 
 
+@pytest.mark.long
 def test_drain_waits_for_budget_and_completes(orchestrator, clock):
     orchestrator.deploy("web", pod("template"), 3)
     orchestrator.step()
@@ -210,6 +211,7 @@ class BrokenSchedule(Broken):
         raise IndexError("no time is known")
 
 
+@pytest.mark.long
 def test_failing_controller_does_not_block_others(clock, caplog):
     with KubernetesOrchestrator(clock=clock, health=Broken()) as orchestrator:
         orchestrator.add_controller(Broken())

@@ -56,6 +56,7 @@ def simulated_nodes(cluster: Cluster, parts: list, policy: str) -> dict[str, str
     return dict(zip(frame["pod"], frame["node"], strict=True))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("preemption", [k8slab.DefaultPreemption(), None])
 def test_six_replicas_spread_over_three_zones(preemption):
     policy = k8slab.policy("kube-default").with_post_filter(preemption)
@@ -154,6 +155,7 @@ def test_live_pods_get_the_devices_that_the_policy_chooses():
     assert state.node_columns().bound().devices.amounts.tolist() == expected.devices.tolist()
 
 
+@pytest.mark.long
 def test_results_report_their_paths():
     cluster, workload = Cluster.synthetic(10), Workload.synthetic(20)
     placement = k8slab.schedule(cluster, workload)

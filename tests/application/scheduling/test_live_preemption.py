@@ -102,6 +102,7 @@ def test_no_preemption_without_post_filter_or_shared_state(clock, plain):
         assert node_and_phase(orchestrator, "low-1")[1] is PodPhase.RUNNING
 
 
+@pytest.mark.long
 def test_victims_without_budget_are_preferred(orchestrator, clock):
     for name in ("held", "free"):
         orchestrator.deploy(name, pod("template", **BIG), 1)
@@ -116,6 +117,7 @@ def test_victims_without_budget_are_preferred(orchestrator, clock):
     assert node_and_phase(orchestrator, "free-1") == ("", PodPhase.PENDING)
 
 
+@pytest.mark.long
 def test_pending_pods_preempt_in_scheduling_pass(orchestrator, clock):
     fill(orchestrator)
     for name, priority in (("later", 4), ("first", 10)):

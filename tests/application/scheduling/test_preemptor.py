@@ -76,6 +76,7 @@ def test_clearing_nomination_retries_blocked_pods_immediately():
     assert pods["bound_s"].fillna(-1).tolist() == [0, -1, 40, 40]
 
 
+@pytest.mark.long
 def test_pod_preempts_elsewhere_when_nominated_node_fails():
     dark = ListedFailures(events=[{"node": "n0", "at": "105s", "duration": "5h"}])
     rows = [(0, 99999, 800, 0), (0, 99999, 800, 1), (100, 50, 800, 5)]
@@ -126,6 +127,7 @@ def test_preempted_daemon_set_pod_returns_after_preemptor_ends():
     assert pods["bound_s"].to_dict() == {"agent-0": 0, "job-0": 90, "agent-1": 390}
 
 
+@pytest.mark.long
 def test_victims_without_budget_are_preferred():
     web = [Deployment(name, {"cpu": "800m", "memory": "100"}, replicas=1) for name in ("held", "free")]
     budget = DisruptionBudget(name="held", workload="held", min_available=1)

@@ -823,6 +823,7 @@ def apply_step(queue, in_flight: list[PodInfo], verb: str, *arguments):
         return "refused"
 
 
+@pytest.mark.long
 @given(st.integers(0, 3 * SECOND_NS), st.lists(STEPS, max_size=60))
 def test_queue_matches_reference_for_any_history(start_ns, steps):
     clock = VirtualClock(start_ns)

@@ -95,6 +95,7 @@ def test_restored_member_exports_what_it_was_given(busy):
     assert replicated_state(restored_member(snapshot, leader)) == plain(snapshot["parts"])
 
 
+@pytest.mark.long
 def test_every_attribute_of_a_controller_is_restored_or_known_to_be_derived(busy):
     _, leader, snapshot = busy
     member = restored_member(snapshot, leader)
@@ -171,6 +172,7 @@ def test_every_column_and_every_field_of_a_rollout_is_stored():
     assert [field.name for field in fields(Rollout)] == [field.name for field in fields(RolloutProgress)]
 
 
+@pytest.mark.long
 def test_logs_name_no_private_attribute_and_no_class_path(busy):
     old = stored_text(LOGS / "format-1-failures/a.db")
     assert len(set(PRIVATE_NAME.findall(old))) > 100
@@ -185,6 +187,7 @@ def test_every_stored_name_has_its_class():
         assert codec._name_of(codec._class_named(name)) == name
 
 
+@pytest.mark.long
 def test_snapshot_of_a_later_release_stops_the_member(busy):
     _, leader, snapshot = busy
     member = restored_member({**snapshot, "format": 99}, leader)

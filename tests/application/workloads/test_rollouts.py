@@ -56,6 +56,7 @@ def later_pods(run):
     return pods[pods["arrived_s"] >= 300]
 
 
+@pytest.mark.long
 @given(st.integers(1, 40), st.integers(0, 5), st.integers(0, 5), st.randoms(use_true_random=False))
 def test_rolling_update_stays_within_its_limits_and_finishes(replicas, surge, unavailable, rng):
     strategy = Strategy(max_surge=surge, max_unavailable=unavailable)
@@ -79,7 +80,7 @@ def test_proportional_scaling_gives_the_allowed_total(sizes, replicas):
     assert min(result) >= 0
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("part", "changes", "started_s", "min_ready"),
     [
@@ -102,6 +103,7 @@ def test_pods_are_replaced_at_the_pace_of_the_strategy(part, changes, started_s,
     assert (run.metrics["pods_evicted"][0], run.metrics["rollouts_complete"][0]) == (0, 1)
 
 
+@pytest.mark.long
 def test_stateful_set_updates_from_the_top_down_to_its_partition():
     drain = Health(drains=[Drain(node=name, at="20m", uncordon="1s") for name in CLUSTER.names])
     run = simulate(DB, update(requests={"cpu": "200m"}, partition=2), health=drain)
@@ -112,6 +114,7 @@ def test_stateful_set_updates_from_the_top_down_to_its_partition():
     assert rollouts(run, "running_old") == [["held", 2]]
 
 
+@pytest.mark.long
 def test_paused_deployment_scales_its_old_template_and_continues_when_resumed():
     updates = update(restart=True, paused=True), update("10m", replicas=6), update("40m", paused=False)
     assert rollouts(simulate(WEB, *updates, until="30m"), "running_old") == [["held", 6]]
@@ -120,6 +123,7 @@ def test_paused_deployment_scales_its_old_template_and_continues_when_resumed():
     assert "ProgressDeadlineExceeded" not in run.frames.events["event"].tolist()
 
 
+@pytest.mark.long
 def test_broken_release_passes_its_deadline_and_is_scaled_in_proportion():
     web = Deployment("web", SMALL, replicas=10)
     run = simulate(web, update(startup="1d", max_surge=3, max_unavailable=2), update("20m", replicas=15))
@@ -128,6 +132,7 @@ def test_broken_release_passes_its_deadline_and_is_scaled_in_proportion():
     assert events.loc[events["event"] == "ProgressDeadlineExceeded", "time_ns"].tolist()[0] == 900e9
 
 
+@pytest.mark.long
 def test_undo_keeps_the_pods_that_still_have_the_earlier_template():
     run = simulate(WEB, update(startup="1d"), update("20m", undo=True))
     assert rollouts(run, "revision") == [["stuck", "2"], ["complete", "1"]]
@@ -138,6 +143,7 @@ def test_unchanged_template_starts_no_rollout():
     assert not rollouts(simulate(WEB, update(requests=SMALL, max_surge=2)))
 
 
+@pytest.mark.long
 def test_match_label_keys_keeps_revisions_apart():
     def state(**keys):
         term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "web"}}, **keys}
@@ -148,6 +154,7 @@ def test_match_label_keys_keeps_revisions_apart():
     assert (state(), state(matchLabelKeys=["pod-template-hash"])) == ([["stuck"]], [["complete"]])
 
 
+@pytest.mark.long
 def test_recreate_waits_for_an_old_pod_on_an_unreachable_node():
     outage = ListedFailures(events=[{"at": "1m", "duration": "30m", "node": CLUSTER.names[0]}])
     web = Deployment("web", SMALL, replicas=12)
@@ -155,6 +162,7 @@ def test_recreate_waits_for_an_old_pod_on_an_unreachable_node():
     assert later_pods(run)["bound_s"].min() >= 1860
 
 
+@pytest.mark.long
 def test_old_pods_keep_their_usage_when_the_template_changes():
     world = simulate(DB, update(requests={"cpu": "400m"}, partition=2)).world
     rows = world.workloads.pods(0)
@@ -257,6 +265,7 @@ def test_edits_of_a_paused_deployment_become_one_revision(changes, cpu_milli):
     assert running_cpu(*changes) == {cpu_milli}
 
 
+@pytest.mark.long
 def test_terminating_pods_get_no_share_of_the_load():
     web = Deployment("web", {"cpu": "1"}, replicas=8, startup="20s", load=Load(cpu=4))
     run = k8slab.Simulation(CLUSTER, web, updates=[update(601, restart=True)]).start(900, progress=False).advance(600)

@@ -58,6 +58,7 @@ def test_unschedulable_pod_blocks_successors():
     assert [name for name, *_ in pod_times(run)] == ["big-0"]
 
 
+@pytest.mark.long
 def test_drained_pods_are_recreated_by_name_one_at_a_time():
     db = StatefulSet("db", ONE, replicas=6, startup="30s")
     first = simulated(db)
@@ -80,6 +81,7 @@ def test_drained_pods_are_recreated_by_name_one_at_a_time():
     assert set(run.frames.availability.query("time_s > 600")["ready"]) == {5, 6}
 
 
+@pytest.mark.long
 def test_pod_on_failed_node_is_replaced_only_after_it_ends():
     db = StatefulSet("db", ONE, replicas=4)
     web = k8slab.simulation.Deployment("web", ONE, replicas=4)
@@ -142,6 +144,7 @@ members = st.dictionaries(
 )
 
 
+@pytest.mark.long
 @given(members, st.integers(0, 6), st.booleans())
 def test_next_step_respects_ordering_guarantees(given_members, replicas, parallel):
     now = 5

@@ -86,6 +86,7 @@ def packed(folder, path, mode="w:gz", prefix="."):
     return path
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "mode"), [("bundle.tar.gz", "w:gz"), ("bundle.tar", "w"), ("download", "w:gz")])
 def test_packed_bundle_equals_its_folder(bundle, tmp_path_factory, name, mode):
     folder = bundle("version", "1")

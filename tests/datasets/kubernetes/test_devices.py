@@ -36,6 +36,7 @@ def annotated(name, on=None, **annotations):
     return made
 
 
+@pytest.mark.long
 def test_gpu_share_annotations_become_gpu_requests():
     source = dump(
         shared_node("a"),
@@ -83,6 +84,7 @@ def test_gpu_memory_is_charged_to_the_assigned_device():
     assert state.pod_devices.amounts.tolist() == [[0, 6]]
 
 
+@pytest.mark.long
 def test_bound_devices_survive_save_and_load(tmp_path):
     source = dump(shared_node("a"), annotated("p", "a", gpu_milli="460", gpu_count="1", gpu_index="1"))
     cluster = Cluster.from_kubernetes(source)

@@ -32,6 +32,7 @@ def pod_of(fields):
     return ApiObject("Pod", {"metadata": {"name": "web", "uid": fields["uid"]}, "spec": spec})
 
 
+@pytest.mark.long
 def test_kept_limits_equal_computed_ones_for_pods_that_differ_in_one_field():
     rng = random.Random(7)
     fields = {name: options[0] for name, options in CHOICES.items()}
@@ -45,6 +46,7 @@ def test_kept_limits_equal_computed_ones_for_pods_that_differ_in_one_field():
     assert len(results) > 10
 
 
+@pytest.mark.long
 def test_kept_rejections_equal_computed_ones_under_other_limit_ranges():
     rng = random.Random(7)
     results = set()

@@ -295,6 +295,7 @@ def paths_in(value, path=()):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("wrong", [{"env": [{"value": "hunter2"}]}, [{"value": "hunter2"}], [["hunter2"]], 7, None])
 def test_wrong_type_in_any_field_neither_crashes_nor_exposes_values(wrong):
     spec = pod_spec(tolerations=[{"key": "k"}], nodeSelector={HOST: "a"}, volumes=[{}], runtimeClassName="r")
@@ -405,6 +406,7 @@ def test_unrendered_folder_error_gives_the_render_command(tmp_path, files, remed
         read_inputs(NODES, tmp_path)
 
 
+@pytest.mark.long
 def test_tables_and_manifests_mix():
     nodes, pods = io.StringIO("node,cpu,memory,gpu\nt,4,8Gi,1\n"), io.StringIO("pod,cpu,memory\nrow,1,1Gi\n")
     trainer = pod(containers=[{"resources": {"limits": {"nvidia.com/gpu": 1}}}])
@@ -418,6 +420,7 @@ def test_tables_and_manifests_mix():
         read_inputs([io.StringIO("node,cpu,memory\na,4,8Gi\n"), NODES], pod())
 
 
+@pytest.mark.long
 def test_saved_cluster_and_its_dump_count_running_pods_once(tmp_path):
     objects = [*NODES, *WEB_PODS, pod()]
     saved = Cluster.from_kubernetes(objects)
@@ -425,7 +428,7 @@ def test_saved_cluster_and_its_dump_count_running_pods_once(tmp_path):
     assert read_inputs(tmp_path / "nodes.csv", objects)[0].content_hash() == saved.content_hash()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("text", [yaml.safe_dump(controller(replicas=2)), "pod,cpu,memory\nx,1,1Gi\ny,1,1Gi\n"])
 def test_command_line_reads_standard_input(tmp_path, text):
     (tmp_path / "nodes").write_text(json.dumps(NODES))

@@ -715,6 +715,7 @@ def test_frames_omit_unused_optional_columns():
     assert "images" not in plain.to_frame().columns
 
 
+@pytest.mark.long
 def test_save_removes_stale_side_files(tmp_path):
     full_cluster().save(tmp_path / "nodes.csv")
     written = {"nodes.csv", "nodes.bound.csv", "nodes.nominated.csv", "nodes.csv.objects.json"}
@@ -750,7 +751,7 @@ def test_legacy_objects_file_is_read_until_the_next_save(tmp_path):
     assert old.exists()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text", ["{", "[]", '{"services":[{"name":"s"}]}', '{"more":1}', '{"budgets":[{"allowed":true}]}', "\xff"]
 )

@@ -20,7 +20,7 @@ def described(name, seed):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", [0, pytest.param(15, marks=pytest.mark.long)])
 @pytest.mark.parametrize("name", RELEASED)
 def test_inputs_have_their_released_digests_without_numpy_streams(name, seed, monkeypatch):

@@ -92,6 +92,7 @@ def test_only_generated_logs_count_as_synthetic():
     assert {item.log: item.is_synthetic for item in suite.inputs.values()} == {"made": True, "mine": False}
 
 
+@pytest.mark.long
 def test_logs_are_named_after_their_files():
     jobs().to_csv("site-2.1.csv.gz", index=False)
     assert list(window_suite("site-2.1.csv.gz", 200, processors=2).inputs) == ["site-2.1/2"]
@@ -116,6 +117,7 @@ def test_invalid_argument_is_refused(options, message):
         suite_of(**options)
 
 
+@pytest.mark.long
 def test_file_gives_the_windows_of_the_call():
     from_file = load_suite(f"{write_file()}:log/3")
     from_call = window_suite({"log": "jobs.csv"}, 100, 0.5, processors=2)

@@ -53,6 +53,7 @@ READERS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*(assumed 1 core|have gaps)")
 @pytest.mark.parametrize("reader", READERS)
 def test_every_reader_maps_headings_positions_and_lists(reader, tmp_path):
@@ -98,6 +99,7 @@ def test_only_a_single_identifier_replaces_repeated_names():
         Cluster.from_frame(table | {"rack_id": [1, 2]})
 
 
+@pytest.mark.long
 def test_load_selects_rows_and_counts_steps():
     table = "vm,cpu_milli\na,1\na,2\nb,3\nb,4\n"
     load = RecordedLoad.from_file(StringIO(table), where={"vm": "b"}, step="5m", units={"value": "cores"})
@@ -115,6 +117,7 @@ def test_separator_is_found_without_headings(text):
     assert RecordedLoad.from_file(StringIO(text), columns=["time", "value"]).cpu_milli.tolist() == [4500, 5000]
 
 
+@pytest.mark.long
 def test_loads_of_a_long_table_apply_one_unit():
     table = "time,vm_id,cpu_percent\n0,1,50\n0,2,10\n30,1,50\n30,2,10\n"
     with pytest.raises(InputError, match="'vm_id' separates 2 series"):

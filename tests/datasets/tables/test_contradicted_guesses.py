@@ -15,6 +15,7 @@ def load(columns, /, **options):
     return RecordedLoad.from_file(StringIO(pd.DataFrame(columns).to_csv(index=False)), gaps="hold", **options)
 
 
+@pytest.mark.long
 def test_unix_seconds_under_a_heading_in_milliseconds():
     table = pd.DataFrame({"Timestamp [ms]": [1_400_000_000, 1_400_000_300], "cpu": 1})
     with pytest.warns(InputWarning, match="2014-05-13.*time_unit='s'"):
@@ -27,6 +28,7 @@ def test_unix_seconds_under_a_heading_in_milliseconds():
     assert load(table, time_unit="ms").duration_ns == 600e6
 
 
+@pytest.mark.long
 def test_clock_times_that_pass_midnight():
     table = {"time": ["23:58:00", "23:59:00", "00:00:00", "00:01:00"], "cpu": [1, 2, 3, 4]}
     with pytest.warns(InputWarning, match="line 4.*time_unit='clock'"):
@@ -42,6 +44,7 @@ def test_end_of_daylight_saving_time():
         load({"time": ["2025-10-26 02:51", "2025-10-26 02:58", "2025-10-26 02:05"], "cpu": 1})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("heading", ["CPU usage [MHZ]", "cpu_mhz", "load (req/s)", "CPU (ECU)"])
 def test_unknown_unit_in_a_heading(heading):
     with pytest.warns(InputWarning, match="cpu_per_unit"):
@@ -56,6 +59,7 @@ def test_label_in_a_heading_is_no_unit(heading):
     assert load({"time": [0], heading: 2}).cpu_milli[0] == 2000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("heading", "labels"), [("pod", "ab"), ("Dienst", "ab"), ("vm_id", (7, 8))])
 @pytest.mark.parametrize("order", ["time", "value"])
 def test_interleaved_series_give_a_warning(heading, labels, order):
@@ -107,6 +111,7 @@ def test_period_inside_a_heading():
     assert load_trace(jobs, columns={"duration": "hours_run"}, units={"duration": "h"}).jobs["duration_s"][0] == 7200
 
 
+@pytest.mark.long
 def test_period_at_the_start_of_a_heading_matters_only_for_numbers():
     with pytest.warns(InputWarning, match="without its unit 'hour'"):
         load({"hour_index": [0, 1], "cpu": 2}, columns={"time": "hour_index"})
@@ -114,6 +119,7 @@ def test_period_at_the_start_of_a_heading_matters_only_for_numbers():
     assert load(dates, columns={"time": "hour_start"}).duration_ns == 7200e9
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("heading", ["GRID", "landing_pages"])
 def test_name_of_a_series_is_no_identifier_and_no_unit(heading):
     table = {"time": range(0, 360, 60), "web": 1, heading: [2, 3, 2, 2, 3, 4]}
@@ -124,6 +130,7 @@ def test_label_in_brackets_is_no_unit():
     assert load({"time": [0, 60], "web [prod]": 2}).at(0) == 2000
 
 
+@pytest.mark.long
 def test_numbers_separate_series_that_are_sampled_together():
     table = {"time": [0, 1, 60, 61, 120, 121], "shard": [0, 1] * 3, "cpu": [1, 20] * 3}
     with pytest.warns(InputWarning, match="'shard' may separate 2 series"):
@@ -137,6 +144,7 @@ def test_column_that_separates_the_usage_of_a_workload():
         RecordedUsage(table)
 
 
+@pytest.mark.long
 def test_date_and_time_of_day_in_two_columns():
     table = {"Time": ["10:00:00", "11:00:00"], "Date": ["2024-01-01", "2024-01-02"], "cpu": [1, 2]}
     assert load(table) == load({"time": [0, 25 * 3600], "cpu": [1, 2]})

@@ -90,6 +90,7 @@ def test_shown_call_keeps_the_arguments_of_the_failed_call():
         assert READERS["jobs"](StringIO(table), **shown_call(str(error.value))) == [60]
 
 
+@pytest.mark.long
 def test_shown_columns_read_each_series():
     table = "t0,pod,cpu\n0,a,1\n0,b,5"
     with pytest.raises(InputError) as error:
@@ -106,6 +107,7 @@ def test_failure_without_a_node_is_skipped_with_its_line():
         READERS["failures"](StringIO("host,start,end\n,5,10"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("as_table", [StringIO, lambda text: pd.read_csv(StringIO(text))], ids=["text", "frame"])
 def test_failure_log_selects_rows(as_table):
     log = "host,site,start,duration\na,north,0,60\nb,south,5,soon\nc,north,9,30"

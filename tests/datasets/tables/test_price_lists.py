@@ -50,6 +50,7 @@ def facts(catalogue):
     ]
 
 
+@pytest.mark.long
 def test_rows_of_one_region_are_merged_over_its_zones(path):
     with pytest.warns(
         InputWarning, match="skipped 3 instance types without a price or size: q2.large, q3.large and no"
@@ -62,7 +63,7 @@ def test_rows_of_one_region_are_merged_over_its_zones(path):
     assert (catalogue["q1.large"].price_per_hour, catalogue["g4ad.xlarge"].amounts()["amd.com/gpu"]) == (0.05, 1)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "made", [node("a", "us-east-1b"), node("a", labels={"topology.kubernetes.io/region": "us-east-1"})]
 )
@@ -80,6 +81,7 @@ def test_message_says_which_region_to_choose(path):
         InstanceCatalogue.load(path("\n".join(BY_ZONE.splitlines()[:3])), region="ap-south-1")
 
 
+@pytest.mark.long
 def test_interfaces_give_the_pod_limit(path):
     assert facts(InstanceCatalogue.load(path(CONSOLE))) == [
         ("q1.large", 2000, 35, "amd64", ("eu-west-2a", "eu-west-2b"), True),
@@ -100,6 +102,7 @@ def test_own_columns_prevail_and_half_of_a_pair_is_reported(path):
         InstanceCatalogue.load(path("name,cpu,memory,price/h,ENIs\nq,2,4Gi,1,3\n"))
 
 
+@pytest.mark.long
 def test_saved_catalog_keeps_zones_and_bursts(path, tmp_path):
     catalogue = InstanceCatalogue.load(path(CONSOLE))
     catalogue.save(tmp_path / "saved.csv")

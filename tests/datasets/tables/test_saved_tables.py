@@ -95,6 +95,7 @@ def test_saved_table_may_be_edited(tmp_path):
     assert dict(zip(pods.names, pods.requests[:, 0], strict=True)) == {"c": 7, "a": 7, "new": 9}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("make", [Workload.synthetic, cluster_with_pods])
 def test_failed_save_keeps_the_previous_data_set(tmp_path, make):
     resource = pytest.importorskip("resource")
@@ -111,6 +112,7 @@ def test_failed_save_keeps_the_previous_data_set(tmp_path, make):
     assert {file: file.read_bytes() for file in tmp_path.iterdir()} == before
 
 
+@pytest.mark.long
 def test_total_row_added_to_a_saved_table_is_skipped(tmp_path):
     file = tmp_path / "p.csv"
     pods_named(["a", "b"]).save(file)

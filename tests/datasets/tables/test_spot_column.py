@@ -43,6 +43,7 @@ def test_flag_or_other_currency_is_no_spot_price(cell, load):
         assert spot_prices(load(f"API Name,vCPUs,Memory,On Demand,Spot\nq,2,4 GiB,$0.1,{cell}\n")) == [None]
 
 
+@pytest.mark.long
 def test_prices_by_zone_are_kept_and_saved(load, tmp_path):
     rows = ["q,2,4,0.1,0.02,az1", "q,2,4,0.1,0.03,az2", "q,2,4,0.1,,az3", "r,2,4,0.1,0.04,az1", "s,2,4,0.1,,az1"]
     catalogue = load("\n".join(["InstanceType,vCPUs,MemoryGiB,Price,SpotPrice,AvailabilityZone", *rows]))

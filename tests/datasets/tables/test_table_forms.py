@@ -133,6 +133,7 @@ def test_impossible_counts_are_rejected(file, kind, count, message):
         kind.load(file(f"name,cpu,memory,count\na,1,1Gi,1\nb,1,1Gi,{count}\n"))
 
 
+@pytest.mark.long
 def test_load_recognizes_the_openb_layout(file):
     nodes = file("sn,cpu_milli,memory_mib,gpu,model\nash,48000,1024,4,T4\n", "n.csv")
     pods = file("name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\na,2000,4096,2,1000,T4|A10\n")
@@ -142,6 +143,7 @@ def test_load_recognizes_the_openb_layout(file):
         assert (cluster.labels["gpu-model"][0], workload.labels["gpu-spec"][0]) == ("T4", "T4|A10")
 
 
+@pytest.mark.long
 def test_catalogs_are_parsed_like_other_tables(file):
     content = "Instance Type;vCPU;Memory (GiB);GPUs;Price/hour;Notes;Launch failure\nbox;4;7,5;1;1,250 €;new;5 %\n"
     with pytest.warns(InputWarning, match="1 column: Notes"):

@@ -49,6 +49,7 @@ def test_one_workbook_holds_nodes_pods_and_prices(workbook):
     assert catalogue["small"].price_per_hour == 0.096
 
 
+@pytest.mark.long
 def test_doubtful_workbooks_are_errors_that_name_the_place(workbook):
     with pytest.raises(InputError, match="the sheets 'East' and 'West' fit equally well"):
         Cluster.load(workbook(East=NODES, West=NODES))
@@ -97,6 +98,7 @@ def test_price_list_is_read_as_downloaded(tmp_path, heading):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize(
     "ending",
     [

@@ -75,6 +75,7 @@ def test_sample_is_recognized_by_its_content_and_runs_for_its_times(name, expect
     np.testing.assert_array_equal(jobs["end_s"], np.where(np.isinf(ends), np.nan, ends))
 
 
+@pytest.mark.long
 def test_pai_tasks_are_the_pods_of_one_gang():
     trace = load_trace(SAMPLES / "pai_task_table.csv")
     pods = trace.workload()
@@ -90,6 +91,7 @@ def test_training_steps_are_not_ignored_silently():
         load_trace(SAMPLES / "gavel.trace")
 
 
+@pytest.mark.long
 def test_sacct_has_binary_units_and_time_limits():
     jobs = load_trace(SAMPLES / "sacct_with_pending.txt").jobs
     assert jobs[["job", "estimate_s", "memory_bytes"]].values.tolist() == [
@@ -99,6 +101,7 @@ def test_sacct_has_binary_units_and_time_limits():
     ]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("headings", "cells", "expected"),
     [
@@ -116,6 +119,7 @@ def test_sacct_fields(headings, cells, expected):
     assert job[["duration_s", *expected]].tolist() == [300, *expected.values()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("heading", "job", "step"),
     [
@@ -150,7 +154,7 @@ def test_gpu_replay_shows_its_gpus_and_their_utilization(gpu, monkeypatch):
     assert ("cores" in facts) == (gpu != "gpu")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("initial", [0, 1])
 def test_pods_are_sized_for_the_nodes_that_an_autoscaler_can_add(initial):
     machine = sim.InstanceType(name="g", resources={"cpu": 64, "memory": "1Ti", "nvidia.com/gpu": 4}, price_per_hour=1)
@@ -159,6 +163,7 @@ def test_pods_are_sized_for_the_nodes_that_an_autoscaler_can_add(initial):
     assert jobs[["status", "pods"]].values.tolist() == [["completed", 4], ["completed", 2], ["completed", 1]]
 
 
+@pytest.mark.long
 def test_sacct_in_aligned_columns_keeps_empty_cells_and_drops_running_jobs():
     rows = [
         ("JobID", "User", "Submit", "Elapsed", "AllocCPUS", "State"),
@@ -172,6 +177,7 @@ def test_sacct_in_aligned_columns_keeps_empty_cells_and_drops_running_jobs():
     assert "1 job that had not ended (first in line 5)" in str(trace.card)
 
 
+@pytest.mark.long
 def test_google_task_runs_for_the_sum_of_its_attempts():
     events = [(0, 0, 0), (0, 0, 1), (600, 1, 0), (610, 1, 1), (620, 1, 8), (630, 1, 2), (630, 1, 0), (700, 1, 1)]
     events += [(705, 1, 4), (710, 2, 0), (720, 2, 5), (800, 3, 0), (800, 3, 1)]
@@ -204,6 +210,7 @@ def test_file_without_a_header_needs_a_known_shape_name_or_format():
         load_trace(named(text), "azure-vm")
 
 
+@pytest.mark.long
 def test_trace_is_read_from_a_tar_archive(tmp_path):
     with tarfile.open(tmp_path / "tasks.tar.gz", "w:gz") as archive:
         archive.add(SAMPLES / "pai_task_table.csv", "pai_task_table.csv")
@@ -219,11 +226,13 @@ def test_philly_attempt_without_times_is_left_out():
         load_trace(named(json.dumps(jobs)))
 
 
+@pytest.mark.long
 def test_mapping_overrides_one_field_of_a_published_format():
     jobs = load_trace(SAMPLES / "sacct_parsable.txt", columns={"tenant": "Account"}).jobs
     assert jobs["tenant"].tolist() == ["lab1", "lab2", "lab1"]
 
 
+@pytest.mark.long
 def test_other_columns_become_arrays_and_labels():
     trace = load_trace(SAMPLES / "tiresias_jobs.csv")
     pods = trace.select(trace.jobs["model_name"] != "alexnet").workload()

@@ -63,6 +63,7 @@ def write_parquet(path, **columns):
     pd.DataFrame(columns).to_parquet(path)
 
 
+@pytest.mark.long
 def test_folder_of_the_workflow_trace_archive_has_times_in_milliseconds(tmp_path):
     large = 2**60 + 1
     shared = {"workflow_id": 1, "resource_type": "core", "user_id": 3}

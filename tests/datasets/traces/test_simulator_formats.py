@@ -21,7 +21,7 @@ def read(text, **options):
     return load_trace(io.StringIO(text), **options)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("file", "pool", "expected"),
     [
@@ -38,6 +38,7 @@ def test_replay_under_fcfs(file, pool, expected):
     assert jobs[list(expected)].to_dict("list") == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("as_frame", [False, True])
 def test_slurm_table_without_tres_decodes_memory_per_core_and_per_node(as_frame):
     frame = pd.read_csv(SAMPLES / "slurm-log.csv").drop(columns=["tres_alloc", "tres_req"]).assign(nodes_alloc=2)
@@ -46,6 +47,7 @@ def test_slurm_table_without_tres_decodes_memory_per_core_and_per_node(as_frame)
     assert jobs[["cpu_milli", "tenant"]].values.tolist() == [[16_000, "70"], [24_000, "71"], [8000, "70"]]
 
 
+@pytest.mark.long
 def test_slurm_table_has_unfinished_jobs_suspensions_and_site_resources():
     text = """id_job,timelimit,time_submit,time_start,time_end,time_suspended,tres_alloc
 1,4294967295,100,110,210,30,"1=4,2=8000,4=1,1001=2,1003=2"
@@ -104,6 +106,7 @@ def test_invalid_workflow_is_an_error(old, new, message):
         read((SAMPLES / "diamond.json").read_text().replace(old, new))
 
 
+@pytest.mark.long
 def test_tiresias_cluster_file_gives_racks_of_nodes():
     jobs = pd.DataFrame(
         {"job_id": range(3), "num_gpu": [4, 4, 2], "submit_time": [0, 0, 10], "duration": [100, 100, 50]}
@@ -126,6 +129,7 @@ def test_column_that_is_recognized_by_mistake_can_be_switched_off():
             load_trace(table, **options)
 
 
+@pytest.mark.long
 def test_steps_in_place_of_run_times_give_a_warning_about_the_slowdown():
     def replayed(duration, speed):
         trace = load_trace(pd.DataFrame({"job": range(4), "submit": 0, "gpus": 1, "duration": duration}))

@@ -56,7 +56,7 @@ def test_node_count_mapped_to_pods_does_not_multiply_the_totals():
     assert per_pod.workload().requests[:, 3].tolist() == [16_000, 16_000]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("resource", ["nvidia.com/gpu", "amd.com/gpu"])
 def test_pods_request_the_gpu_resource_of_the_nodes(resource):
     cluster = nodes(8, 8, resource=resource)
@@ -97,6 +97,7 @@ def test_resource_that_the_trace_does_not_state_limits_nothing_in_a_pool():
     assert waits("submit,duration\n0,10\n0,10\n", processors=1) == [0, 10]
 
 
+@pytest.mark.long
 def test_pool_of_gpus_limits_processors_only_if_they_are_given():
     text = "submit,duration,cpu,gpus\n0,10,4,1\n0,10,4,1\n"
     assert waits(text, gpus=2) == [0, 0]

@@ -98,6 +98,7 @@ def test_invalid_swf_line_is_located(load, line, message):
         load("; header\n" + swf_line(1, 0, 1, 1) + line)
 
 
+@pytest.mark.long
 def test_dlrm_imputes_times_outside_the_window(load):
     trace = load(DLRM + "a,HN,x,12,1,25,1.5,-1,,,40\nb,CN,y,2,0,1,8,-1,10,15,\nc,CN,y,2,0,1,8,-1,20,25,30\n")
     assert trace.jobs[["submit_s", "duration_s", "imputed"]].values.tolist() == [
@@ -190,6 +191,7 @@ def test_invalid_batsim_job_is_located(load, job, message):
         load(batsim({"profile": "wait"}, job))
 
 
+@pytest.mark.long
 def test_job_columns_survive_saving(tmp_path):
     (tmp_path / "log.gz").write_bytes(gzip.compress((swf_line(1, 0, 5, 40, 9.5) + swf_line(2, 3, 0, 1)).encode()))
     pods = swf(tmp_path / "log.gz")

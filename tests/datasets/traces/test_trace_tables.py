@@ -132,6 +132,7 @@ def test_rows_from_before_the_start_are_dropped_on_request(text):
         assert load_trace(named(text), drop_negative_times=True).origin_s == 3
 
 
+@pytest.mark.long
 def test_ambiguous_dates_are_settled_by_one_unit():
     text = "submit,start,end,cpu\n01/02/2026,01/02/2026,02/02/2026,1"
     with pytest.raises(InputError, match=r"line 2: submit '01/02/2026' is ambiguous.*--unit submit=dmy"):
@@ -151,7 +152,7 @@ def test_table_of_pods_reads_dates_and_timedeltas():
     assert [(pods.arrival_ns // 10**9).tolist(), (pods.duration_ns // 10**9).tolist()] == [[0, 18_000], [3600, 86_400]]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("blank", ["", " "])
 def test_blank_texts_of_a_frame_are_missing_values(blank):
     jobs = pd.DataFrame({"job": ["a", "b"], "submit": 0, "duration": 10, "pods": 2, "gpu": 1})

@@ -34,7 +34,7 @@ def assert_has_jobs(trace, count):
     assert found == [[str(job), "ann", 3600, 4000, 2000, 8 * 2**30] for job in range(count)]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("delimiter", ["|", ";", "\t", ",", "^|^", "@", "::"])
 @pytest.mark.parametrize("position", [0, 1, 8])
 def test_quotation_marks_in_sacct_output_are_text(delimiter, position):
@@ -44,7 +44,7 @@ def test_quotation_marks_in_sacct_output_are_text(delimiter, position):
     assert trace.jobs["JobName"].tolist() == names
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("field", ["SystemComment", "SubmitLine"])
 @pytest.mark.parametrize("position", [3, 8])
 @pytest.mark.parametrize("ending", ["", "|"])
@@ -67,7 +67,7 @@ def test_truncated_row_does_not_take_in_the_next_job(position):
         read("\n".join(lines))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("separator", ",;|")
 def test_sacct_output_that_was_saved_again_as_csv_is_read(separator):
     names = ['"big', f"a{separator}b", "c"]
@@ -87,7 +87,7 @@ def test_job_without_an_allocation_never_started(state, field, ran, waited):
     assert "skipped 1 job that never started" in str(trace.card)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("old", "new"),
     [("", ""), ("|normal", ""), ("2000Mc|", "2000Mc||"), ("run\n", '"a|b\n'), ("run\n", "run|\n")],
@@ -111,6 +111,7 @@ def test_other_output_of_sacct_is_refused_with_the_command_that_works(text, mess
         read(text)
 
 
+@pytest.mark.long
 def test_quotation_marks_in_a_shockwave_trace_are_text():
     text = (SAMPLES / "three_dynamic.trace").read_text().replace("Net-0", '"Net-0')
     assert read(text.replace("Net-2 (batch size 32)", 'Net-2"')).jobs["duration_s"].tolist() == [1200, 900, 600]

@@ -80,6 +80,7 @@ def test_resource_list_arithmetic_handles_missing_resources():
 amounts = st.dictionaries(st.sampled_from(["cpu", "memory", "pods"]), st.integers(-9, 9))
 
 
+@pytest.mark.long
 @given(amounts, amounts)
 def test_subtract_undoes_add_and_maximum_is_an_upper_bound(a, b):
     assert lists.remove_zeros(lists.subtract(lists.add(a, b), b)) == lists.remove_zeros(a)
@@ -342,6 +343,7 @@ def test_limited_resources_need_a_quota_that_covers_them():
     assert not create(replace(WEB, priority_class="high"), QUOTA, limited=[replace(high, kind="services")]).admitted
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 200)), max_size=12))
 def test_no_sequence_of_admissions_exceeds_quota(requested):
     quotas = (QUOTA,)

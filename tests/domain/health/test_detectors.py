@@ -43,6 +43,7 @@ def stepped_lease(arrivals: list[int], grace: int, period: int, until: int) -> l
     return found
 
 
+@pytest.mark.long
 @given(gaps, st.integers(1, 60), st.integers(1, 12))
 def test_lease_monitor_matches_stepped_node_monitor(gaps_ms, grace_s, period_s):
     arrivals, grace, period = arrivals_of(gaps_ms), grace_s * SECOND_NS, period_s * SECOND_NS
@@ -65,6 +66,7 @@ def naive_phi(detector: PhiAccrual, arrivals: list[int], k: int) -> int:
     return arrivals[k] + max(0, int(wait * MS))
 
 
+@pytest.mark.long
 @given(gaps, st.floats(0.5, 12), st.integers(1, 12))
 def test_phi_deadline_is_where_phi_reaches_threshold(gaps_ms, threshold, window):
     arrivals = arrivals_of(gaps_ms)

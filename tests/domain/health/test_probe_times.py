@@ -76,6 +76,7 @@ def container_histories(draw):
     return ContainerHistory(worker * SECOND_NS, started * SECOND_NS, up * SECOND_NS, ill_ns, well_ns)
 
 
+@pytest.mark.long
 @given(
     st.builds(Probes, probe(ProbeKind.STARTUP), probe(ProbeKind.LIVENESS), probe(ProbeKind.READINESS)),
     container_histories(),

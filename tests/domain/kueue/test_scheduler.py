@@ -78,6 +78,7 @@ def test_bounds_and_skipped_heads_change_no_decision(seed, monkeypatch):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(7)
 @pytest.mark.parametrize("seed", range(10))
 def test_final_state_explains_waits_as_the_replayed_log_does(seed):
     kueue, unfinished = random_run(seed)

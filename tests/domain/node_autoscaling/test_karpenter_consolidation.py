@@ -50,6 +50,7 @@ def test_idle_duration_above_maximum_is_rejected():
         BatchWindow(5, 4)
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), st.sampled_from(["budget", "no room", "pdb"])), max_size=9)))
 def test_only_changed_reasons_are_reported(looks):
     reasons, reported = KeepReasons(), {}
@@ -68,6 +69,7 @@ def test_only_changed_reasons_are_reported(looks):
         reported.pop(3, None)
 
 
+@pytest.mark.long
 @given(
     st.datetimes(datetime(2024, 1, 1), datetime(2024, 3, 1)),
     st.sampled_from(["*/7 3 * * *", "0 0 1 * *", "30 6 * * mon", "@hourly", "0 0 30 2 *"]),

@@ -88,6 +88,7 @@ change_requests = st.builds(
 )
 
 
+@pytest.mark.long
 @given(st.lists(change_requests, max_size=8))
 def test_membership_changes_stay_valid_and_majorities_overlap(requests):
     membership = Membership.of("abc")
@@ -158,6 +159,7 @@ def test_inconsistent_membership_is_rejected(wrong, words):
 # -- progress --------------------------------------------------------------------
 
 
+@pytest.mark.long
 @given(
     size=st.integers(1, 5),
     max_bytes=st.integers(0, 300),

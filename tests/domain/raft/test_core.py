@@ -284,6 +284,8 @@ def test_second_ready_before_advance_is_rejected():
     assert not member.ready().entries
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("members", ["a", "abc", "abcde"])
 @given(seed=st.integers(0, 2**32), loss=st.sampled_from([0.0, 0.1, 0.4]), switches=st.booleans())
 def test_safety_holds_under_loss_reordering_and_duplication(members, seed, loss, switches):
@@ -323,6 +325,7 @@ def check_logs(net: Network) -> None:
             assert not agreed or one[: agreed[-1] + 1] == other[: agreed[-1] + 1]
 
 
+@pytest.mark.long
 @given(seed=st.integers(0, 1000), size=st.sampled_from([3, 5]))
 def test_reliable_network_elects_leader_and_applies_same_entries(seed, size):
     net = Network("abcde"[:size], seed=seed)

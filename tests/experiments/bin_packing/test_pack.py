@@ -34,7 +34,7 @@ def assert_valid(result):
     assert np.unique(result.assignment).tolist() == list(range(result.bins))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("algorithm", HEURISTICS)
 def test_heuristics_equal_their_definitions(algorithm, monkeypatch):
     monkeypatch.setattr(heuristics, "_ITEMS_PER_CALL", 7)
@@ -48,7 +48,7 @@ def test_heuristics_equal_their_definitions(algorithm, monkeypatch):
     assert k8slab.pack(sizes, capacity, algorithm).assignment.tolist() == expected
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_first_fit_finds_the_first_bin_among_many_blocks(seed):
     sizes, capacity = random_instance(seed, 1000, largest=0.9)
@@ -73,6 +73,8 @@ def test_search_reaches_the_optimum_and_no_bound_exceeds_it():
     assert tight >= 43
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize(
     ("sizes", "copies", "expected"),
     [
@@ -86,6 +88,7 @@ def test_each_bound_has_its_known_value(sizes, copies, expected):
     assert k8slab.pack(sizes * copies, [10, 10], "ff").bounds == expected
 
 
+@pytest.mark.long
 def test_search_repairs_full_bins_that_the_heuristics_miss_and_is_repeatable(monkeypatch):
     rng = np.random.default_rng(0)
     thirds = rng.integers(250, 375, size=(2, 8, 3))
@@ -99,6 +102,7 @@ def test_search_repairs_full_bins_that_the_heuristics_miss_and_is_repeatable(mon
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("largest", [0.05, 0.3, 0.6])
 def test_search_stays_feasible_within_its_limits(largest):
     sizes, capacity = random_instance(4, 3000, largest)
@@ -109,6 +113,7 @@ def test_search_stays_feasible_within_its_limits(largest):
     assert_valid(k8slab.pack(sizes, capacity, time_limit=0))
 
 
+@pytest.mark.long
 def test_degenerate_inputs_are_packed():
     assert (k8slab.pack([], [5, 5]).bins, k8slab.pack([], [5, 5]).lower_bound) == (0, 0)
     assert k8slab.pack([[0, 0]] * 3, [0, 5]).bins == 1
@@ -134,6 +139,7 @@ def test_invalid_input_is_rejected(arguments, message):
         k8slab.pack(*arguments)
 
 
+@pytest.mark.long
 def test_workload_is_packed_by_requests_and_pod_limit():
     pods = k8slab.Workload.from_frame({"count": [12], "cpu": "500m", "memory": "3Gi"})
     assert k8slab.pack(pods, {"cpu": 4, "memory": "12Gi"}).bins == 3

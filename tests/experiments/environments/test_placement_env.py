@@ -58,6 +58,7 @@ def test_episodes_equal_schedule_with_preemption_sampling_and_a_dump():
     assert_equals_schedule(cluster.without_pods(), cluster.bound.take(np.arange(60)), "kube-default")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_compiled_episodes_match_the_reference(seed):
     cluster, workload = gpu_inputs(seed, pods=25)
@@ -74,12 +75,14 @@ def test_compiled_episodes_match_the_reference(seed):
     assert_same(compiled.result(0), reference.result(0))
 
 
+@pytest.mark.long
 def test_compiled_filter_is_exact_to_the_byte():
     cluster = Cluster.from_frame({"node": [*"ab"], "cpu": [4, 4], "memory_bytes": [2**40, 2**40 + 1]})
     pods = Workload.from_frame({"pod": ["p"], "cpu": [1], "memory_bytes": [2**40 + 1]})
     assert make("Placement", cluster=cluster, workload=pods).reset(seed=0)[0]["action_mask"].tolist() == [0, 1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reward", [None, lambda observation, info: observation["free"].sum() - info["node"]])
 def test_vector_environment_equals_single_environments(reward):
     cluster, workload = gpu_inputs(pods=6)
@@ -96,6 +99,7 @@ def test_vector_environment_equals_single_environments(reward):
         native.step([0, -1, 0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["kube-default", "fgd-best-fit"])
 def test_copy_continues_its_episode_independently(policy):
     cluster, workload = gpu_inputs()
@@ -106,6 +110,7 @@ def test_copy_continues_its_episode_independently(policy):
     assert data_equivalence(copied, original, exact=True)
 
 
+@pytest.mark.long
 def test_masked_node_leaves_the_pod_unscheduled():
     cluster, workload = gpu_inputs(pods=2, gpu=["1", "1"])
     env = make("Placement", cluster=cluster, workload=workload, order="given")
@@ -152,6 +157,7 @@ def test_agent_observes_gpus_that_another_cluster_names_differently():
     assert seen == [(0.25, [1.0, 0.5])]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [3, 6, None])
 def test_vector_environment_truncates_and_resets_some_copies_as_gymnasium_does(limit):
     arguments = {"cluster": Cluster.synthetic(2), "workload": Workload.synthetic(6), "render_mode": None}

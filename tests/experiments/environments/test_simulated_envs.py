@@ -37,6 +37,7 @@ def assert_same(run, simulation, until):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", ["Placement", "JobQueue", "Autoscaling"])
 def test_default_environment_passes_check_env(name):
     check_env(make(name))
@@ -105,6 +106,7 @@ def test_sweep_ranks_an_agent_against_the_baselines():
     assert result.frame["wait_mean"].iloc[0] == result.frame["wait_mean"].iloc[1] > 0
 
 
+@pytest.mark.long
 def test_masked_job_means_none_unless_the_cluster_is_idle():
     env = job_queue(jobs=6, slots=8)
     _, _, infos = play(env, 0, lambda observation, mask: 7)
@@ -123,6 +125,7 @@ def test_replicas_below_the_minimum_become_the_minimum():
     np.testing.assert_allclose(observations[0][:6], [0.4, 0.4, 0, 0.6, 0, 0.75], atol=1e-6)
 
 
+@pytest.mark.long
 def test_return_includes_the_wait_before_the_first_decision():
     cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 4, "memory": "8Gi"})
     jobs = k8slab.Workload.from_frame({"pod": ["a"], "cpu": 1, "memory": "1Gi", "submit_s": 5, "duration_s": 60})
@@ -152,7 +155,7 @@ def test_threads_end_with_their_episodes_and_errors_reach_the_caller():
     assert not any(thread.is_alive() for thread in threads)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("create", [lambda: job_queue(jobs=3), lambda: make("Autoscaling", until="3m")])
 def test_environment_in_use_can_be_sent_to_a_worker(create):
     env = create()
@@ -192,6 +195,7 @@ def test_inexact_autoscaling_baseline_warns(cause):
     env.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("parents", [None, [None, None, "b", None]])
 def test_jobs_that_can_never_start_do_not_count_as_waiting(parents):
     table = {"job": [*"abcd"], "submit": [0, 10, 20, 30], "duration": 3630, "gpus": [4, 64, 0, 2], "cpu": 1}
@@ -205,6 +209,7 @@ def test_jobs_that_can_never_start_do_not_count_as_waiting(parents):
         assert max(rewards) <= 0
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("action", "ready", "cost"), [(1, 1, 1 + 10 * 7), (50, 50, 50)])
 def test_last_period_is_measured_after_the_last_action(action, ready, cost):
     web = sim.Deployment("web", {"cpu": 1}, replicas=8, startup="10s", load=sim.Load(cpu=8))

@@ -117,7 +117,7 @@ def test_runs_that_would_share_state_use_one_thread():
     assert log == [1]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("workers", [1, 2])
 def test_each_run_of_a_comparison_equals_a_run_on_its_own(workers):
     counter = Counter()
@@ -131,7 +131,7 @@ def test_each_run_of_a_comparison_equals_a_run_on_its_own(workers):
     assert counter.calls == 0
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["object", "global"])
 def test_agent_that_keeps_its_scores_during_a_call_works_with_two_workers(kind):
     from k8slab.envs import PlacementEnv

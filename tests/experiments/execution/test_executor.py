@@ -24,6 +24,7 @@ def square_with_pid(number):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("workers", [1, 2])
 def test_each_task_runs_once(workers):
     found = dict(execute(square_with_pid, range(5), workers))

@@ -82,6 +82,7 @@ def assert_threads_match_one_thread(prepare, *arguments):
         pd.testing.assert_frame_equal(frame, expected, check_exact=True)
 
 
+@pytest.mark.long
 def test_compare_on_threads_matches_one_thread():
     assert_threads_match_one_thread(comparing, 3, 3, ["kube-default"])
 
@@ -98,6 +99,7 @@ def test_replay_on_threads_matches_one_thread_and_leaves_warnings_on():
         emit_warnings([Notice("late", "after the replays")])
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("prepare", "arguments"),
     [(comparing, (3, 3, ["kube-default"])), (sweeping, (3, 3)), (replaying, (3, ["easy"]))],
@@ -165,6 +167,7 @@ def test_threads_can_be_the_first_to_use_the_package():
     assert done.stdout.split() == ["compare", "replay", "sweep", "Cluster"] * 2, done.stderr
 
 
+@pytest.mark.long
 def test_metric_with_shared_state_runs_on_one_thread():
     threads = set()
 

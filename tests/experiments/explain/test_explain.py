@@ -36,11 +36,13 @@ def test_longest_wait_has_its_causes_its_end_and_its_scores(run):
     assert "<e>" not in explanation._repr_html_()
 
 
+@pytest.mark.long
 def test_scores_equal_those_of_schedule(run):
     placed = k8slab.schedule(nodes(2), run.simulation.parts[0])
     pd.testing.assert_frame_equal(run.explain("c").placement.frame, placed.explain("c").frame)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("at", "expected"),
     [(0, "waiting because the cluster was full"), ("2m", "fragmented"), (400, "was on n"), (450, "succeeded")],
@@ -49,6 +51,7 @@ def test_pod_at_a_time(run, at, expected):
     assert expected in run.explain("<e>", at).answer
 
 
+@pytest.mark.long
 def test_job_is_explained_without_kueue(run):
     assert run.explain_job("<e>").startswith("Job <e> waited 6m 40s")
 

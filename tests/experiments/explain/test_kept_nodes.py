@@ -36,12 +36,13 @@ def test_anti_affinity_keeps_the_nodes():
     assert (kept.metrics["nodes_removed"][0], run(WEB, 200).metrics["nodes_removed"][0]) == (0, 2)
 
 
+@pytest.mark.long
 def test_selector_keeps_the_node():
     pinned = replace(WEB, replicas=1, spec={"nodeSelector": {"kubernetes.io/hostname": "g-0"}})
     assert reasons(run(pinned), 10)[0] == f"NodeAffinity rejected the other nodes with room for web-0{EXAMINED}"
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("allowed", "kept"), [(0, 3), (1, 2)])
 def test_disruption_budget_keeps_the_nodes_beyond_its_allowance(allowed, kept):
     health = sim.Health(budgets=[sim.DisruptionBudget(name="pdb", workload="web", max_unavailable=allowed)])
@@ -78,12 +79,13 @@ def test_minimum_of_the_cluster_keeps_unneeded_nodes():
     assert set(found) == {"it was unneeded, and was probably kept for the cluster's minimum total of cpu."}
 
 
+@pytest.mark.long
 def test_group_that_scales_as_a_whole_keeps_its_unneeded_nodes():
     found = reasons(run(pods(name=["a"], cpu=6), group={"all_or_nothing": True}), 100)
     assert found.count("it was unneeded, but the nodes of group g are only removed together.") == 2
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [

@@ -45,6 +45,7 @@ def test_launched_node_names_its_pods_and_its_removal(grown):
     assert "It was removed" in grown.explain(explanation.name, events[-1][0]).answer
 
 
+@pytest.mark.long
 def test_node_has_a_load_from_the_time_of_joining(grown):
     first, added = grown.frames.nodes["node"]
     assert grown.explain(added, 99).answer.endswith("At 1m 39s, it had not yet joined.")
@@ -55,6 +56,7 @@ def test_node_has_a_load_from_the_time_of_joining(grown):
     assert grown.explain(first).answer.startswith(f"Node {first} was in the cluster from the start. At the end of the")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("at_s", "is_minimal"), [(9, True), (10, False), (400, True)])
 def test_group_size_counts_nodes_from_their_launch_to_their_end(grown, at_s, is_minimal):
     assert ("group g was at its minimum of 1 node" in reason(grown, 0, at_s)) == is_minimal
@@ -65,11 +67,13 @@ def test_empty_node_waits_for_the_unneeded_time(grown):
     assert reason(grown, 1, 270) == "cluster-autoscaler had begun to remove it."
 
 
+@pytest.mark.long
 def test_booting_node_is_the_cause_from_its_launch(grown):
     assert grown.explain("b", 10).details[0].endswith("was launched at 10s, and took 1m 30s to join.")
     assert grown.explain("b", 99).details[1].endswith(" joined.")
 
 
+@pytest.mark.long
 def test_recent_scale_up_delays_the_removal():
     run = autoscaled(pods(name=list("ab"), cpu=[3, 2], duration_s=9000), 200, {"initial": 1, "max_size": 2})
     # A utilization of exactly 50 % is not above the threshold.
@@ -79,6 +83,7 @@ def test_recent_scale_up_delays_the_removal():
     assert reason(run, 1, 190) == f"{bare}."
 
 
+@pytest.mark.long
 def test_replica_needs_room_on_another_node():
     for cpu, is_stuck in ((3, True), (2, False)):
         workloads = [sim.Deployment("large", {"cpu": cpu}, replicas=1), sim.Deployment("web", {"cpu": 2}, replicas=1)]
@@ -95,6 +100,7 @@ def test_group_has_its_own_threshold_and_scale_down_can_be_disabled():
     }
 
 
+@pytest.mark.long
 def test_node_without_an_autoscaler_has_its_own_events_only():
     faults = [sim.ListedFailures(events=[{"node": "n0", "at": 10, "duration": 20}])]
     health = sim.Health(drains=[sim.Drain(node="n1", at=5)])
@@ -135,6 +141,7 @@ def test_expendable_pod_does_not_count_for_the_utilization():
     assert reason(run, 0, 5) == f"{KEPT}its utilization, 75 %, was above the threshold of 50 %."
 
 
+@pytest.mark.long
 def test_events_of_pods_are_not_those_of_their_node():
     workload = pods(name=["low", "high"], cpu=4, priority=[0, 9], arrival_s=[0, 10])
     assert k8slab.Simulation(nodes(1), workload).run(20).explain("n0").history.empty
@@ -153,6 +160,7 @@ def test_drain_that_a_budget_holds_up_names_the_pods_until_it_ends():
     assert not any("Its drain" in run.explain("n0", at=at).answer for at in (30, 400))
 
 
+@pytest.mark.long
 def test_each_node_names_only_the_pods_that_hold_up_its_own_drain():
     web = sim.Deployment("web", {"cpu": 4}, replicas=3)
     budget = sim.DisruptionBudget(name="none", workload="web", max_unavailable=0)

@@ -35,6 +35,7 @@ def test_past_cluster_has_every_plot_of_a_placement(name, replicas):
     assert ax.has_data()
 
 
+@pytest.mark.long
 def test_notebook_shows_the_whole_explanation_of_a_wait():
     run = small_run(late=MARKUP)
     for table, column in (run.longest_waits(), "detail"), (run.wait_causes("job").head(1), "meaning"):

@@ -41,6 +41,7 @@ def preempted():
     return k8slab.Simulation(nodes(1), workload).run(1000)
 
 
+@pytest.mark.long
 def test_single_wait_with_one_cause(overtaken):
     explanation = overtaken.explain("b")
     assert explanation.answer == f"Pod b waited 1m 30s, from 10s to 1m 40s. It waited because {FULL}"
@@ -58,6 +59,7 @@ def test_single_wait_with_one_cause(overtaken):
     ]
 
 
+@pytest.mark.long
 def test_pod_that_never_ran(overtaken):
     explanation = overtaken.explain("d")
     assert explanation.answer.startswith("Pod d waited 2m 50s, from 30s to the end of the run. It waited because the")
@@ -67,6 +69,7 @@ def test_pod_that_never_ran(overtaken):
     assert overtaken.explain("d", 200).cause == "too large"
 
 
+@pytest.mark.long
 def test_pod_without_a_wait(overtaken):
     assert overtaken.explain("c").answer == "Pod c did not wait. It ran on n0 from 20s."
 
@@ -95,6 +98,7 @@ def test_default_subject_needs_a_wait(overtaken):
         overtaken.explain(kind="node")
 
 
+@pytest.mark.long
 def test_longest_of_several_waits_is_described(preempted):
     explanation = preempted.explain("low")
     assert explanation.answer == (
@@ -115,11 +119,13 @@ def test_longest_of_several_waits_is_described(preempted):
     ]
 
 
+@pytest.mark.long
 def test_victim_is_terminating_and_runs_at_the_end(preempted):
     assert preempted.explain("low", 110).answer == "At 1m 50s, pod low was on n0, since 10s. It was terminating."
     assert preempted.explain("low", 1000).answer == "At 16m 40s, pod low was on n0, since 5m 30s."
 
 
+@pytest.mark.long
 def test_preemptor_is_nominated_and_starts_when_its_victim_has_left(preempted):
     explanation = preempted.explain("high")
     assert explanation.details[:2] == (
@@ -136,11 +142,13 @@ def test_cluster_at_a_time_has_its_nominated_pods(preempted):
     assert preempted.at(130).nominated is None
 
 
+@pytest.mark.long
 def test_wait_that_ends_with_the_run_is_not_open_if_the_pod_starts_then():
     run = k8slab.Simulation(nodes(1), pods(name=list("ab"), cpu=4, duration_s=100)).run(100)
     assert run.explain("b", 100).answer == "At 1m 40s, pod b was on n0, since 1m 40s."
 
 
+@pytest.mark.long
 def test_pod_that_is_deleted_while_pending():
     web = sim.Deployment("web", {"cpu": 5}, replicas=1)
     for until in (100, 200):
@@ -150,12 +158,14 @@ def test_pod_that_is_deleted_while_pending():
         assert history(explanation)[-1] == (100, "was deleted while pending")
 
 
+@pytest.mark.long
 def test_earlier_wait_of_a_pod_that_has_not_ended_is_closed():
     run = k8slab.Simulation(nodes(1), pods(name=list("ab"), cpu=4, duration_s=[60, 500])).run(100)
     assert run.explain("b").answer.startswith("Pod b waited 1m, from 0s to 1m.")
     assert run.explain("b", 80).answer == "At 1m 20s, pod b was on n0, since 1m."
 
 
+@pytest.mark.long
 def test_constraint_is_named_behind_a_nominated_pod():
     # The resource filter rejects the node first, for the nominated pod. Without that pod, the affinity would.
     near = replace(PLAIN, affinity=(PodTerm(HOSTNAME, (Requirement("app", "In", ("db",)),), ("default",)),))
@@ -166,6 +176,7 @@ def test_constraint_is_named_behind_a_nominated_pod():
     )
 
 
+@pytest.mark.long
 def test_name_of_a_pod_and_a_node_gets_a_note():
     run = k8slab.Simulation(nodes(1), pods(name=["n0"], cpu=1)).run(10)
     assert run.explain("n0").details[1:] == ('For the node of this name, pass kind="node".',)
@@ -185,6 +196,7 @@ def queued():
     return k8slab.Simulation(nodes(1), workload, queue="fcfs").run(200)
 
 
+@pytest.mark.long
 def test_job_behind_the_head_of_the_queue(queued):
     explanation = queued.explain("c")
     behind = "At 20s: It fit, but it was behind job g, which did not. Queue fcfs lets no job overtake."
@@ -196,6 +208,7 @@ def test_job_behind_the_head_of_the_queue(queued):
     assert explanation.rejection is None
 
 
+@pytest.mark.long
 def test_gang_is_explained_as_a_whole(queued):
     explanation = queued.explain("g")
     assert explanation.details[0].startswith("Full, for 1m 30s. At 20s: It requests 3 cores in 2 pods.")
@@ -211,6 +224,7 @@ def test_longest_waits_of_jobs(queued):
     assert frame[["name", "wait_s", "cause"]].to_numpy().tolist() == [["g", 90, "full"], ["c", 80, "queue order"]]
 
 
+@pytest.mark.long
 def test_job_that_arrives_as_the_wait_ends_is_not_named():
     workload = pods(name=list("abc"), cpu=[4, 2, 2], arrival_s=[0, 10, 100], duration_s=[100, 50, 5])
     run = k8slab.Simulation(nodes(1), workload, queue="sjf").run(200)
@@ -218,6 +232,7 @@ def test_job_that_arrives_as_the_wait_ends_is_not_named():
     assert run.explain("b").details[1] == "The wait ended at 1m 40s on n0, when a ended."
 
 
+@pytest.mark.long
 def test_default_subject_has_the_longest_wait_and_not_the_latest():
     # b waits from 0 s to 100 s, and c from 90 s to 150 s.
     workload = pods(name=list("abc"), cpu=4, arrival_s=[0, 0, 90], duration_s=[100, 50, 10])
@@ -229,7 +244,7 @@ def test_kind_of_the_longest_waits_can_differ_from_the_default(queued):
     assert queued.longest_waits("pod")["name"].tolist() == ["g0", "g1", "c"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("described", "others"), [(1, ["Other causes: full."]), (2, [])])
 def test_causes_beyond_the_described_ones_are_only_named(monkeypatch, described, others):
     monkeypatch.setattr(pod_stories, "_CAUSES_DESCRIBED", described)
@@ -249,6 +264,7 @@ def test_name_of_several_pods_means_the_longest_wait_or_the_latest_arrival():
     assert [run.explain("db-0", at).cause for at in (5, 50)] == [None, "full"]
 
 
+@pytest.mark.long
 def test_fragmented_does_not_claim_room_for_all_waiting_pods_at_once():
     cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 4, "memory": "8Gi"})
     table = {"pod": list("stuvw"), "cpu": [2, 2, 4, 4, 4], "memory": "1Gi", "arrival_s": [0, 0, 60, 120, 180]}

@@ -26,6 +26,7 @@ def rescale(scaled):
     return row
 
 
+@pytest.mark.long
 def test_whole_run_shows_the_decision_with_the_most_replicas(scaled):
     explanation = scaled.explain("web")
     assert explanation.answer.startswith(
@@ -43,6 +44,7 @@ def test_whole_run_shows_the_decision_with_the_most_replicas(scaled):
     assert len(explanation.details) == 2
 
 
+@pytest.mark.long
 def test_decision_counts_from_its_own_time(scaled, rescale):
     at_s = rescale["time_ns"] / 1e9
     before, after = (scaled.explain("web", time_s).answer for time_s in (at_s - 1, at_s))
@@ -53,6 +55,7 @@ def test_decision_counts_from_its_own_time(scaled, rescale):
     assert after.endswith("scaled it from 2 to 3 replicas.")
 
 
+@pytest.mark.long
 def test_workload_without_an_autoscaler(scaled):
     explanation = scaled.explain("other")
     assert explanation.answer == "At the end of the run, Deployment other had 1 pod on nodes, of 1 desired."
@@ -112,6 +115,7 @@ def test_waits_of_the_pods_of_a_workload():
     assert later.history.to_numpy().tolist() == [[10, "a WorkloadUpdate scaled it from 0 to 2 replicas"]]
 
 
+@pytest.mark.long
 def test_terminating_replica_is_not_counted():
     web = sim.Deployment("web", {"cpu": 4}, replicas=1)
     run = k8slab.Simulation(nodes(1), [web, pods(name=["high"], cpu=4, priority=9, arrival_s=10)]).run(20)

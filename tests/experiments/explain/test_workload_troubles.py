@@ -24,6 +24,7 @@ def quota(cores):
     return [sim.Namespace(name="default", quotas=[sim.Quota(hard={"requests.cpu": cores})])]
 
 
+@pytest.mark.long
 def test_quota_is_named_while_it_rejects_pods():
     updates = [sim.WorkloadUpdate("api", at=100, replicas=3), sim.WorkloadUpdate("api", at=300, replicas=2)]
     result = run(namespaces=quota("2"), updates=updates)
@@ -32,6 +33,7 @@ def test_quota_is_named_while_it_rejects_pods():
     assert said(result, 300).startswith(HEALTHY)
 
 
+@pytest.mark.long
 def test_quota_is_named_while_it_rejects_the_surge_of_a_rollout():
     other = pods(name=["other"], cpu=1, duration_s=200)
     result = run(other, namespaces=quota("3"), updates=[sim.WorkloadUpdate("api", at=100, restart=True)])
@@ -43,6 +45,7 @@ def test_quota_is_named_while_it_rejects_the_surge_of_a_rollout():
     assert [event for event in events if "Create" in event][:2] == ["FailedCreate", "CreateResumed"]
 
 
+@pytest.mark.long
 def test_rollout_is_stuck_from_its_deadline_until_it_goes_on():
     result = run(updates=[sim.WorkloadUpdate("api", at=100, startup=700)], until=2000)
     rollout = "rollout of revision 2, which began at 1m 40s"
@@ -52,11 +55,13 @@ def test_rollout_is_stuck_from_its_deadline_until_it_goes_on():
     assert said(result) == HEALTHY
 
 
+@pytest.mark.long
 def test_paused_rollout_is_held():
     updates = [sim.WorkloadUpdate("api", at=100, restart=True), sim.WorkloadUpdate("api", at=101, paused=True)]
     assert "and is held by a pause" in said(run(updates=updates))
 
 
+@pytest.mark.long
 def test_pods_are_unready_while_they_start_and_while_their_node_is_down():
     result = run(faults=[sim.ListedFailures(events=[{"node": "n0", "at": 100, "duration": 100}])], until=220)
     assert said(result, 19).startswith("had 2 unready pods, still starting (api-0 and api-1).")
@@ -64,6 +69,7 @@ def test_pods_are_unready_while_they_start_and_while_their_node_is_down():
     assert said(result, 100).startswith("had 1 unready pod, on a node that was down (api-")
 
 
+@pytest.mark.long
 def test_node_is_no_longer_down_at_the_time_of_its_recovery():
     result = run(faults=[sim.ListedFailures(events=[{"node": "n0", "at": 100, "duration": 10}])], until=220)
     assert said(result, 109).startswith("had 1 unready pod, on a node that was down (api-")
@@ -83,6 +89,7 @@ class Grower:
         actions.scale("api", 3)
 
 
+@pytest.mark.long
 def test_controller_that_scales_a_workload_is_not_called_its_autoscaler():
     assert "controller grower scaled it from 2 to 3 replicas" in said(run(controllers=[Grower()]))
     stepped = k8slab.Simulation(nodes(2), API).start(100)
@@ -90,6 +97,7 @@ def test_controller_that_scales_a_workload_is_not_called_its_autoscaler():
     assert "a manual action scaled it from 2 to 1 replica" in said(stepped.finish())
 
 
+@pytest.mark.long
 def test_history_leaves_out_events_whose_text_only_starts_with_the_name():
     # Karpenter's message about the large pod starts with "no instance type fits: ".
     odd = sim.Deployment("no instance type fits", {"cpu": "1"}, replicas=1)
@@ -102,6 +110,7 @@ def test_history_leaves_out_events_whose_text_only_starts_with_the_name():
 HUNGRY = {"requests": {"memory": "1Gi"}, "limits": {"memory": "1Gi"}, "usage": sim.Usage(memory=1.5)}
 
 
+@pytest.mark.long
 def test_oom_kills_are_counted_for_their_workload_until_the_time_asked():
     result = run(sim.Deployment("ledger", replicas=2, **HUNGRY), usage="workloads", until=300)
     kills = result.frames.healing.query("reason == 'OOMKilled'")
@@ -110,6 +119,7 @@ def test_oom_kills_are_counted_for_their_workload_until_the_time_asked():
     assert said(result) == HEALTHY
 
 
+@pytest.mark.long
 def test_job_is_failed_from_its_last_pod_on():
     result = run(sim.Job("etl", durations="1h", backoff_limit=1, **HUNGRY), usage="workloads", until=300)
     failed = "Job etl had failed: the Job has reached its backoffLimit. It had 2 OOM kills so far"

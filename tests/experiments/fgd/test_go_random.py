@@ -32,6 +32,7 @@ def test_seed_zero_uses_the_go_default_seed():
     assert GoRandom(0).int63() == GoRandom(89_482_311).int63() == 8717895732742165505
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**63 - 1), st.integers(1, 400))
 def test_shuffle_and_perm_give_permutations(seed, count):
     random = GoRandom(seed)

@@ -216,6 +216,7 @@ def test_differences_from_published_values_are_counted(folder, tmp_path):
     assert "3,143 of 3,144 published values of the deterministic policies match" in other.answer()
 
 
+@pytest.mark.long
 def test_missing_or_invalid_published_values_are_rejected(folder, tmp_path):
     with pytest.raises(InputError, match=r"no published values in .*: allocation\.csv\.gz is missing"):
         small(folder, tmp_path / "out", published=tmp_path)
@@ -231,7 +232,7 @@ def test_missing_or_invalid_published_values_are_rejected(folder, tmp_path):
 # -- Input errors ---------------------------------------------------------------------
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("changes", "error", "message"),
     [
@@ -254,6 +255,7 @@ def test_only_the_default_trace_is_embedded(tmp_path):
         reproduce_fgd(None, tmp_path, traces=["default", "cpu100"])
 
 
+@pytest.mark.long
 def test_unwritable_folder_raises_output_error(folder, tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(OutputError, match="cannot write into the folder"):

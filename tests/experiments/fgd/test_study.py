@@ -46,7 +46,7 @@ def test_default_trace_arrivals_match_known_values():
     assert drawn == (7427497515176534052 >> 32) % (2**31 - 1)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @published
 @pytest.mark.parametrize(
     ("name", "seed", "pods", "first", "ranks"),
@@ -64,6 +64,7 @@ def test_arrivals_of_other_seeds_and_traces_match_known_values(name, seed, pods,
     assert [trace.node_names[row][-4:] for row in arrivals.node_rows[: len(ranks)]] == ranks
 
 
+@pytest.mark.long
 @published
 @pytest.mark.parametrize(
     ("name", "taken", "shapes"),
@@ -75,6 +76,7 @@ def test_typical_pod_counts_match_known_values(name, taken, shapes):
     assert trace.typical.weight.sum() == pytest.approx(1.0)
 
 
+@pytest.mark.long
 def test_embedded_trace_has_the_published_size():
     trace = read_trace(None, "default")
     assert (trace.gpus, len(trace.pod_names), len(trace.shape_names)) == (6212, 8152, 91)
@@ -88,6 +90,8 @@ def test_embedded_trace_has_the_published_size():
 # -- runs ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @published
 @pytest.mark.parametrize(
     ("policy", "nodes", "first_failed", "failed"),
@@ -107,6 +111,7 @@ def test_first_placements_and_failures_match_known_values(policy, nodes, first_f
     assert sum(count for _, count in run.failed_by_shape()) == failed
 
 
+@pytest.mark.long
 @published
 def test_final_state_matches_the_authors_example():
     trace = read_trace(DATA, "default")
@@ -197,6 +202,7 @@ def folder(tmp_path):
     return tmp_path
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("file", "old", "new", "message"),
     [
@@ -240,6 +246,7 @@ def test_unknown_folder_or_trace_is_reported(folder):
         read_trace(folder, "gpuspec3")
 
 
+@pytest.mark.long
 def test_trace_without_gpu_requests_is_rejected(folder):
     pods = PODS.replace("1,460", "0,0").replace("2,1000,V100M16|T4", "0,0,")
     (folder / "openb_pod_list_default.csv").write_text(pods)
@@ -247,6 +254,7 @@ def test_trace_without_gpu_requests_is_rejected(folder):
         read_trace(folder, "default")
 
 
+@pytest.mark.long
 def test_small_trace_is_extended_to_the_target_load(folder):
     trace = read_trace(folder, "default")
     run = run_fgd(trace, "06-FGD", 7)

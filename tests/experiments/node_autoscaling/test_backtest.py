@@ -41,6 +41,7 @@ def simulation():
     return k8slab.Simulation(cluster_of(SMALL), [stream, web], autoscalers=[HorizontalAutoscaler("web")], seed=5)
 
 
+@pytest.mark.long
 def test_interrupted_backtest_compares_only_common_seeds():
     def row(name, seed, cost):
         return {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 1.0), "cost": cost}
@@ -52,7 +53,7 @@ def test_interrupted_backtest_compares_only_common_seeds():
     assert "a has the lowest cost, 10.00" in alone._repr_html_()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("costs", "waits", "told"),
     [
@@ -81,6 +82,7 @@ def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
     found.plot.pareto()
 
 
+@pytest.mark.long
 def test_an_infinite_metric_gives_a_warning_and_no_verdict():
     waits = {"a": [20.0] * 10, "b": [np.inf, *range(9)], "c": [*range(10)]}
     rows = [
@@ -228,6 +230,7 @@ def test_only_a_run_with_a_load_has_the_overload():
     assert "overload_percent" not in idle.run("10m").metrics
 
 
+@pytest.mark.long
 def test_reporter_of_an_earlier_release_can_name_a_metric_overload_percent():
     class Own(k8slab.Reporter):
         def metrics(self, run):
@@ -267,6 +270,7 @@ def test_backtest_has_the_metrics_and_assumptions_of_reporters(tmp_path):
     assert "Metrics of reporters" in found.report()
 
 
+@pytest.mark.long
 def test_overload_counts_the_requests_before_a_resize():
     web = Deployment("web", {"cpu": "500m", "memory": "1Gi"}, replicas=2, load=Load(cpu=2))
     scalers = [ClusterAutoscaler(groups=SMALL), VerticalAutoscaler("web", update_mode="in-place")]

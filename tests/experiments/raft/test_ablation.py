@@ -124,7 +124,7 @@ def test_leader_counts_match_the_object_core(condition, level, switches, runs):
         assert ks_p_value(slow, other) < 0.01
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("condition", CONDITIONS)
 def test_first_leader_stays_without_faults(condition):
     ablation = ablate_elections(condition, [0.0], trials=20, minutes=0.2, progress=False)
@@ -140,6 +140,7 @@ def leaders_per_minute(condition, level):
     return {switches: ablation.value("leaders_per_minute", switches, level)[0] for switches in SWITCHES}
 
 
+@pytest.mark.long
 def test_pre_vote_or_check_quorum_stops_disruption_by_a_deaf_member():
     leaders = leaders_per_minute("deaf member", 1.0)
     assert leaders["neither"] > 20 * max(leaders["pre-vote"], leaders["check-quorum"], leaders["both"])
@@ -163,6 +164,7 @@ def test_results_are_determined_by_the_seed():
     assert not np.array_equal(one["mean"], other["mean"])
 
 
+@pytest.mark.long
 def test_default_loss_levels_range_from_0_to_30_percent():
     assert LEVELS["loss"][0] == 0.0
     assert LEVELS["loss"][-1] == 0.3
@@ -171,6 +173,7 @@ def test_default_loss_levels_range_from_0_to_30_percent():
     assert "<table" in ablation._repr_html_()
 
 
+@pytest.mark.long
 def test_invalid_arguments_are_rejected():
     with pytest.raises(UnknownName, match="did you mean 'clock drift'"):
         ablate_elections("clock drifts", progress=False)

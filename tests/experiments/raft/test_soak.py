@@ -50,6 +50,7 @@ def test_injected_bug_is_reported_as_a_violation(votes_for_any_log):
     assert f"<td>{one.seed}</td>" in found._repr_html_()
 
 
+@pytest.mark.long
 def test_command_prints_violations_and_exits_with_status_1(monkeypatch):
     broken = BrokenRule(17, "log matching", "n1 has another entry", ("Crash(at_ns=5, member='n1')",))
     monkeypatch.setattr(

@@ -58,7 +58,7 @@ OWNERS = {
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(5)
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("owner", OWNERS, ids=lambda owner: owner.__name__)
 @pytest.mark.filterwarnings("ignore:An assumed CPU usage")
 def test_any_value_of_any_argument_runs_or_is_an_input_error(owner):

@@ -62,6 +62,7 @@ def write_scenario(folder: Path, text: str = SCENARIO) -> Path:
     return path
 
 
+@pytest.mark.long
 def test_scenario_is_loaded_and_can_be_overridden(tmp_path):
     told = load_scenario(write_scenario(tmp_path))
     setup = told.simulation
@@ -78,6 +79,7 @@ def test_scenario_is_loaded_and_can_be_overridden(tmp_path):
     assert (other.until, other.simulation.seed, other.simulation.policy.name) == ("1h", 9, "best-fit")
 
 
+@pytest.mark.long
 def test_paths_are_relative_to_the_scenario(tmp_path):
     trace = Workload.synthetic(6, classes=2).with_times([n * SECOND_NS for n in range(6)], [SECOND_NS] * 6)
     trace.save(tmp_path / "pods.csv")
@@ -281,7 +283,7 @@ def test_pod_autoscaler_error_names_file_and_cause(tmp_path, before, after, mess
     assert str(path) in str(caught.value)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "after", "message"),
     [
@@ -339,6 +341,7 @@ def test_spec_key_accepts_manifest_constraints(tmp_path):
         load_scenario(write_scenario(tmp_path, wrong))
 
 
+@pytest.mark.long
 def test_stream_can_replay_trace_arrival_times(tmp_path):
     pods = Workload.synthetic(pods=4, seed=1)
     timed = pods.to_frame().assign(arrival_ns=[9, 5, 7, 60])
@@ -401,6 +404,7 @@ requests = { cpu = "100m", memory = "64Mi" }
 """
 
 
+@pytest.mark.long
 def test_namespace_quotas_and_limits_are_enforced(tmp_path):
     told = load_scenario(write_scenario(tmp_path, NAMESPACED))
     run = told.simulation.run(told.until)
@@ -547,6 +551,7 @@ def test_json_is_the_only_output(tmp_path):
     assert f"{told['summary']['pods_arrived']['value']:.0f} pods arrived in 5m; " in told["answer"]
 
 
+@pytest.mark.long
 def test_scenario_error_exits_with_status_2_and_writes_nothing(tmp_path):
     result = simulate(write_scenario(tmp_path, SCENARIO.replace("replicas", "replcas")), "--out", tmp_path / "out")
     assert result.exit_code == 2
@@ -554,6 +559,7 @@ def test_scenario_error_exits_with_status_2_and_writes_nothing(tmp_path):
     assert not (tmp_path / "out").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("more", "message"),
     [

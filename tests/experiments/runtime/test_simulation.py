@@ -72,6 +72,7 @@ def test_frames_match_their_schemas(run):
         _ = run.frames.podz
 
 
+@pytest.mark.long
 def test_controllers_create_the_expected_pods(run):
     pods = run.frames.pods
     assert (pods["workload"] == "web").sum() == 3
@@ -83,6 +84,7 @@ def test_controllers_create_the_expected_pods(run):
     assert sorted(pods[pods["workload"] == "agent"]["node"]) == ["a", "b"]
 
 
+@pytest.mark.long
 def test_bare_pods_run_for_their_lifetime(run):
     pods = run.frames.pods
     batch = pods[pods["workload"].isna() & pods["ended_s"].notna()]
@@ -128,6 +130,7 @@ def test_run_has_reprs_a_summary_and_labeled_plots(run):
 # -- Metrics, reports and determinism -----------------------------------------------------
 
 
+@pytest.mark.long
 def test_unavailable_replicas_are_time_weighted():
     dark = ListedFailures(events=[{"node": node, "at": "10m", "duration": "2m"} for node in "ab"])
     web = [Deployment(f"web-{n}", {"cpu": "10m"}, replicas=4) for n in range(2)]
@@ -148,6 +151,7 @@ def test_unavailable_replicas_are_time_weighted():
     assert "unavailable_mean" not in Simulation(NODES, parts()[2]).run("1m").metrics
 
 
+@pytest.mark.long
 def test_utilization_of_an_absent_resource_is_shown_as_a_dash():
     asks = Deployment("gpu", {"cpu": "10m", "example.com/gpu": 1})
     run = Simulation(NODES, asks).run("1m")
@@ -203,6 +207,7 @@ def test_adding_a_workload_does_not_change_other_random_streams():
     assert lasted[0] == pytest.approx(lasted[1], abs=1e-5)
 
 
+@pytest.mark.long
 def test_different_seeds_give_different_arrivals():
     first, second = (Simulation(NODES, parts()[0], seed=s).run("1h").frames.pods["arrived_s"].tolist() for s in (0, 1))
     assert first != second

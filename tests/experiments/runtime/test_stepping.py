@@ -55,6 +55,7 @@ def test_steps_and_forks_equal_one_run(features, until):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("queue", ["kubernetes", "easy"])
 def test_steps_stop_at_the_completion_of_a_trace(queue):
     simulation = Simulation(*k8slab.datasets.example_trace(60).pool(), queue=queue)
@@ -168,6 +169,7 @@ def test_advance_until_sees_a_brief_state_and_reports_a_timeout():
     assert stepped.time_s == stepped.view.time_s == 101
 
 
+@pytest.mark.long
 def test_interrupted_advance_can_continue():
     stops = [600 * 10**9]
 
@@ -182,6 +184,7 @@ def test_interrupted_advance_can_continue():
     assert stepped.finish().frames.pods.equals(incident().run("20m").frames.pods)
 
 
+@pytest.mark.long
 def test_invalid_use_is_rejected():
     class Failing:
         period = "5m"
@@ -205,6 +208,7 @@ def test_invalid_use_is_rejected():
         failing.finish()
 
 
+@pytest.mark.long
 def test_run_that_reaches_the_limit_of_a_run_with_faults_says_how_to_go_on():
     table = pd.DataFrame({"job": range(12), "submit_s": 0, "duration_s": 40_000, "cpu": 1})
     cluster, workload = k8slab.datasets.load_trace(table).pool(processors=1)

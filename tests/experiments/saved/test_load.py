@@ -195,6 +195,7 @@ def test_sweep_has_the_same_frames_and_text(tmp_path):
     assert (loaded.manifest(), loaded.to_latex()) == (original.manifest(), original.to_latex())
 
 
+@pytest.mark.long
 def test_frames_survive_csv_exactly():
     frame = pd.DataFrame(
         {
@@ -212,6 +213,8 @@ def test_frames_survive_csv_exactly():
         pd.testing.assert_frame_equal(decode_frame(csv_bytes(part), "a.csv", columns), part, check_exact=True)
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("file", ["runs.csv", "curves.csv", "manifest.json", "inputs.zip", "result.json"])
 def test_truncated_file_is_named(saved, file, tmp_path):
     folder = shutil.copytree(saved, tmp_path / "copy")
@@ -231,6 +234,7 @@ def test_newer_or_edited_index_is_rejected(saved, change, message, tmp_path):
         k8slab.load(index.parent)
 
 
+@pytest.mark.long
 def test_windows_line_endings_are_not_damage(comparison, saved, tmp_path):
     folder = shutil.copytree(saved, tmp_path / "copy")
     for file in (*folder.glob("*.csv"), *folder.glob("*.json")):
@@ -245,6 +249,7 @@ def test_other_paths_are_rejected(tmp_path):
             k8slab.load(path)
 
 
+@pytest.mark.long
 def test_folders_of_the_release_open_with_their_tables(tmp_path):
     comparison, run = k8slab.load(RELEASED / "comparison"), k8slab.load(RELEASED / "run")
     assert list(comparison.frames) == ["runs", "curves", "summary", "differences"]

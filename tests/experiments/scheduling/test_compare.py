@@ -66,6 +66,7 @@ def test_many_small_runs_use_compiled_kernels(comparison: Comparison) -> None:
     pd.testing.assert_frame_equal(few.frame.drop(columns="path"), rows.drop(columns="path"))
 
 
+@pytest.mark.long
 def test_rows_are_ordered_by_policy_and_seed(comparison: Comparison) -> None:
     assert list(zip(comparison.frame["policy"], comparison.frame["seed"], strict=True)) == [
         (policy, seed) for policy in POLICIES for seed in range(8)
@@ -122,7 +123,7 @@ def naive_curve(placement: k8slab.Placement, resource: str, tight: str) -> Itera
         yield 100 * arrived / capacity[schema.index(tight)], 100 * allocated / capacity[schema.index(resource)]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("resource", ["cpu", "memory"])
 def test_curve_matches_its_placement(comparison: Comparison, resource: str) -> None:
     curves = comparison.curves
@@ -178,6 +179,7 @@ def test_invalid_departures_are_rejected(cluster: k8slab.Cluster, workload: k8sl
         compare(cluster, workload, "best-fit", [0], departures=[1], progress=False)
 
 
+@pytest.mark.long
 def test_curves_end_at_the_final_allocation_and_share_a_grid(comparison: Comparison) -> None:
     last = comparison.curves.groupby(["policy", "seed"], sort=False).last().reset_index()
     assert last["cpu_allocated_percent"].tolist() == comparison.frame["cpu_allocated_percent"].tolist()
@@ -318,6 +320,7 @@ def test_invalid_plugin_in_a_manifest_is_rejected(point: str, plugin: dict[str, 
         manifests.policies({"policies": [entry]})
 
 
+@pytest.mark.long
 def test_numpy_scalars_become_plain_numbers_in_the_manifest(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     policies = [
         k8slab.policy("best-fit", resources={"cpu": np.int64(2)}).with_weight("BestFit", weight)
@@ -361,6 +364,7 @@ def test_manifest_records_the_inputs_of_a_custom_filter() -> None:
         manifests.policies({"policies": [told]}, [filtered("row")])
 
 
+@pytest.mark.long
 def test_rerun_names_the_input_that_differs(comparison: Comparison, workload: k8slab.Workload) -> None:
     manifest = comparison.manifest()
     with pytest.raises(InputError, match="the cluster does not match the manifest: it has 13 nodes"):
@@ -623,6 +627,7 @@ def test_invalid_custom_metric_is_rejected(
         compare(cluster, workload, ["first-fit"], [0], progress=False, metrics=metrics)
 
 
+@pytest.mark.long
 def test_empty_workload_or_cluster_without_capacity_is_rejected(
     cluster: k8slab.Cluster, workload: k8slab.Workload
 ) -> None:
@@ -759,6 +764,7 @@ class MessageOnlyRenderer:
         pass
 
 
+@pytest.mark.long
 def test_progress_is_one_updated_line_in_a_notebook(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

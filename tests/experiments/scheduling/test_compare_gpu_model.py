@@ -20,6 +20,7 @@ def pods(gpu_milli=600):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("gpu_milli", "model", "placed", "has_fgd"),
     [(600, "devices", 2, True), (600, "pooled", 3, False), (1000, "devices", 2, False)],

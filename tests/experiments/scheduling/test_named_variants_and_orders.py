@@ -17,6 +17,7 @@ PODS = k8slab.Workload.from_frame({"pod": list("pqrs"), "cpu": [4, 4, 6, 6], "me
 QUIET = {"workers": 1, "progress": False}
 
 
+@pytest.mark.long
 def test_compare_runs_the_values_of_a_mapping_under_its_keys():
     result = k8slab.compare(
         CLUSTER, PODS, {"tetris": "first-fit", "mine": "least-allocated"}, 1, order="given", **QUIET

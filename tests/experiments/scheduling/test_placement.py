@@ -66,7 +66,7 @@ def mixed_inputs() -> tuple[Cluster, Workload]:
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("policy", k8slab.policy_names())
 def test_every_path_matches_the_reference(policy):
     cluster, workload = mixed_inputs()
@@ -150,6 +150,7 @@ def test_pods_without_requests_respect_the_pod_limit():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("policy", ["kube-default", "best-fit", "dot-product"])
 def test_amounts_beyond_exact_floats_use_the_stepwise_path(policy):
     # Odd bytes near 2**53: 10,000 times that is beyond int64 too.
@@ -361,6 +362,7 @@ def test_reprs_summarize_and_escape_names():
 # -- explanations ------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_explanation_matches_a_worked_example():
     cluster = cluster_of((1000, 1000, 5), (2000, 1000, 5), (400, 1000, 5), (2000, 100, 5))
     placement = schedule(cluster, workload_of((500, 250)))
@@ -481,6 +483,7 @@ def preempting_placement() -> k8slab.Placement:
     return schedule(cluster, work, k8slab.policy("kube-default").with_ties("lowest"))
 
 
+@pytest.mark.long
 def test_explanations_name_preemptors_and_victims():
     placement = preempting_placement()
     assert placement.node_rows.tolist() == [-1, 0, 1, -1]
@@ -609,6 +612,7 @@ def test_diff_ignores_a_plugin_that_changed_in_the_opposite_direction():
     assert "it favors the first node over the second by 60 in one and 10 in other" in difference.text
 
 
+@pytest.mark.long
 def test_diff_identifies_ties_and_filters_as_the_cause():
     cluster, workload = cluster_of(*[(100, 100, 9)] * 5), workload_of(*[(1, 1)] * 10)
     one, other = (schedule(cluster, workload, "random", seed=seed) for seed in (1, 2))

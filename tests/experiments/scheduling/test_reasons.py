@@ -18,6 +18,7 @@ def load(pods):
     return k8slab.Cluster.load(io.StringIO(NODES)), k8slab.Workload.load(io.StringIO(pods))
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("always::UserWarning")
 def test_schedule_command_gives_reasons_and_warns_of_gangs(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -33,6 +34,7 @@ def test_schedule_command_gives_reasons_and_warns_of_gangs(tmp_path, monkeypatch
     ]
 
 
+@pytest.mark.long
 def test_comparison_and_variants_warn_of_gangs():
     with pytest.warns(InputWarning, match="Placing 3 pods of gangs one by one"):
         k8slab.compare(*load(GANG), ["first-fit"], [0])
@@ -49,6 +51,7 @@ def test_each_reason_is_that_of_the_pods_own_arrival():
     assert len(set(expected)) > 3
 
 
+@pytest.mark.long
 def test_many_failures_name_the_pod_that_was_replayed():
     reasons = k8slab.schedule(*load("pod,cpu,memory,count\nweb,6,1Gi,600\nbig,1,40Gi,600\n")).reasons()
     assert reasons[1] is None

@@ -72,6 +72,7 @@ def test_variants_with_equal_requests_share_columns(monkeypatch: pytest.MonkeyPa
     assert made[0] is WORKLOAD
 
 
+@pytest.mark.long
 def test_requests_are_multiplied_exactly() -> None:
     pods = Workload.from_frame({"pod": ["a", "b"], "cpu": ["100m", "300m"], "memory_bytes": [100 * 2**20, 900]})
     cpu = {1.1: [110, 330], 5 / 3: [167, 500], 1 / 3: [34, 100], 0.07: [7, 21], 1.0001: [101, 301], 0: [0, 0]}

@@ -71,6 +71,8 @@ def test_scaling_up_flips_resource_decisions_but_not_taint_decisions() -> None:
     assert flipped["NodeResourcesFit", 0.0] > 0 < flipped["NodeResourcesFit", 10.0]
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

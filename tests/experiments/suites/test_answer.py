@@ -23,12 +23,14 @@ def result_of(slowdowns, longest_waits=None, baseline=None, **entries):
     return SuiteComparison(frame, plan, "mean bounded slowdown", [], [])
 
 
+@pytest.mark.long
 def test_ratio_is_given_only_if_inputs_differ_in_scale():
     assert "geometric" not in result_of({"a": [10, 12], "b": [11, 13]}).text
     text = result_of({"a": [1, 100], "b": [2, 800]}).text
     assert "geometric mean ratio to the best mean bounded slowdown is 1.000, against 4.000 for b" in text
 
 
+@pytest.mark.long
 def test_answer_names_no_winner_if_the_aggregates_disagree():
     """a is 20 % better on the large input, and five times worse on the small one."""
     result = result_of({"a": [5, 100], "b": [1, 125]})
@@ -39,10 +41,12 @@ def test_answer_names_no_winner_if_the_aggregates_disagree():
     assert warning in result.to_latex()
 
 
+@pytest.mark.long
 def test_equal_ratios_do_not_contradict_the_interquartile_mean():
     assert result_of({"b": [1, 300], "a": [3, 100]}).cautions == ()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("entries", "words"),
     [
@@ -55,7 +59,7 @@ def test_answer_says_which_inputs_are_synthetic(entries, words):
     assert words in result_of({"a": [1, 1], "b": [2, 2]}, **entries).text
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("own", "other", "count"),
     [
@@ -74,6 +78,7 @@ def test_leader_starves_jobs_if_it_doubles_the_longest_wait_often_or_on_average(
     assert ("f1 starves jobs: it at least doubles easy's longest wait" in result.text) == bool(count)
 
 
+@pytest.mark.long
 def test_starvation_is_measured_against_the_baseline_first():
     slowdowns = {"f1": [1, 1], "fcfs": [3, 3], "easy": [2, 2]}
     waits = {"f1": [400, 400], "fcfs": [100, 100], "easy": [200, 300]}
@@ -91,6 +96,7 @@ def test_answer_with_every_finding_is_short():
     assert len(result.text.split()) <= 80
 
 
+@pytest.mark.long
 def test_pickle_of_an_earlier_release_gains_the_ratios():
     result = result_of({"a": [1, 100], "b": [2, 800]})
     result._summary = result.summary().drop(columns="geomean_ratio")
@@ -98,7 +104,7 @@ def test_pickle_of_an_earlier_release_gains_the_ratios():
     assert pickle.loads(pickle.dumps(result)).summary()["geomean_ratio"].tolist() == pytest.approx([1, 4])
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("entries", "agreement"),
     [

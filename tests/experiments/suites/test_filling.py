@@ -24,7 +24,8 @@ def low_utilization(result):
     return " ".join(notice.message for notice in result.notices if notice.code == "low-utilization")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "options", [{}, {"column": "gpus"}, {"column": "gpus", "cluster": k8slab.Cluster.from_frame(NODE)}]
 )

@@ -119,6 +119,7 @@ def test_saved_result_loads_and_reruns(result):
         k8slab.rerun("saved/manifest.json", **QUIET)
 
 
+@pytest.mark.long
 def test_policy_cannot_win_on_nodes_by_leaving_pods_out():
     """worst-fit uses both nodes, as best-fit does, but does not place the last pod."""
     suite = write_suite('metric = "nodes_used"\nbetter = "lower"\nseeds = 1', {"whole node": CORES["whole node"]})
@@ -135,6 +136,7 @@ def test_input_on_which_all_pods_fit_is_named():
         k8slab.compare(suite=write_suite("seeds = 1", {**CORES, "roomy": [1]}), policies=POLICIES, **QUIET)
 
 
+@pytest.mark.long
 def test_answer_says_that_no_input_tells_the_policies_apart():
     with pytest.warns(InputWarning, match="cannot rank them"):
         result = k8slab.compare(suite=write_suite("seeds = 1", {"too large": [9]}), policies=POLICIES, **QUIET)
@@ -164,6 +166,7 @@ def test_error_of_a_custom_queue_names_the_input_and_the_seed():
         k8slab.replay(suite=write_queue_suite(), queues=["fcfs", broken], **QUIET)
 
 
+@pytest.mark.long
 def test_only_the_files_of_the_selected_inputs_are_read():
     suite = write_suite()
     Path("pairs.csv").unlink()
@@ -256,6 +259,7 @@ def test_invalid_call_is_refused(function, arguments, message):
         function(**arguments)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
@@ -299,6 +303,7 @@ def test_command_line_prints_a_command_that_repeats_the_worst_input(command, wri
     assert run([*shlex.split(first["worst_command"])[1:], "--no-report"])["by_input"][0]["lead"] == lead
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("command", ["compare --suite gpu --order given", "replay jobs.csv --suite queues"])
 def test_command_line_refuses_settings_beside_a_suite(command):
     finished = CliRunner().invoke(app, command.split())

@@ -87,6 +87,7 @@ def test_perfect_foresight_reaches_the_bound(result):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore:With 1 seed")
 @pytest.mark.parametrize("seed", range(4))
 def test_no_autoscaler_beats_the_bound(seed):

@@ -150,6 +150,7 @@ def test_answer_says_how_a_run_without_a_leader_counts():
     assert "elected no leader" not in enough
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("baseline", "seeds", "test"),
     [(1, 8, "by this rule"), (2, 8, "in a sign-flip test of their own"), (1, 6, "in a sign-flip test of their own")],
@@ -207,6 +208,7 @@ def test_sweep_names_the_built_in_policy_of_loaded_runs(tmp_path):
     assert "The scheduler used the policy best-fit or first-fit (set by policy)." in result.methods()
 
 
+@pytest.mark.long
 def test_run_without_pods_has_no_placed_share_and_does_not_fail():
     def trial(pods, seed):
         return k8slab.schedule(k8slab.Cluster.synthetic(2), k8slab.Workload.synthetic(2).take(np.arange(pods)))
@@ -292,6 +294,8 @@ def unpicklable(*, saved):
     return type("Locked", (UserWarning,), {"lock": threading.Lock()})(f"version {saved}")
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_warning_of_any_class_is_issued_once_and_does_not_end_a_sweep(workers):
     def study(size, seed):

@@ -18,6 +18,7 @@ def swept(formula, seeds=10, noise=0.1, grid=GRID):
     return k8slab.sweep(trial, grid, seeds, workers=1, progress=False)
 
 
+@pytest.mark.long
 def test_planted_effects_come_by_size_and_the_idle_parameter_is_named():
     result = swept(lambda a, b, c: -3 * a + 5 * b)
     frame = result.effects()
@@ -30,6 +31,7 @@ def test_planted_effects_come_by_size_and_the_idle_parameter_is_named():
     assert second.endswith("Changing c has no clear effect on it.")
 
 
+@pytest.mark.long
 def test_effect_that_reverses_is_given_in_place_of_its_average():
     result = swept(lambda a, b, c: a * (10 - 18 * c) + b, noise=0)
     row = result.effects().set_index("parameter").loc["a"]
@@ -58,6 +60,7 @@ def test_hundredfold_effect_is_not_called_chance():
     assert "chance" not in result.text
 
 
+@pytest.mark.long
 def test_grid_with_failed_runs_has_no_effects():
     with pytest.warns(RuntimeWarning, match="runs failed"):
         result = swept(lambda a, b, c: 1 / (a + b), seeds=2)

@@ -96,7 +96,7 @@ def test_failed_and_truncated_runs_are_repeated(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("old", "new", "named"),
     [
@@ -122,6 +122,7 @@ def test_changed_code_or_input_is_named_and_its_runs_are_repeated(old, new, name
     assert journal_runs(tmp_path) == 2, "undoing the change makes the first run valid again"
 
 
+@pytest.mark.long
 def test_comments_and_unrelated_variables_are_not_changes():
     edited = NOTEBOOK.replace("unrelated 1", "unrelated 2").replace("    used =", "    # a comment\n    used =")
     assert Fingerprinter().digest(define(edited)) == Fingerprinter().digest(define())
@@ -153,7 +154,7 @@ def test_changed_file_or_parameter_value_is_detected(tmp_path):
         assert k8slab.sweep(run, {"extra": {"few": [1, 2]}}, 1, out=out, workers=1).frame["nodes"].item() == 5
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("header", "message"),
     [('{"format": "k8slab-sweep-journal", "version": 2}', "format version 2"), ("mine", "not the journal of a sweep")],

@@ -25,10 +25,12 @@ def test_number_series_and_metrics_with_units_are_measured(value, expected):
     assert result.frame[result.metrics].iloc[0].to_dict() == expected
 
 
+@pytest.mark.long
 def test_any_value_is_accepted_with_custom_metrics():
     assert swept(lambda: [1, 2, 3], metrics={"length": len}).frame["length"].tolist() == [3]
 
 
+@pytest.mark.long
 def test_other_result_gives_its_numeric_members():
     result = swept(lambda: k8slab.pack([[6], [6], [4]], [10]))
     assert result.frame["bins"].tolist() == [2]

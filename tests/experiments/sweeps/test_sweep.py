@@ -23,6 +23,7 @@ def result():
     return k8slab.sweep(noisy, {"slope": [1, 2, 4], "shape": ["flat", "steep"]}, seeds=range(9), workers=1)
 
 
+@pytest.mark.long
 def test_frame_has_one_row_per_combination_and_seed(result):
     expected = [
         {"slope": slope, "shape": shape, "seed": seed, **noisy(slope, shape, seed), "error": None}
@@ -34,6 +35,7 @@ def test_frame_has_one_row_per_combination_and_seed(result):
     assert repr(result) == "<Sweep of noisy: 6 combinations x 9 seeds, 54 runs>"
 
 
+@pytest.mark.long
 def test_summary_has_the_bootstrap_interval_of_each_combination(result):
     row = result.summary("value").query("slope == 4 and shape == 'steep'").iloc[0]
     expected = statistics.bootstrap_mean([noisy(4, "steep", seed)["value"] for seed in range(9)])
@@ -78,6 +80,7 @@ def test_runs_have_their_metrics_with_units():
     assert swept.table("pending_p95").columns.tolist() == ["replicas", "p95 wait time (s)"]
 
 
+@pytest.mark.long
 def test_failed_runs_are_recorded_and_omitted_from_the_statistics():
     def fragile(size, seed):
         if (size, seed) == (2, 1):
@@ -105,12 +108,14 @@ def test_sweep_in_which_every_run_fails_can_be_saved_and_reported(tmp_path):
         loaded.plot.line()
 
 
+@pytest.mark.long
 def test_names_that_collide_are_kept_apart():
     swept = k8slab.sweep(lambda low, seed: {"low": -low, "error": 0.5}, {"low": [1, 2]}, 1, workers=1)
     assert swept.frame.columns.tolist() == ["low", "seed", "low_result", "error_result", "error"]
     assert swept.summary("low_result")[["low_parameter", "mean"]].values.tolist() == [[1, -1], [2, -2]]
 
 
+@pytest.mark.long
 def test_objects_are_shown_by_name():
     small, other = k8slab.Cluster.synthetic(2), k8slab.Cluster.synthetic(3)
     grid = {"cluster": {"small": small, "other": other}, "rule": [min, None, (1, 2), object(), object()]}
@@ -139,6 +144,7 @@ def test_invalid_arguments_are_rejected_before_the_first_run(arguments, message)
         k8slab.sweep(lambda x, seed: pytest.fail("a run started"), **{"grid": {"x": [1]}, **arguments})
 
 
+@pytest.mark.long
 def test_ctrl_c_keeps_the_finished_runs():
     def interrupted(x, seed):
         if seed == 1:
@@ -165,6 +171,7 @@ def test_processes_give_the_same_frame_and_survive_a_crash():
     assert finished["value"].tolist() == [noisy(row.x, "flat", row.seed)["value"] for row in finished.itertuples()]
 
 
+@pytest.mark.long
 def test_line_plot_shows_means_and_intervals(result):
     ax = result.plot.line()
     steep = result.summary("value").query("shape == 'steep'")

@@ -150,6 +150,7 @@ def recording_plugin(folder, **settings):
     return {"exec": user["exec"] | {"command": "./plugin", **settings}}
 
 
+@pytest.mark.long
 @needs_openssl
 def test_plugin_runs_in_the_current_folder_with_stderr_and_the_cluster(connect, tmp_path, monkeypatch, capfd):
     authority(tmp_path)
@@ -166,7 +167,7 @@ def test_plugin_runs_in_the_current_folder_with_stderr_and_the_cluster(connect, 
     }
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("mode", "has_terminal", "expected"),
     [("Never", True, False), ("IfAvailable", True, True), ("IfAvailable", False, False), ("Always", True, True)],
@@ -184,7 +185,7 @@ def test_plugin_that_needs_a_terminal_fails_without_one(serve, connect, tmp_path
         connect(serve().url, recording_plugin(tmp_path, interactiveMode="Always"))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @needs_openssl
 @pytest.mark.parametrize(
     "credentials",
@@ -200,6 +201,7 @@ def test_plugin_does_not_run_beside_other_credentials(serve, connect, tmp_path, 
     assert not (tmp_path / "runs").exists()
 
 
+@pytest.mark.long
 def test_rejected_token_is_read_again_once(serve, connect, tmp_path, monkeypatch):
     monkeypatch.setattr(connection, "_RELOAD_INTERVAL_S", 0)
     server = serve(answers={"/version": 401})
@@ -210,6 +212,7 @@ def test_rejected_token_is_read_again_once(serve, connect, tmp_path, monkeypatch
     assert server.tokens == ["Bearer one", "Bearer two"]
 
 
+@pytest.mark.long
 def test_loopback_server_is_reached_without_the_proxy_of_the_environment(serve, connect, monkeypatch):
     server, proxy = serve(), serve()
     monkeypatch.setenv("http_proxy", proxy.url)
@@ -234,6 +237,7 @@ def test_older_authority_is_accepted_and_chain_and_name_are_verified(serve, conn
             connect(url, certificate_authority=file, **({"tls_server_name": name} if name else {})).server_version()
 
 
+@pytest.mark.long
 @needs_openssl
 def test_plugin_can_supply_a_client_certificate(serve, connect, tmp_path):
     context = authority(tmp_path)
@@ -245,6 +249,7 @@ def test_plugin_can_supply_a_client_certificate(serve, connect, tmp_path):
     assert api.server_version() == "v1"
 
 
+@pytest.mark.long
 @needs_openssl
 @pytest.mark.parametrize("scheme", ["socks5://", "http://me:secret@"])
 def test_proxy_url_tunnels_to_the_server_by_name(scheme, serve, connect, tmp_path):
@@ -255,6 +260,7 @@ def test_proxy_url_tunnels_to_the_server_by_name(scheme, serve, connect, tmp_pat
     assert (b"Basic bWU6c2VjcmV0" in proxy.tokens[0]) == ("@" in scheme)
 
 
+@pytest.mark.long
 def test_error_names_the_proxy_without_its_password(serve, connect):
     proxy = serve()  # it does not support CONNECT
     api = connect("https://api.invalid", proxy_url=proxy.url.replace("://", "://me:secret@"))
@@ -269,7 +275,7 @@ def discovery(**served):
     return {"/apis": {"groups": [{"name": "resource.k8s.io", "versions": versions}]}, **lists}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("version", "documents"), [("v7", discovery(v1="deviceclasses", v7="resourceslices")), ("v1beta1", {"/apis": 403})]
 )
@@ -281,7 +287,7 @@ def test_kind_is_listed_in_the_version_that_the_server_has(version, documents, s
         api.list("ResourceClaim")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("answer", "names", "code"),
     [
@@ -302,6 +308,7 @@ def test_snapshot_has_the_cron_jobs_or_says_that_they_are_forbidden(serve, conne
     assert [notice.code for notice in dump.report.notices()] == [code]
 
 
+@pytest.mark.long
 def test_forbidden_kind_is_unknown_only_if_no_version_has_it(serve, connect):
     paths = ("v1/resourceclaims", "v1/resourceslices", "v7/resourceslices")
     forbidden = {f"/apis/resource.k8s.io/{path}": 403 for path in paths}

@@ -87,6 +87,7 @@ def random_operation(rng, model):
     return "save", batch(*entries, state=HardState(term, "a", 0))
 
 
+@pytest.mark.long
 def test_reopened_file_matches_the_memory_store(path):
     rng, model = np.random.default_rng(0), MemoryLogStore()
     for _ in range(10):

@@ -58,6 +58,7 @@ def send_until_heard(connection, envelope, heard):
     eventually(lambda: connection.send(envelope) or envelope in heard)
 
 
+@pytest.mark.mostly_long
 def test_messages_arrive_unchanged(network, join):
     heard, sender = [], join(network, "a")
     join(network, "b", heard.append)
@@ -68,6 +69,7 @@ def test_messages_arrive_unchanged(network, join):
     )
 
 
+@pytest.mark.mostly_long
 def test_sending_to_an_absent_member_neither_blocks_nor_raises(network, join):
     heard, sender = [], join(network, "a")
     for term in range(3000):
@@ -78,6 +80,8 @@ def test_sending_to_an_absent_member_neither_blocks_nor_raises(network, join):
     assert set(heard) == {heartbeat(3000)}
 
 
+@pytest.mark.mostly_long
+@pytest.mark.ci_cases(1)
 def test_member_that_left_is_silent_and_can_join_again(network, join):
     heard_by_a, before, after = [], [], []
     a, b = join(network, "a", heard_by_a.append), join(network, "b", before.append)
@@ -91,6 +95,7 @@ def test_member_that_left_is_silent_and_can_join_again(network, join):
     assert set(heard_by_a) == {heartbeat(4, "b", "a")}
 
 
+@pytest.mark.mostly_long
 def test_joining_again_replaces_the_connection(network, join):
     heard = []
     join(network, "b", heard.append)
@@ -101,6 +106,7 @@ def test_joining_again_replaces_the_connection(network, join):
     assert set(heard) == {heartbeat(2)}
 
 
+@pytest.mark.mostly_long
 def test_rejected_message_does_not_stop_delivery(network, join):
     heard, sender = [], join(network, "a")
 
@@ -113,6 +119,7 @@ def test_rejected_message_does_not_stop_delivery(network, join):
     send_until_heard(sender, heartbeat(2), heard)
 
 
+@pytest.mark.long
 def test_leaving_ends_the_thread_and_frees_the_port(ports):
     threads = set(threading.enumerate())
     ZmqNetwork(ports).join("a", print).leave()
@@ -161,6 +168,7 @@ def test_missing_extra_names_the_package(monkeypatch):
         ZmqNetwork({"a": 7001})
 
 
+@pytest.mark.long
 def test_join_explains_unknown_members_and_busy_ports(ports, join):
     with pytest.raises(InputError, match="unknown member 'c'"):
         ZmqNetwork(ports).join("c", print)
@@ -175,6 +183,7 @@ def problem_of(network):
     return str(error.value)
 
 
+@pytest.mark.long
 def test_unreachable_member_is_reported(ports, join, caplog, monkeypatch):
     monkeypatch.setattr(zmq_connection, "_WARN_AFTER_S", 0)
     network = ZmqNetwork(ports)
@@ -187,6 +196,7 @@ def test_unreachable_member_is_reported(ports, join, caplog, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("wrong", [OTHER_SECRET, None])
 def test_member_with_the_wrong_secret_is_excluded_until_it_has_the_right_one(wrong, ports, join, caplog, monkeypatch):
     monkeypatch.setattr(zmq_connection, "_WARN_AFTER_S", 0)
@@ -215,6 +225,7 @@ def test_listener_checks_the_key_of_the_client(ports, join):
     eventually(lambda: "the handshake failed" in problem_of(stale))
 
 
+@pytest.mark.long
 def test_malformed_messages_are_dropped_with_a_warning(ports, join, caplog):
     heard, header = [], zmq_connection.WIRE_HEADER
     join(ZmqNetwork(ports), "b", heard.append)
@@ -228,6 +239,7 @@ def test_malformed_messages_are_dropped_with_a_warning(ports, join, caplog):
         assert caplog.text.count(reason) == 1
 
 
+@pytest.mark.long
 def test_unsupported_entry_is_rejected_before_it_enters_the_log(ports):
     network = ZmqNetwork(ports)
     options = {"peers": ports, "network": network, "clock": VirtualClock()}
@@ -240,6 +252,7 @@ def test_unsupported_entry_is_rejected_before_it_enters_the_log(ports):
         assert a.get_raft_state().log == []
 
 
+@pytest.mark.long
 def test_appended_entry_is_acknowledged_only_after_its_commit(ports, monkeypatch):
     monkeypatch.setattr("k8slab.facade.INTERVAL_S", 120)
     network = ZmqNetwork(ports)

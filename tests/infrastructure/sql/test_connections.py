@@ -108,6 +108,7 @@ def test_sqlite_without_upsert_is_rejected(sqlite_url, monkeypatch):
         SqlStorage(sqlite_url)
 
 
+@pytest.mark.long
 def test_outage_is_logged_when_it_starts_and_when_it_ends(tmp_path, caplog):
     with SqlStorage(f"sqlite:///{tmp_path}/lab.db", timeout_s=0.02) as storage, Lab().open(storage) as orchestrator:
         with closing(sqlite3.connect(tmp_path / "lab.db", isolation_level=None)) as other:

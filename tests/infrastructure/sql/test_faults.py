@@ -80,6 +80,7 @@ def test_newer_schema_is_rejected(sqlite_url):
         SqlStorage(sqlite_url)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reads", [0, 20])  # After many reads, a placement is written without a lock.
 def test_running_process_does_not_write_to_a_newer_schema(url, request, reads):
     upgrade = "UPDATE k8slab_alembic_version SET version_num = '99'"
@@ -95,6 +96,7 @@ def test_running_process_does_not_write_to_a_newer_schema(url, request, reads):
         assert storage.pods.list_pods() == []
 
 
+@pytest.mark.long
 def test_autoscaler_and_load_without_a_deployment_are_skipped_and_then_deleted(sqlite_url):
     lab = Lab()
     with SqlStorage(sqlite_url) as storage:
@@ -111,6 +113,7 @@ def test_autoscaler_and_load_without_a_deployment_are_skipped_and_then_deleted(s
             assert service.rollout_status("api").ready == 1
 
 
+@pytest.mark.long
 def test_read_only_file_serves_reads_and_rejects_writes(sqlite_url, tmp_path):
     with SqlStorage(sqlite_url) as storage:
         storage.pods.save_pod(pod("p"))
@@ -121,6 +124,7 @@ def test_read_only_file_serves_reads_and_rejects_writes(sqlite_url, tmp_path):
         assert storage.pods.list_pods() == [pod("p")]
 
 
+@pytest.mark.long
 def test_damaged_object_is_named(sqlite_url):
     with SqlStorage(sqlite_url) as storage:
         for name in "abc":
@@ -279,6 +283,7 @@ class TestPostgresql:
             assert [one.pod_id for one in other.pods.list_pods()] == ["other"]
 
 
+@pytest.mark.long
 def test_unknown_kind_is_refused_at_the_start_and_by_a_running_process(sqlite_url):
     with SqlStorage(sqlite_url) as storage, Lab().open(storage) as service:
         (version,) = storage.open_objects().write([Create(ObjectKey("Gadget", "", "g"), {})])
@@ -290,7 +295,7 @@ def test_unknown_kind_is_refused_at_the_start_and_by_a_running_process(sqlite_ur
             assert again.schedule_pod(pod("p"))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("deleted", "kept"), [("api", "web"), ("web", "api")])
 def test_deployment_whose_row_was_deleted_is_named_until_its_pods_are_gone(sqlite_url, deleted, kept):
     lab = Lab()

@@ -58,6 +58,7 @@ def test_entities_are_read_back_exactly_by_another_process(storage, url):
     assert storage.nodes.get_node("later").pods == [saved.pod_id]
 
 
+@pytest.mark.long
 def test_object_store_passes_its_contract(storage):
     objects = storage.open_objects()
     for number, check in enumerate(CHECKS):
@@ -75,6 +76,7 @@ def test_watch_from_before_pruned_deletions_expires(storage, monkeypatch):
     assert len(objects.changes(0)) == 1
 
 
+@pytest.mark.long
 def test_scheduler_on_the_repositories_sees_the_other_process(storage, url):
     storage.nodes.save_node(Node("n", "n", NodeState.READY))
     with SqlStorage(url) as other:
@@ -83,6 +85,7 @@ def test_scheduler_on_the_repositories_sees_the_other_process(storage, url):
         assert other.nodes.get_node("n").cpu_used == 15
 
 
+@pytest.mark.long
 def test_placement_on_an_outdated_cache_is_repeated(storage):
     orchestrator = Lab().open(storage)
     for cpu, placed in ((15, False), (0.5, True)):
@@ -94,6 +97,7 @@ def test_placement_on_an_outdated_cache_is_repeated(storage):
         assert (orchestrator.schedule_pod(candidate), bool(candidate.node_id)) == (placed, placed)
 
 
+@pytest.mark.long
 def test_transaction_keeps_all_or_nothing(storage, monkeypatch):
     monkeypatch.setattr(object_store, "_BATCH", 2)
     with storage.transaction():
@@ -108,6 +112,7 @@ def test_transaction_keeps_all_or_nothing(storage, monkeypatch):
     assert sorted(names(storage)) == names(Lab().open(storage)) == [*"abcdeg"]
 
 
+@pytest.mark.long
 def test_interrupt_inside_a_mutation_never_reaches_the_database(storage, monkeypatch):
     def interrupt(*arguments, **keywords):
         raise KeyboardInterrupt
@@ -128,6 +133,7 @@ def test_interrupt_inside_a_mutation_never_reaches_the_database(storage, monkeyp
     assert [node.cpu_used for node in storage.nodes.list_nodes()] == [0, 0, 0]
 
 
+@pytest.mark.long
 def test_write_under_the_read_lock_conflicts_with_another_process(storage):
     orchestrator, mine = Lab().open(storage), pod("mine")
     with pytest.raises(VersionConflict), orchestrator.pods.state.lock:  # noqa: PT012
@@ -166,12 +172,14 @@ def test_autoscalers_continue_after_a_restart(storage):
         first.autoscaler_conditions("web")
 
 
+@pytest.mark.long
 def test_constructor_budget_is_stored(storage):
     lab = Lab()
     lab.open(storage, budgets=[Budget("all", BudgetSpec(min_available=1), selector=())]).schedule_pod(pod("p"))
     assert not lab.open(storage).evict("p")
 
 
+@pytest.mark.long
 def test_nodes_get_a_full_timeout_after_downtime(storage):
     lab = Lab()
     lab.run(lab.open(storage), 5)
@@ -207,6 +215,7 @@ def test_restart_keeps_the_eviction_deadline_on_a_failed_node(storage, recovers)
     assert history(restart=True) == expected
 
 
+@pytest.mark.long
 def test_healing_settings_can_be_passed_again_after_a_restart(storage, caplog):
     class Impatient:
         memory = 1
@@ -229,6 +238,7 @@ def test_healing_settings_can_be_passed_again_after_a_restart(storage, caplog):
     assert restarted.get_node_status("node-1").state is NodeState.UNKNOWN
 
 
+@pytest.mark.long
 def test_rejection_by_a_quota_is_recorded(storage):
     lab = Lab()
     with pytest.raises(AdmissionRefused):
@@ -236,6 +246,7 @@ def test_rejection_by_a_quota_is_recorded(storage):
     assert [row["event"] for row in lab.open(storage).controller_rows("events")] == ["FailedCreate"]
 
 
+@pytest.mark.long
 def test_failing_controller_does_not_undo_the_step(storage):
     class Broken:
         period = "5s"
@@ -252,6 +263,7 @@ def test_failing_controller_does_not_undo_the_step(storage):
     assert names(storage, phase=PodPhase.RUNNING) == ["web-0"]
 
 
+@pytest.mark.long
 def test_node_group_that_was_emptied_stays_empty(storage):
     class Shrink:
         period = "5s"
@@ -270,6 +282,7 @@ def test_node_group_that_was_emptied_stays_empty(storage):
         assert [node.node_id for node in storage.nodes.list_nodes()] == ["node-1", "node-2", "node-3"]
 
 
+@pytest.mark.long
 def test_both_repositories_stand_for_their_storage(storage):
     with KubernetesOrchestrator(pods=storage.pods, nodes=storage.nodes, background=False) as orchestrator:
         orchestrator.deploy("web", pod("web"), 2)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import numpy as np
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -88,6 +89,7 @@ def arrays(problem, price=None):
     return pods, nodes, choice
 
 
+@pytest.mark.long
 @settings(max_examples=examples(200), deadline=None)
 @given(problems(), st.booleans(), st.integers(1, 9), st.booleans())
 def test_schedule_matches_reference(problem, strict, most, with_starts):
@@ -113,6 +115,7 @@ def test_schedule_matches_reference(problem, strict, most, with_starts):
     assert given_[1].free.tolist() == problem.free
 
 
+@pytest.mark.long
 @settings(max_examples=examples(200), deadline=None)
 @given(problems(least_options=1), st.data())
 def test_find_consolidatable_matches_reference(problem, data):
@@ -210,6 +213,7 @@ def test_reference_narrows_claim_options_as_pods_are_added():
     assert simulate_scheduling(problem, range(3), max_claims=5)[1][0].options == [0]
 
 
+@pytest.mark.long
 @settings(max_examples=examples(40), deadline=None)
 @given(problems(), st.booleans(), st.randoms(use_true_random=False))
 def test_schedule_without_nodes_matches_reference_and_opens_them_again(problem, strict, random):
@@ -240,6 +244,7 @@ def test_schedule_without_nodes_matches_reference_and_opens_them_again(problem, 
     assert {pod: int(node) for pod, node in enumerate(target) if 0 <= node < len(problem.free)} == where
 
 
+@pytest.mark.long
 @given(refit_cases(), st.randoms(use_true_random=False))
 def test_lower_starts_moves_to_first_node_with_free_capacity(case, random):
     request, free, *_ = case

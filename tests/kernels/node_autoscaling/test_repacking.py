@@ -6,6 +6,7 @@ import math
 from fractions import Fraction
 
 import numpy as np
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -62,6 +63,7 @@ def linked_pods(where, nodes, pods):
     return head, following
 
 
+@pytest.mark.long
 @given(refit_cases(), st.randoms(use_true_random=False))
 def test_simulate_each_drain_matches_reference(case, random):
     request, free, allowed, classes, where, is_open = case
@@ -89,6 +91,7 @@ def test_simulate_each_drain_matches_reference(case, random):
 pod_shapes = st.builds(PodShape, st.integers(0, 1100), st.integers(0, 1100))
 
 
+@pytest.mark.long
 @settings(max_examples=examples(200))
 @given(
     st.lists(st.tuples(pod_shapes, st.integers(0, 9)), max_size=5),
@@ -168,6 +171,7 @@ def naive_is_eligible(node, unready_enabled, thresholds, gpu_group):
     return unready_enabled if state in (1, 2) else used <= thresholds[group]
 
 
+@pytest.mark.long
 @given(st.lists(NODE, max_size=6), st.booleans(), st.lists(st.booleans(), min_size=2, max_size=2))
 def test_eligibility_matches_reference(nodes, unready_enabled, gpu_group):
     thresholds = [Fraction(1, 2), Fraction(3, 4)]

@@ -21,22 +21,27 @@ def random_pods(rng, count):
     return demands, requests, [inf if rng.random() < 0.6 else int(rng.integers(1, 3000)) for _ in range(count)]
 
 
+@pytest.mark.long
 def test_busy_pods_share_a_node_in_the_ratio_of_their_requests():
     assert share(4000, [9000, 9000], [500, 1500], [inf, inf])[0] == [1000, 3000]
 
 
+@pytest.mark.long
 def test_cpu_that_a_pod_leaves_goes_to_the_others():
     assert share(4000, [9000, 500], [500, 1500], [inf, inf]) == ([3500, 500], [3500, 3000])
 
 
+@pytest.mark.long
 def test_limit_caps_a_pod_on_an_idle_node():
     assert share(4000, [2000], [500], [800]) == ([800], [800])
 
 
+@pytest.mark.long
 def test_pod_without_a_request_has_the_smallest_weight():
     assert share(1026, [9000, 9000], [0, 1000], [inf, inf])[0] == [2, 1024]
 
 
+@pytest.mark.long
 def test_shares_match_progressive_filling():
     rng = np.random.default_rng(1)
     for _ in range(300):

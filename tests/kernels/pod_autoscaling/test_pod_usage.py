@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 import pandas as pd
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -46,6 +47,7 @@ def test_load_is_shared_evenly_by_ready_pods(pods, load_of, now_ns):
         assert each[owner] == (-1 if load < 0 else total // max(ready, 1))
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.integers(-1, 2), st.integers(0, 2**45), st.integers(0, 2**45)), min_size=1, max_size=8),
     st.lists(st.integers(0, 2**45), min_size=3, max_size=3),

@@ -18,6 +18,7 @@ def reference(pod, node, nominated, priority, request, free):
     return best
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("largest", [2, 12])
 def test_chances_equal_reference(largest):
     rng, seen = np.random.default_rng(largest), set()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import numpy as np
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -13,6 +14,7 @@ from k8slab.simulation.runtime.timers import Timers
 DUE = st.lists(st.tuples(st.sampled_from([0, 1, 5, 5, 9, 40, NEVER]), st.integers(0, 9)), max_size=100)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(DUE, st.sets(st.integers(0, 9)), st.sampled_from([0, 1, 5, 6, 50])), max_size=6))
 def test_latest_timer_per_row_fires_in_time_then_row_order(rounds):
     timers, naive, ever = Timers(), {}, []

@@ -7,6 +7,7 @@ from k8slab.kernels.runtime import usage_samples as kernels
 from tests.reference import usage_samples as reference
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("period", [0, 20])
 def test_kernels_agree_with_the_reference(period):
     rng = np.random.default_rng(period)

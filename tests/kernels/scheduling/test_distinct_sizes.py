@@ -71,6 +71,7 @@ def columns(cluster, workload):
     return cluster.new_state().node_columns(), workload.columns(cluster.schema)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("ties", ["lowest", "random"])
 @pytest.mark.parametrize("name", ["first-fit", "best-fit"])
 def test_scan_chooses_among_the_best_nodes_of_all_chunks(name, ties):
@@ -84,6 +85,7 @@ def test_scan_chooses_among_the_best_nodes_of_all_chunks(name, ties):
         assert rows == {"first-fit": [5, 255, -1, 256], "best-fit": [256, 300, -1, 512]}[name]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", BOUNDED, ids=lambda rule: rule.name)
 def test_block_bounds_hold_for_every_feasible_node(rule, as_python):
     nodes, pods = columns(*inputs(0, 12, 5))
@@ -169,6 +171,7 @@ def test_index_without_tree_gets_one_for_a_nominated_pod(monkeypatch):
 COMPILING = [pytest.param(rule, marks=[pytest.mark.long, pytest.mark.release]) for rule in SCANNED[3:]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", ["kube-default", *COMPILING])
 def test_simulation_is_identical_without_the_tree(rule, monkeypatch):
     cluster, workload = inputs(1, 5, 12)

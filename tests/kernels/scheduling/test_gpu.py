@@ -43,6 +43,7 @@ def placed_by_kernel(policy, nodes, shapes, pods, typical, seed=1):
     return placed
 
 
+@pytest.mark.long
 @policies
 @given(case=CASES)
 def test_placement_matches_reference(policy, case):
@@ -74,6 +75,7 @@ def check_nodes(nodes, references):
         assert nodes.distinct_tags[i] == len(node.tags)
 
 
+@pytest.mark.long
 @given(case=CASES, seed=st.integers(0, 2**63 - 1))
 def test_random_placement_respects_capacity_and_fails_only_if_nothing_fits(case, seed):
     rows, (shapes, pods, counts) = case
@@ -92,6 +94,7 @@ def test_random_placement_respects_capacity_and_fails_only_if_nothing_fits(case,
     check_nodes(nodes, references)
 
 
+@pytest.mark.long
 def test_random_placement_is_uniform_over_nodes_and_devices():
     nodes = empty_nodes([(128_000, 9, 2, 0)] * 4)
     shape = (0, 1, 1, "")
@@ -102,6 +105,7 @@ def test_random_placement_is_uniform_over_nodes_and_devices():
     assert (np.abs(chosen - 500) < 5 * np.sqrt(4000 * 1 / 8 * 7 / 8)).all()
 
 
+@pytest.mark.long
 def test_random_placement_draws_the_node_and_then_each_device_as_go_does():
     shape = (0, 1, 1, "")
     typical = build_typical([(shape, 1)], 1, MODELS)
@@ -115,6 +119,7 @@ def test_random_placement_draws_the_node_and_then_each_device_as_go_does():
 GPUS = st.lists(st.integers(0, 1000), min_size=1, max_size=8)
 
 
+@pytest.mark.long
 @given(GPUS, st.integers(0, 40_000), st.integers(0, 1), st.lists(st.tuples(SHAPES, st.integers(1, 9)), min_size=1))
 def test_both_fragmentation_kernels_match_reference(gpus, cpu, model, taken):
     typical = build_typical(taken, sum(count for _, count in taken) + 1, MODELS)
@@ -130,6 +135,7 @@ def test_both_fragmentation_kernels_match_reference(gpus, cpu, model, taken):
     assert gpu.fragment_exactly(node, 0, typical) / typical.total == pytest.approx(total, abs=1e-6)
 
 
+@pytest.mark.long
 def test_fragmentation_matches_worked_example():
     """A node with 4 cores and devices of 300 and 1000; typical pods in quarters, each in another class."""
     typical = build_typical(
@@ -144,6 +150,7 @@ def test_fragmentation_matches_worked_example():
     assert total == 1050.0
 
 
+@pytest.mark.long
 def test_scores_match_worked_examples():
     node = empty_nodes([(64_000, 0, 8, 0)])
     assert gpu.dot_product(64_000, 4000, 128_000, 8000, LARGEST) == 50
@@ -160,6 +167,7 @@ def test_scores_match_worked_examples():
     assert gpu.gpu_clustering(node, 0, 1000, 1, LARGEST) == 0
 
 
+@pytest.mark.long
 def test_fgd_prefers_device_unusable_by_typical_pods():
     """A 250-milli pod takes the device with 250 free, which keeps the one with 600 for the typical 500."""
     node = empty_nodes([(64_000, 0, 2, 0)])
@@ -189,6 +197,7 @@ def _sum_of(pair):
     return pair.first[0] + pair.second[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("options", "counted"), [({}, True), ({"_nrt": False}, False)])
 def test_nrt_option_disables_reference_counting(options, counted):
     """`no_refcount_kernel` relies on this numba option. Without it, placement is 2.7 times slower."""

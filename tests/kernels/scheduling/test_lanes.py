@@ -82,6 +82,7 @@ def _update(rows, was, held, had, counts, kept):
     return update_parent(rows, 4, 11, was, held, 3, had, counts, 0, kept)
 
 
+@pytest.mark.long
 @COUNTED
 @settings(max_examples=examples(40))
 @given(dtype=st.sampled_from(["u1", "u2", "u4"]), seed=st.integers(0, 2**32), values=st.integers(1, 9))
@@ -117,6 +118,7 @@ def _pick(rows, first, c, best, counts, rank):
     )
 
 
+@pytest.mark.long
 @settings(max_examples=examples(60))
 @given(
     dtype=st.sampled_from(["u1", "u2", "u4"]),
@@ -146,6 +148,7 @@ def _count_equal(numbers, first, wanted):
     return count_equal(numbers, first, wanted)
 
 
+@pytest.mark.long
 @given(seed=st.integers(0, 2**32), values=st.sampled_from([1, 3, 256]), first=st.sampled_from([0, 7, LANES]))
 def test_count_equal_matches_numpy(seed, values, first):
     numbers = (255 - np.random.default_rng(seed).integers(0, values, (1, 2 * LANES))).astype(np.uint8)
@@ -195,6 +198,7 @@ def test_fixed_point_scores_match_fused_scores(has, least, weights, seed):
     assert not best[:2].any()
 
 
+@pytest.mark.long
 def test_fixed_point_is_rejected_when_inexact():
 
     pair = FusedScorer(0, 1, True, np.ones(4))
@@ -228,6 +232,7 @@ def naive_slot(can, held, ask, weights, bonus):
     return (points if min(left) >= 0 else 0), balance
 
 
+@pytest.mark.long
 @settings(max_examples=examples(150))
 @given(
     shape=st.tuples(*[st.sampled_from([1, 4, 100, 1600, 2**17, 2**30 - 1])] * 2),
@@ -255,6 +260,7 @@ def test_slot_scores_match_exact_fractions(shape, ask, weights, seed):
         assert found[0].tolist() == [points for points, _ in wanted] + [0] * (slots - nodes)
 
 
+@pytest.mark.long
 def test_empty_slots_are_infeasible():
     left, part, raised = np.full((2, 8), -np.inf), np.ones((2, 8)), np.zeros((1, 8), np.int32)
     found, whole, none = np.full((1, 8), 5, np.int32), np.ones(5, np.int32), np.zeros((2, 0))

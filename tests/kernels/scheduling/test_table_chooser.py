@@ -1,6 +1,7 @@
 """The kernels with which an index without a tree chooses nodes and GPUs decide as the stepwise path does."""
 
 import numpy as np
+import pytest
 
 from k8slab import Cluster, Workload, policy
 from k8slab.kernels.scheduling import chunks, gpu_fit, score_index, table_chooser
@@ -26,6 +27,7 @@ def loop_tables(rule):
     return nodes, pods, columns, index, chooser
 
 
+@pytest.mark.long
 @python_kernels()
 def test_fgd_chooses_the_same_nodes_and_devices():
     rule = policy("fgd").with_ties("lowest")

@@ -61,6 +61,7 @@ def test_notes_name_the_first_limit_and_an_interruption(workload, subject):
     assert plan.overview[1] == "The search was interrupted, so a better plan may exist."
 
 
+@pytest.mark.long
 def test_plan_with_an_unevaluated_part_is_not_confirmed():
     plan = room(moves=MOVES, unevaluated=(Notice("other", "Unknown."),))
     assert plan.overview[1] == "The plan is not confirmed, because a part of it was not evaluated."
@@ -122,6 +123,7 @@ def test_plan_without_commands_claims_no_saving_change_or_outage(fields):
     assert "saves" not in plan.text
 
 
+@pytest.mark.long
 def test_plan_with_everything_has_ten_lines_and_a_text_that_is_not_cut_off():
     names = [f"payments/service-{number}" for number in range(50)]
     losses = tuple(Notice(code, "It leaves no room at all for this.") for code in ("fewer-zones", "only-spot-nodes"))

@@ -69,6 +69,7 @@ def test_cheapest_nodes_say_that_the_node_autoscaler_is_left_out(tmp_path, label
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("unavailable", "status", "drained"), [(1, {}, 1), (0, {}, 0), (1, {"disruptionsAllowed": 0}, 0)]
 )

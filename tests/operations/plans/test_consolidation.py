@@ -270,7 +270,7 @@ def test_usage_table_may_have_a_title_and_semicolons(tmp_path):
     assert plan.resized[["cpu_milli", "memory_bytes"]].to_numpy().tolist() == [[900, 70 * 2**20]]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("row", "message"), [("web,1,5", "line 2: the row has 3 cells"), ("web,n/a", "'n/a' is not")])
 def test_decimal_comma_or_unknown_usage_is_an_error(tmp_path, row, message):
     path = tmp_path / "usage.csv"

@@ -71,6 +71,7 @@ def test_finished_job_stands_for_a_cron_job_that_the_dump_lacks():
     assert room(run).needed == {"default/nightly": 2}
 
 
+@pytest.mark.long
 def test_snapshot_of_a_cron_job_has_no_secrets_and_shows_a_changed_environment():
     def with_environment(*values):
         manifest = cron_job()
@@ -115,6 +116,7 @@ def test_suspended_cron_job_keeps_no_node_but_is_named():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("fields", "types"),
     [({"cpu": 100}, []), (IN_Y, ["medium"]), ({"parallelism": 2, "cpu": 1900, **IN_Y}, ["medium"])],
@@ -133,6 +135,7 @@ def test_cheapest_nodes_say_if_no_type_holds_the_next_run():
     assert "default/nightly" in messages(plan, "no-room-for-cron-jobs")[0]
 
 
+@pytest.mark.long
 def test_only_the_node_that_the_next_run_needs_stays_empty():
     plan = what_if(case_of("xxy", app("web", 1000, "a", bare=True)), cron_job(**IN_Y)).consolidate(effort=0.001)
     assert (plan.drainable, plan.removed) == (["b"], ["b"])

@@ -66,6 +66,7 @@ def test_empty_twin_is_drained(busy, is_priced):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("names", list(permutations("abc"))[::2])
 def test_more_evictions_are_preferred_to_an_outage_and_to_a_restarted_job(names):
     single, batch, replicated = names

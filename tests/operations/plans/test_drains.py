@@ -59,6 +59,7 @@ def spread_web(key, action):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("web", "avoids_its_replica"),
     [
@@ -101,6 +102,7 @@ def test_plan_drains_the_nodes_in_an_order_that_works():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("scores", "more"), [("default", []), ("default", [BUDGET]), ("packing", [])])
 def test_estimate_leaves_the_same_pods_pending_as_the_simulation(scores, more):
     policy = k8slab.policy("kube-default")

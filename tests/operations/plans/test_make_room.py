@@ -129,6 +129,7 @@ def test_no_commands_evict_more_pods_of_a_job_than_it_retries(retries, verdict):
     assert (plan.verdict, bool(plan.commands)) == (verdict, retries == 2)
 
 
+@pytest.mark.long
 def test_gated_pod_is_not_said_to_run_out_of_room():
     plan = what_if(case_of("x", app("web", 100, [""], spec={"schedulingGates": [{"name": "quota"}]}))).make_room("web")
     assert "wait for the scheduling gates quota" in said(plan)

@@ -65,6 +65,7 @@ def test_text_names_as_many_workloads_as_fit_in_80_words(words, ending):
     assert len(text.split()) <= 80
 
 
+@pytest.mark.long
 def test_drain_finds_outages_unguarded_workloads_and_jobs(one_order):
     baseline = what_if(*map(node, "abc"), *workloads())._baseline()
     found = rehearse(baseline, [Drain("ab")], Settled(baseline).fail_on).disruptions

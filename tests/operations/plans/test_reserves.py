@@ -53,7 +53,7 @@ def test_overview_names_a_workload_that_ends_in_one_zone(nodes, expected):
     assert given_up([*objects, *running("Deployment", "web", nodes)]) == expected
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("labels", "expected"),
     [([{}, SPOT], ["It leaves only spot nodes."]), ([SPOT, SPOT], []), ([SPOT, {}], []), ([{}, {}], [])],
@@ -127,7 +127,7 @@ def test_nodes_that_get_pods_keep_the_headroom(headroom, count):
     assert (f"keeps {100 * headroom:g}% of its CPU" in said(plan)) == bool(count)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("headroom", "drainable"), [(0.25, ["b"]), (0.26, [])])
 def test_empty_node_stays_if_the_others_lack_the_headroom(headroom, drainable):
     plan = what_if(case_of("xx", app("web", 3000, "a", bare=True))).consolidate(effort=0.1, headroom=headroom)
@@ -151,6 +151,7 @@ def test_scheduler_that_fills_a_node_beyond_the_headroom_is_harm():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.compiled
 @pytest.mark.parametrize(("survive", "zones", "count"), [("node", "xxxx", 2), ("zone", "xxxy", 2), (None, "xxxy", 3)])
 def test_remaining_nodes_hold_all_pods_after_any_loss(survive, zones, count):

@@ -132,6 +132,7 @@ def test_cheapest_nodes_only_drain_if_new_nodes_save_no_more():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("hosts", "limits", "shortfall"),
     [
@@ -147,7 +148,8 @@ def test_opening_says_why_new_nodes_cost_more_than_the_current_ones(hosts, limit
     assert shortfall in plan.text
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("zones", ["aaa", "abcabcab"])
 def test_only_the_node_that_gives_the_saving_is_drained(zones):
@@ -188,6 +190,7 @@ def test_cordoned_node_does_not_stay_in_place_of_a_new_one():
     assert (plan.ok, plan.replaced, plan.drain_cost_per_hour) == (True, ["a", "big"], 1)
 
 
+@pytest.mark.long
 def test_node_whose_type_has_no_price_stays_and_is_named():
     plan = ask(machine("a"), machine("rare", "other")).consolidate(InstanceCatalogue([listed()]), effort=0.01)
     assert (plan.drainable, plan.drain_saving_per_hour, "no price: rare." in plan.text) == (["a"], 1, True)
@@ -213,7 +216,8 @@ def test_drain_that_a_finalizer_blocks_is_unsafe(phase, deleted, owner, blocks):
     assert ["example.test/cleanup" in cause for cause in answer.findings["cause"]] == [True] * blocks
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("question", ["consolidate", "cheapest_nodes", "make_room"])
 def test_script_waits_longer_than_the_grace_period_of_a_pod(question):
     slow = running("Deployment", "slow", "ab", pod_spec("2", terminationGracePeriodSeconds=7200))
@@ -224,6 +228,7 @@ def test_script_waits_longer_than_the_grace_period_of_a_pod(question):
     assert 120 < int(minutes) < 250
 
 
+@pytest.mark.long
 def test_cluster_in_which_no_gpu_has_a_price_is_left_alone():
     cluster = ask(machine("x", "a2-highgpu-1g", gpus=1), machine("y", "g2-standard-4", gpus=1))
     plan = cluster.cheapest_nodes(InstanceCatalogue([listed("a2-highgpu-1g"), listed("g2-standard-4", price=2)]))

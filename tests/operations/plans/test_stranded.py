@@ -30,6 +30,7 @@ def test_invalid_accept_is_an_error(settings):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("accept", "accepted"),
     [

@@ -65,7 +65,7 @@ def test_pod_keeps_its_node_at_first_and_after_two_hours(settings, at_first, lat
     assert [bool(reason(objects, minutes=minutes)) for minutes in (1, 120)] == [at_first, later]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("settings", "flag"),
     [

@@ -75,6 +75,7 @@ def nodes_and_pods(draw: Any) -> tuple[list[int], list[tuple[int, int]]]:
     return nodes, pods
 
 
+@pytest.mark.long
 @settings(max_examples=examples(40), deadline=None)
 @given(nodes_and_pods())
 def test_result_matches_the_reference(case):
@@ -218,6 +219,7 @@ def test_invalid_input_is_rejected():
         k8slab.removable_nodes("cluster")
 
 
+@pytest.mark.long
 def test_placement_is_accepted_as_input():
     cluster = k8slab.Cluster.synthetic(20)
     placement = k8slab.schedule(cluster, k8slab.Workload.synthetic(pods=100, cluster=cluster), "most-allocated")

@@ -41,6 +41,7 @@ def test_autoscaler_launches_a_node_outside_a_lost_zone(objects, name):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("objects", [karpenter(), cluster_autoscaler()])
 @pytest.mark.usefixtures("three_orders")
 def test_autoscaler_replaces_drained_nodes_one_by_one(objects):

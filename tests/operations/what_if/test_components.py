@@ -52,7 +52,7 @@ def recommendation(cpu):
     return {**header, "spec": {"targetRef": target}, "status": status}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("image", "is_component"),
     [
@@ -89,7 +89,7 @@ def test_a_running_component_is_unevaluated_only_if_it_changes_or_stops():
     assert not cluster.apply(manifest("Deployment", "x", with_container(image="cluster-autoscaler:2"))).ok
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "key", ["kai.scheduler/node-pool", "nos.nebuly.com/gpu-partitioning", "nvidia.com/gpu.deploy.driver", "a.io/team"]
 )
@@ -105,6 +105,7 @@ def test_a_workload_annotation_that_instructs_a_controller_is_unevaluated_when_i
     assert what_if(redact(annotated(WEB[0], settings)), *WEB[1:]).apply(web).ok
 
 
+@pytest.mark.long
 def test_a_config_map_that_a_component_finds_by_name_is_unevaluated():
     settings = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "istio-sidecar-injector-1-27"}}
     assert codes(what_if().apply(settings)) == ["component-settings"]
@@ -210,7 +211,7 @@ def test_a_deleted_priority_class_rejects_replacements():
     assert what_if(*web).drain("a").ok
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "policy"), [("Deployment", "Never"), ("Job", "Always")])
 def test_the_api_server_refuses_a_restart_policy_of_another_kind(kind, policy):
     assert codes(what_if().apply(manifest(kind, "x", pod_spec(restartPolicy=policy)))) == ["refused-manifest"]
@@ -222,7 +223,7 @@ def test_a_snapshot_keeps_the_annotation_for_which_kueue_gates_a_replacement():
     assert codes(what_if(redact(WEB[0]), redact(pod)).drain("a")) == ["kueue-gated"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("version", "kind", "policy", "expected"),
     [

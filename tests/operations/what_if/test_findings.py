@@ -61,7 +61,7 @@ def test_lowest_number_of_ready_replicas_is_given_for_every_change(objects, chan
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(5)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("objects", "change", "finding", "remedy"),
     [
@@ -123,6 +123,7 @@ def test_pickled_answer_keeps_its_remedies():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("uncordon", [False, True])
 def test_drain_one_by_one_reports_the_blockers_of_later_nodes(uncordon):
     objects = [*web("a"), budget("web", minAvailable=1), *running("StatefulSet", "db", ["c"])]
@@ -205,6 +206,7 @@ def test_running_pod_whose_claim_the_dump_lacks_is_not_evaluated():
     assert "the dump lacks their volumes" in answer.text
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("one_order")
 def test_workload_without_pods_has_an_outage_unless_it_is_scaled_to_zero():
     cluster = what_if(*web("a"), quota({"pods": "0"}))

@@ -253,6 +253,7 @@ def comparable(workload):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_adoption_of_an_edit_equals_that_of_a_new_dump(seed, monkeypatch):
     rng = random.Random(seed)

@@ -8,6 +8,7 @@ from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec
 pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("three_orders")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cpu", "codes"), [("3", []), ("4", ["depends-on-order"])])
 def test_large_pod_must_fit_even_if_the_small_one_comes_first(cpu, codes):
     # The small pod prefers the larger node, which is the only one for the large pod.

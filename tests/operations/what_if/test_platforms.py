@@ -95,7 +95,8 @@ def test_affinity_for_both_architectures_does_not_ask_for_the_move():
     assert found(change("arm64")) == []
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("labels", "expected"), [({OS: "windows"}, ["other os"]), ({ARCH: "arm64"}, [])])
 def test_new_workload_is_taken_to_need_linux(labels, expected):
     answer = cluster_with(labels).apply(manifest("DaemonSet", "exporter", pod_spec("0")))

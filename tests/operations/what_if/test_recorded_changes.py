@@ -72,7 +72,7 @@ def as_parameter(case):
     return pytest.param(case, id=case["id"], marks=[] if is_quick else [pytest.mark.long])
 
 
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("case", [as_parameter(case) for case in CASES])
 def test_change_ends_as_it_did_in_kubernetes(case):

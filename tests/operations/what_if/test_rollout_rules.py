@@ -25,6 +25,7 @@ def test_rollouts_after_the_first_three_are_counted_by_their_ending():
     assert [word for word in " ".join(sentences).split() if word.isdigit()] == ["2", "1", "4", "7"]
 
 
+@pytest.mark.long
 def test_stuck_held_and_complete_rollouts_of_one_change():
     # The node has no room for a third pod of web.
     objects = running("Deployment", "web", "aa", pod_spec("1500m"))
@@ -41,6 +42,7 @@ def test_stuck_held_and_complete_rollouts_of_one_change():
     assert "OnDelete" in answer.rollouts["reason"][1]
 
 
+@pytest.mark.long
 def test_stateful_set_that_outgrows_its_node_needs_another_node():
     cluster = k8slab.ClusterWhatIf([node("a"), *running("StatefulSet", "db", "aa", pod_spec("2"))], progress=False)
     (row,) = cluster.apply(manifest("StatefulSet", "db", pod_spec("3"))).rollouts.itertuples()

@@ -33,6 +33,7 @@ def caveat(answer, code):
     return next((notice.message for notice in answer.caveats if notice.code == code), "")
 
 
+@pytest.mark.long
 def test_notice_about_another_workload_is_no_caveat():
     answer = cluster_of(*with_sidecar("cart", "a")).apply(manifest("Deployment", "web"))
     assert not caveat(answer, "injected")
@@ -55,7 +56,7 @@ def test_pod_that_is_not_ready_matters_through_a_shared_budget(app, is_related):
     assert bool(caveat(cluster.drain("b"), "not-ready")) == is_related
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("item", "expected"),
     [

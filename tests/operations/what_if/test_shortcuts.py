@@ -60,6 +60,7 @@ def remove_shortcuts(monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_answers_equal_those_of_checking_each_workload_pod_and_budget(seed, monkeypatch):
     monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)

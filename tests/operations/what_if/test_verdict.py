@@ -46,6 +46,7 @@ def test_notice_counts_against_the_answer_unless_it_is_listed():
     assert verdict.unevaluated([Notice("added-later", "")])
 
 
+@pytest.mark.long
 def test_listed_kinds_have_no_effect_only_in_their_own_group():
     listed = [obj(f"{group}/v1".lstrip("/"), kind) for group, kind in NO_EFFECT_KINDS]
     assert unevaluated(listed) == {}
@@ -250,7 +251,7 @@ def test_namespace_label_of_a_tool_is_unevaluated(labels, ok):
     assert unevaluated(namespace, Dump.read([*OBJECTS, stored(namespace)])) == {}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("prune", [dict, redact])
 def test_reapplied_objects_of_a_real_cluster_are_ok(prune):
     items = k8slab.datasets.example_snapshot()["items"]

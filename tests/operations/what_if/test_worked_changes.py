@@ -46,6 +46,7 @@ def test_pending_pod_names_only_the_full_pool_that_it_tolerates_and_prices_are_e
     assert (answer.autoscaling.is_estimated, answer.unevaluated) == (True, ())
 
 
+@pytest.mark.long
 def test_applied_budget_blocks_drains_if_it_needs_all_pods_or_is_the_second():
     apps = [item for name in ("held", "twice", "free", "old") for item in running("Deployment", name, "aa")]
     cluster = cluster_of(*apps, budget("old", maxUnavailable=0), budget("twice", minAvailable=1))
@@ -63,6 +64,7 @@ def test_unready_pod_matters_to_a_drain_only_through_a_shared_budget():
     assert [touched._is_related("not-ready", f"default/{name}") for name in ("sibling", "other")] == [True, False]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("maximum", "accept"), [(4, ()), (5, ("HorizontalPodAutoscaler/web",))])
 def test_lower_target_needs_room_for_the_maximum(maximum, accept):
     cluster = cluster_of(*running("Deployment", "web", "aa"), stored(autoscaler(80, maximum=maximum)), cpu="4")
@@ -70,6 +72,7 @@ def test_lower_target_needs_room_for_the_maximum(maximum, accept):
     assert (answer.ok, answer.accept_to_pass, "maximum" in answer.scope) == (not accept, accept, True)
 
 
+@pytest.mark.long
 def test_added_node_fails_for_the_pending_pod_that_it_does_not_hold():
     pods = live_pod("old", "a"), live_pod("small", None), live_pod("large", None, pod_spec("2"))
     answer = cluster_of(*pods, cpu="1").change(add_nodes=1)
@@ -92,6 +95,7 @@ def test_only_the_loss_of_the_larger_zone_fails():
         cluster.lose_any("zone", lose_node="a")
 
 
+@pytest.mark.long
 def test_stopped_drain_names_the_later_node_that_is_blocked_too():
     objects = [*map(node, ["empty", "later"]), *running("Deployment", "web", ["a", "later"])]
     answer = cluster_of(*objects, budget("web", maxUnavailable=0)).drain(["a", "later"], one_by_one=True)
@@ -99,6 +103,7 @@ def test_stopped_drain_names_the_later_node_that_is_blocked_too():
     assert " later." in answer.headline
 
 
+@pytest.mark.long
 def test_safe_drain_names_its_outage_once_and_the_workload_that_loses_data():
     cache = running("Deployment", "cache", "a", pod_spec(volumes=[{"name": "data", "emptyDir": {}}]))
     answer = cluster_of(node("b"), *cache, *running("Deployment", "web", "ab")).drain("a")

@@ -76,6 +76,7 @@ def test_moved_pods_compete_for_attach_slots():
     assert "1 node(s) exceed max volume count" in frame.loc[0, "reason"]
 
 
+@pytest.mark.long
 def test_exclusive_ephemeral_and_device_claims_move_with_their_pod():
     scratch = make.bound_claim("p-v1", "local", host="a1")
     scratch[0]["metadata"]["ownerReferences"] = [{"kind": "Pod", "name": "p"}]
@@ -88,6 +89,7 @@ def test_exclusive_ephemeral_and_device_claims_move_with_their_pod():
     assert result.moves.to_numpy().tolist() == [["a1", "default/p", "a2"]]
 
 
+@pytest.mark.long
 def test_drained_pod_waits_for_the_zone_of_the_volume_that_it_was_given():
     objects = [node("a1"), node("b1", "b"), make.storage_class(), make.volume_claim("data"), make.pod("db", ["data"])]
     health = Health(drains=[Drain(node="b1", at=0, uncordon="1m"), Drain(node="a1", at="5m", uncordon="10m")])
@@ -139,7 +141,7 @@ def new_nodes(run, initial):
     return sorted((item[make.INSTANCE_TYPE], item[make.ZONE]) for item in labels)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @AUTOSCALERS
 def test_scale_up_adds_nodes_in_the_zone_of_the_volumes_within_the_attach_limit(autoscaler):
     own_zone = "topology.disk.example.com/zone"
@@ -153,7 +155,7 @@ def test_scale_up_adds_nodes_in_the_zone_of_the_volumes_within_the_attach_limit(
     assert new_nodes(run, 2) == [("small", "b")] * 2
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @AUTOSCALERS
 def test_scale_up_adds_nodes_of_a_type_that_has_devices(autoscaler):
     objects = [node("g1", kind=WITH_GPU), make.device_class(), make.resource_slice("g1", 2, on="g1")]

@@ -49,6 +49,7 @@ def taint_rule(effect="NoSchedule", **selector):
     return make.api_object("resource.k8s.io/v1beta2", "DeviceTaintRule", "rule", spec=spec)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("effect", "toleration", "expected"),
     [
@@ -84,6 +85,7 @@ def test_eviction_for_a_device_taint_is_reported():
         k8slab.Cluster.from_kubernetes([*BASE, *objects])
 
 
+@pytest.mark.long
 def test_partitions_share_the_counters_of_their_pool():
     pool = partitioned_pool("a", HALVES)
     assert [fitting(pool, make.request(*arguments)) for arguments in ([1], [1, SMALL], [2])] == [1, 2, 1]
@@ -170,6 +172,7 @@ def test_running_pod_keeps_the_claim_of_its_extended_resource_and_can_move():
     assert found.moves["target"].tolist() == ["b"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("feature", ["shares", "partitions", "extended"])
 def test_finished_pods_free_their_devices_in_a_simulation(feature):
     devices = {"shares": on_a(shared("gpu")), "partitions": partitioned_pool("a", HALVES)}.get(feature)

@@ -98,6 +98,7 @@ def test_pods_that_share_a_claim_follow_its_allocation():
     assert "2 resourceclaim not available on the node" in placement.explain("default/second").message
 
 
+@pytest.mark.long
 def test_search_over_many_equal_devices_ends():
     devices = [make.device(f"vf-{number}", numa=number % 8) for number in range(128)]
     same_numa = [{"matchAttribute": f"{make.GPU}/numa"}]

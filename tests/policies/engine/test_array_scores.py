@@ -22,7 +22,7 @@ def rounded_away(free_cpu_milli, score):
     score[:] = 1e-17 * free_cpu_milli
 
 
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(
     "policy",

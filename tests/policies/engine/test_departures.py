@@ -43,6 +43,7 @@ def one_by_one(policy: Policy, nodes: NodeColumns, pods: PodColumns, leave: np.n
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("name", ["kube-default", "best-fit"])
 @settings(max_examples=examples(30))
@@ -83,6 +84,7 @@ def crowded() -> tuple[k8slab.Cluster, k8slab.Workload]:
     return cluster, k8slab.Workload.of([f"p{i}" for i in range(4)], [[500, 1000, 1]] * 4)
 
 
+@pytest.mark.long
 def test_departures_release_capacity() -> None:
     assert k8slab.schedule(*crowded()).node_rows.tolist() == [0, 0, -1, -1]
     placement = k8slab.schedule(*crowded(), departures=[2, -1, 3, -1])

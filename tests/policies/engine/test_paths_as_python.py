@@ -75,17 +75,23 @@ def departures(pods):
 # -- resources -----------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("name", ["kube-default", "most-allocated", "balanced", "best-fit", "dot-product"])
 def test_paths_agree_while_pods_depart(name):
     assert_paths_agree(policy(name), sized_inputs(10, 40), "tree", "scan", ties="lowest", departures=departures(40))
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", ["kube-default", "best-fit"])
 def test_paths_preempt_the_same_pods(name):
     rule = replace(policy(name), post_filter=KUBE.post_filter)
     assert assert_paths_agree(rule, sized_inputs(10, 70, priorities=4), "tree", "groups", "scan").evictions
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(2)
 @both_ties
 @pytest.mark.parametrize(("nodes", "top_level"), [(4200, 4), (200, 1)])
 def test_deep_or_wide_tree_finds_the_few_large_nodes(nodes, top_level, ties, monkeypatch):
@@ -97,6 +103,8 @@ def test_deep_or_wide_tree_finds_the_few_large_nodes(nodes, top_level, ties, mon
     assert_paths_agree(KUBE, build_columns(cluster, workload), "tree", ties=ties, departures=departures(60))
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("rule", "ties"),
     [
@@ -115,6 +123,7 @@ def test_blocks_find_the_best_node_for_rare_sizes(rule, ties, monkeypatch):
     assert_paths_agree(rule, sized_inputs(20, 60), "tree", ties=ties, departures=departures(60))
 
 
+@pytest.mark.long
 @both_ties
 def test_blocks_break_ties_among_many_equal_nodes(ties, monkeypatch):
     monkeypatch.setattr(tree, "assign_columns", lambda problem, ties: np.full(problem.classes, -1, np.int32))
@@ -124,6 +133,7 @@ def test_blocks_break_ties_among_many_equal_nodes(ties, monkeypatch):
     assert_paths_agree(KUBE, build_columns(cluster, workload), "tree", ties=ties)
 
 
+@pytest.mark.long
 def test_pod_preempts_for_a_single_unit_of_a_resource():
     full = [node("n0", pods="2"), pod("low", "n0"), pod("middle", "n0", priority=1)]
     inputs = inputs_of(full, pod("high", priority=2), pod("late"))
@@ -138,6 +148,7 @@ def test_pods_without_requests_are_scored_with_the_default_requests():
     assert assert_paths_agree(KUBE.sampled(50, at_least=2), inputs, "scan").node_rows.tolist() == [0, 2, 1, 3]
 
 
+@pytest.mark.long
 def test_paths_agree_on_shared_gpus():
     assert_paths_agree(ON_DEVICES, sized_inputs(10, 40, gpus=True), "tree", "scan", departures=departures(40))
     assert assert_paths_agree(ON_DEVICES, sized_inputs(10, 60, priorities=3, gpus=True), "tree", "scan").evictions
@@ -148,6 +159,7 @@ def test_scan_chooses_the_same_gpus(name):
     assert_paths_agree(policy(name), sized_inputs(8, 16, gpus=True), "scan")
 
 
+@pytest.mark.long
 @both_ties
 def test_sampled_scan_agrees_while_pods_depart(ties):
     rule = ON_DEVICES.sampled(30, at_least=2)
@@ -172,12 +184,14 @@ def roomy(free_cpu_milli, score):
     score[:] = free_cpu_milli / 70
 
 
+@pytest.mark.long
 @both_ties
 def test_paths_agree_with_node_plugins(ties):
     rule = KUBE.with_score(coarse, 9).with_filter(uncrowded)
     assert_paths_agree(rule, sized_inputs(10, 30), "tree", "scan", ties=ties, departures=departures(30))
 
 
+@pytest.mark.long
 @both_ties
 def test_index_agrees_with_a_score_over_arrays(ties, monkeypatch):
     monkeypatch.setattr(dispatch, "SMALL_PODS", -1)
@@ -238,6 +252,7 @@ def constrained_inputs(seed, priorities=1):
     return inputs_of(nodes + pods[:6], *pods[6:])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(18))
 def test_paths_agree_on_constraints(seed, monkeypatch):
     # Groups are formed by no topology key, by the zone, or by every key.
@@ -245,6 +260,8 @@ def test_paths_agree_on_constraints(seed, monkeypatch):
     assert_paths_agree(KUBE, constrained_inputs(seed), "groups", "scan", ties="random" if seed < 9 else "lowest")
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("seed", range(21, 31, 2))
 def test_paths_preempt_the_same_pods_for_constraints(seed):
     assert_paths_agree(KUBE, constrained_inputs(seed, priorities=3), "groups", "scan")
@@ -260,6 +277,7 @@ def near_x(node, pod):
     return node.peers[0] - node.peers[1]
 
 
+@pytest.mark.long
 def test_scan_updates_the_pod_counts_of_a_plugin():
     assert_paths_agree(KUBE.with_score(near_x, 50), constrained_inputs(0), "scan")
 
@@ -267,6 +285,7 @@ def test_scan_updates_the_pod_counts_of_a_plugin():
 # -- simulations ---------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["kube-default", "best-fit", "first-fit"])
 def test_index_and_victim_search_agree_with_numpy_in_a_simulation(name, monkeypatch):
     cluster, workload = sized_tables(6, 24, priorities=3, gpus=True)

@@ -298,7 +298,7 @@ def test_host_port_preemption_on_single_node_counts_pods_once() -> None:
     assert place_by_both_paths(KUBE, *inputs_of([node_of("n0", pods="2")], *waiting)).node_rows.tolist() == [-1, 0, 0]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("bytes_kept", [0, 10**9])
 def test_result_does_not_depend_on_search_cache_size(monkeypatch: pytest.MonkeyPatch, bytes_kept: int) -> None:
     monkeypatch.setattr(preemption, "CACHE_BYTES", bytes_kept)

@@ -68,6 +68,8 @@ def tightest(free_cpu_milli, request_cpu_milli, score):
     score[fits] = -free_cpu_milli[fits] / 7
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("count", COUNTS)
 def test_array_score_may_skip_rejected_nodes(count):
     pods, rule = distinct_pods(count, 24_000 // count + 1), KUBE.with_score(tightest)

@@ -447,6 +447,7 @@ def test_index_follows_added_and_removed_nodes():
         IndexedPlacer(policy("kube-default"), state)._place(*[np.zeros(0, dtype=np.int64)] * 2)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 2), st.sampled_from([0, 4, 8, 9]), st.integers(0, 2)), max_size=4))
 def test_put_amounts_rejects_fractional_units(actual):
     naive, changed = [[1, 1] for _ in range(3)], 0

@@ -52,6 +52,7 @@ def random_pods(rng, count, prefix):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("numpy_decisions", "seeds", "path"),
     [(NEVER_COMPILED, 2, "stepwise"), (0, 1, "scan"), pytest.param(0, 10, "scan", marks=pytest.mark.long)],

@@ -130,7 +130,8 @@ def test_placer_matches_fresh_policy_after_any_history(large, data, name, seed, 
     history.state.check()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @SHARED_SETTINGS
 @given(st.data(), st.sampled_from(NAMES), st.sampled_from(["lowest", "random"]))
 def test_placed_but_unbound_pods_are_counted(large, data, name, ties):
@@ -157,6 +158,7 @@ def test_forget_rewinds_sampling_position():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @SHARED_SETTINGS
 @given(st.data(), st.sampled_from([1, 40, 70]), st.integers(1, 3), st.sampled_from(["lowest", "random"]))
 def test_sampling_position_persists_across_calls(large, data, percentage, at_least, ties):

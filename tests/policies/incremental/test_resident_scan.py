@@ -16,6 +16,7 @@ NODES = 8
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", ["fgd", "least-stranded"])
 def test_scan_matches_a_fresh_snapshot_while_nodes_are_updated(name):
     random = np.random.default_rng(0)

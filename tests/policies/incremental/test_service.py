@@ -102,6 +102,7 @@ def test_choose_reserves_nothing_and_survives_compaction():
             state.bind(row, first.node_rows, force=True)
 
 
+@pytest.mark.long
 def test_nominated_pods_are_reported_as_the_reason_for_numpy():
     cluster = RandomCluster(0)
     service = PlacementService(POLICIES["fgd"], cluster.state)
@@ -112,6 +113,7 @@ def test_nominated_pods_are_reported_as_the_reason_for_numpy():
     assert "nominated node" in reason
 
 
+@pytest.mark.long
 def test_whole_array_plugin_is_reported_as_the_reason_for_numpy():
     @k8slab.score_plugin
     def emptiest(free, score):
@@ -183,6 +185,7 @@ def test_short_run_stays_in_numpy():
     assert service.paths == (("stepwise", scan_cache.SHORT, 10),)
 
 
+@pytest.mark.long
 def test_index_outlasts_the_last_pod_of_a_class(monkeypatch):
     rule, cluster = with_gpu_filters(policy("most-allocated")), RandomCluster(0, specs=[None] * 2)
     state = cluster.state

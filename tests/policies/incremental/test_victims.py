@@ -137,8 +137,9 @@ RULES = [(DefaultPreemption(), "random"), (DefaultPreemption(), "lowest"), (Defa
 SEEDS = [pytest.param(n, marks=() if n in (6, 13, 22, 29) else pytest.mark.long) for n in range(examples(120))]
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(45)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(13)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_compiled_victims_match_policy(seed: int) -> None:
     rule, ties = RULES[seed % 3]

@@ -97,8 +97,8 @@ def bindings(cluster, parts, policy, seed, placer=None):
     return world.state.pod_last_node.tolist(), world.state.pod_ready_ns.tolist(), world.scheduler.attempts
 
 
+@pytest.mark.ci_cases(5)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(6)
 @pytest.mark.parametrize("seed", seeds(1, 2))
 @pytest.mark.parametrize("name", cases.CASES)
 def test_simulation_matches_stepwise(name, seed):

@@ -99,6 +99,8 @@ def test_default_label_names_the_deployments_of_a_simulation():
     assert k8slab.Simulation(CLUSTER, workloads, policy=policy).run("1m").frames.pods["node"].tolist() == ["a", "d"]
 
 
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("counts", "message"),
     [

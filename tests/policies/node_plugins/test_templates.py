@@ -20,6 +20,7 @@ def test_templates_have_missing_values_and_nodes_keep_theirs():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize(("missing", "placed"), [(9_000, 4), (1_000, 1), (None, 1)])
 @pytest.mark.parametrize("karpenter", [False, True])
 def test_node_autoscaler_evaluates_filter_that_reads_an_array(karpenter, missing, placed):

@@ -113,6 +113,7 @@ def test_tables_follow_nodes_without_falling_back(name, seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", ["fgd", "least-stranded", "per-node plugins", "pod counts"])
 def test_tables_leave_room_for_nominated_pods(name):
     service = compare_with_numpy(name, 0, 30, nominates=True)

@@ -23,6 +23,7 @@ DUMP = [
 ]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("usage", [None, {"default/web": sim.Usage(memory=0.75)}])
 def test_memory_on_target_is_named_unless_the_user_gave_it(usage):

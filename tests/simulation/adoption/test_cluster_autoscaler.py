@@ -45,7 +45,7 @@ def final_sizes(simulation):
     return remaining["group"].astype(str).value_counts().to_dict()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("as_text", [False, True])
 def test_flags_sizes_and_priorities_decide_the_scale_up(as_text):
     objects = [
@@ -113,6 +113,7 @@ def test_sizes_come_from_the_flags_or_are_assumed():
     assert "assumed-sizes" in notices
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     "container",
     [
@@ -185,6 +186,7 @@ def test_spot_group_has_the_spot_price_or_a_notice(spot_price, expected):
     assert ("group-spot-price" in notices) == (spot_price is None)
 
 
+@pytest.mark.long
 def test_own_node_group_label_keeps_its_values():
     nodes = [node("n0", {EKS: "web", "node-group": "front"})]
     pending = replicas("web", [None] * 2, {"cpu": "3"}, nodeSelector={"node-group": "front"})
@@ -192,6 +194,7 @@ def test_own_node_group_label_keeps_its_values():
     assert final_sizes(simulation) == {WEB: 2}
 
 
+@pytest.mark.long
 def test_zonal_groups_are_balanced():
     nodes = [node(zone, {EKS: zone, "beta.kubernetes.io/os": "linux"}, zone=zone) for zone in "ab"]
     groups = {f"eks-{zone}-{UUID}": (1, 1, 9) for zone in "ab"}

@@ -138,6 +138,7 @@ def test_controllers_of_different_kinds_may_share_a_name():
     ]
 
 
+@pytest.mark.long
 def test_budget_of_the_dump_blocks_a_drain_while_a_pod_is_not_ready():
     web = running("Deployment", "web", ["a1", "b1"])
     web[2]["status"]["conditions"][0]["status"] = "False"
@@ -169,6 +170,7 @@ def test_autoscaler_without_a_status_keeps_the_replicas():
     assert set(run.frames.scaling["desired"]) == {2}
 
 
+@pytest.mark.long
 def test_quota_on_limits_counts_existing_pods_and_stops_the_autoscaler():
     web = running("Deployment", "web", ["a1", "b1"], pod_spec(limits={"cpu": "2"}))
     run = simulate([*NODES, *web, autoscaler(current=200), quota({"limits.cpu": "7"})])
@@ -207,6 +209,7 @@ def pool_node(name, instance_type, cpu):
     return node(name, cpu=cpu, labels={**labels, "karpenter.k8s.aws/instance-cpu": cpu})
 
 
+@pytest.mark.long
 def test_node_pool_launches_allowed_types_and_removes_empty_nodes_of_the_dump():
     pool = node_pool({"key": "karpenter.k8s.aws/instance-cpu", "operator": "Gt", "values": ["2"]})
     pool["spec"]["template"]["spec"]["requirements"] += [
@@ -228,6 +231,7 @@ def test_node_pool_that_no_type_satisfies_is_skipped_with_a_warning():
     assert simulation.autoscalers == ()
 
 
+@pytest.mark.long
 def test_any_simulation_accepts_a_node_pool_manifest():
     pool = node_pool(
         {"key": "karpenter.sh/capacity-type", "operator": "In", "values": ["spot"]}, budgets=[{"nodes": 1}]
@@ -246,6 +250,7 @@ def test_custom_metric_without_a_status_starts_on_target():
     assert set(run.frames.scaling["desired"]) == {3}
 
 
+@pytest.mark.long
 def test_copies_of_the_simulation_give_the_same_run():
     objects = [*NODES, *running("Job", "batch", ["a1"]), live_pod("bare", "a1")]
     simulation = k8slab.Simulation.from_kubernetes(objects, health=DRAIN)

@@ -27,6 +27,7 @@ def with_autoscaler(version, spec, status=None, **annotations):
     return [node("a", cpu="64"), *running("Deployment", "web", ["a", "a"]), hpa]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.filterwarnings("ignore:Assumed that 1 autoscaler metric")
 @pytest.mark.parametrize(("name", "replicas"), [("hpa-same-name", 2), ("hpa-v1-annotation", 8), ("hpa-v2beta1", 2)])
 def test_dump_scales_as_in_kubernetes(name, replicas):
@@ -77,6 +78,7 @@ def test_amount_of_a_target_prevails_over_its_type():
     assert desired(with_autoscaler("v2", {"metrics": spec}, {"currentMetrics": status}))[-1] == 4
 
 
+@pytest.mark.long
 def test_behavior_annotation_limits_scaling():
     behavior = json.dumps({"ScaleUp": {"SelectPolicy": "Disabled", "Policies": None}, "ScaleDown": None})
     arguments = "v1", {"targetCPUUtilizationPercentage": 40}, {"currentCPUUtilizationPercentage": 80}

@@ -97,6 +97,7 @@ def test_drift_that_the_provider_found_is_read(status, reason, has_drifted):
     assert ("drifted-node" in notices) == has_drifted
 
 
+@pytest.mark.long
 def test_applied_node_claim_is_not_called_safe():
     applied = karpenter_object("NodeClaim", "extra", spec={"expireAfter": "720h"})
     with pytest.warns(InputWarning, match="not evaluated"):

@@ -109,6 +109,7 @@ def test_requirement_that_cannot_be_evaluated_is_reported():
     assert [group.instance_type.name for group in karpenter.groups] == ["g4dn.xlarge"]
 
 
+@pytest.mark.long
 def test_pods_can_select_derived_labels_and_are_warned_of_others():
     def needing(key):
         term = {"matchExpressions": [rule(AWS + key, "Gt", "4")]}
@@ -120,7 +121,7 @@ def test_pods_can_select_derived_labels_and_are_warned_of_others():
         simulate(needing("ebs-bandwidth"), catalogue=MACHINES)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*will stay pending")
 @pytest.mark.parametrize(
     ("requirement", "launched"),
@@ -137,6 +138,7 @@ def test_each_value_of_an_own_label_gets_its_own_node(requirement, launched):
     assert counts(simulate([sample(), pool(requirement), *teams])) == (launched, 0, 2 - launched)
 
 
+@pytest.mark.long
 def test_pods_spread_over_the_values_of_an_own_label():
     spread = {"maxSkew": 1, "topologyKey": "cell", "whenUnsatisfiable": "DoNotSchedule"}
     template = pod_spec(topologySpreadConstraints=[{**spread, "labelSelector": {"matchLabels": {"app": "web"}}}])
@@ -168,6 +170,7 @@ def test_nodes_that_no_longer_meet_the_requirements_count_toward_limits():
             assert counts(simulate([*objects, pool(rule(f"{AWS}generation", "Gt", "4"), **bound)])) == (1, 0, 3)
 
 
+@pytest.mark.long
 def test_limit_applies_to_a_resource_that_no_node_has_yet():
     train = manifest("Deployment", "train", pod_spec(limits={"nvidia.com/gpu": 1}), replicas=3)
     run = simulate([node("a"), pool(limits={"nvidia.com/gpu": 2}), train], catalogue=MACHINES)

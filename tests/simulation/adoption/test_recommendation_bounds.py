@@ -76,7 +76,7 @@ def test_scaled_memory_is_rounded_to_bytes_within_the_range(amounts, expected):
     assert requests(containers, autoscaler(6, "memory"), [LimitRangeItem("Pod", **amounts)], "memory") == expected
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize(
     ("minimum", "policy", "outcome"),

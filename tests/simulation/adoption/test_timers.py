@@ -50,6 +50,7 @@ def with_unready_pod(template=None, **status):
     return [controller, pod]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("seconds", "replaced_s"), [(0, 60), (30, 70), (200, 260)])
 def test_pod_has_its_own_grace_period_unless_that_is_the_default(seconds, replaced_s):
     objects = [*NODES, *running("StatefulSet", "db", ["a"], pod_spec(terminationGracePeriodSeconds=seconds))]
@@ -89,6 +90,7 @@ def test_node_without_its_taint_gets_it():
         assert simulate([unreachable("a"), *NODES[1:], *with_unready_pod()]).pods["bound_s"].tolist() == [0, 300]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*when the node recovers")
 def test_dump_without_a_time_is_estimated_from_its_timers_and_heartbeats():
     objects = [unreachable("a", 0), node("b"), *with_unready_pod()]

@@ -25,6 +25,7 @@ def started(*, cordoned=False, **settings):
     return k8slab.Simulation(cluster, WEB, **settings).start("1h")
 
 
+@pytest.mark.long
 def test_aborted_scale_down_leaves_an_operators_drain_running():
     health = sim.Health(budgets=[BUDGET], drains=[sim.Drain(node="pool-0", at="16m")])
     run = started(autoscalers=[sim.ClusterAutoscaler(groups=[POOL])], health=health)
@@ -33,6 +34,7 @@ def test_aborted_scale_down_leaves_an_operators_drain_running():
     assert not run.view.pods(node="pool-0")
 
 
+@pytest.mark.long
 def test_aborted_scale_down_stops_its_drain_and_leaves_a_cordon():
     run = started(autoscalers=[sim.ClusterAutoscaler(groups=[POOL])], health=sim.Health(budgets=[BUDGET]))
     run.advance("16m")

@@ -121,6 +121,7 @@ def test_spread_evictions_match_worked_examples():
         spread_evictions([[1]], 0)
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(0, 12), max_size=6), st.integers(1, 4))
 def test_spread_evicts_from_domains_above_mean_and_never_increases_skew(sizes, max_skew):
     domains = [[(number, k) for k in range(size)] for number, size in enumerate(sizes)]
@@ -182,6 +183,7 @@ def test_bin_packing_scheduler_undoes_remove_duplicates():
     assert "pods_descheduled" not in agrees.metrics
 
 
+@pytest.mark.long
 def test_low_utilization_moves_pods_to_empty_nodes_once():
     bound = k8slab.Workload.of([f"p{k}" for k in range(6)], [[1000, 2**30, 1]] * 6)
     cluster = k8slab.Cluster.of(["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 6)
@@ -194,6 +196,7 @@ def test_low_utilization_moves_pods_to_empty_nodes_once():
     assert limited.metrics["pods_descheduled"][0] == 1
 
 
+@pytest.mark.long
 def test_pods_violating_spread_move_to_other_zone():
     spread = SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),))
     specs = Codes.constant(PodSpec(spread=(spread,)), 4)
@@ -333,6 +336,7 @@ def test_untolerated_node_is_not_a_destination():
     assert "pods_descheduled" not in run.metrics
 
 
+@pytest.mark.long
 def test_node_without_free_memory_is_not_a_destination():
     cluster = uniform_cluster(2, **{"label:pool": ["x", "y"]})
     big = Deployment("big", {"cpu": "500m", "memory": "10Gi"}, spec={"nodeSelector": {"pool": "y"}})
@@ -350,6 +354,7 @@ def test_next_pod_is_tried_if_budget_blocks_eviction():
     assert run.frames.descheduling["pod"].tolist() == ["web-0", "web-1"]
 
 
+@pytest.mark.long
 def test_no_pod_is_evicted_from_failed_node():
     cluster = uniform_cluster(4, **{"label:pool": ["x", "y", "y", "y"]})
     web = Deployment("web", {"cpu": 1}, replicas=8, spec=prefers("x"))
@@ -357,6 +362,7 @@ def test_no_pod_is_evicted_from_failed_node():
     assert "pods_descheduled" not in simulate(web, cluster, "6m", faults=dies, **CPU_ONLY).metrics
 
 
+@pytest.mark.long
 def test_spread_ignores_terminating_pods():
     cluster = uniform_cluster(4, **{f"label:{ZONE}": ["x", "x", "y", "y"]})
     rule = {

@@ -103,6 +103,7 @@ def test_faults_of_initial_nodes_do_not_depend_on_added_nodes():
     assert few.equals(many)
 
 
+@pytest.mark.long
 def test_added_node_joins_ongoing_group_outage():
     outage = {"at": "60s", "duration": "10m", "label": "node-group", "value": "web"}
     run = simulation([ListedFailures(events=[outage])], replicas=5).run("1h")
@@ -185,6 +186,7 @@ def test_draws_depend_only_on_seed_and_node_name(fault):
     assert lists(other_name(added_node("z", 3)))[0] != lists(one)[0] != lists(other_seed(added_node("x", 3)))[0]
 
 
+@pytest.mark.long
 def test_named_node_faults_and_pod_faults_skip_added_nodes():
     named = NodeFailures(mtbf="1h", nodes=["n-0"])
     crash = k8slab.simulation.PodCrashes(mtbf="1h")
@@ -229,7 +231,7 @@ def _soon_after(at, others):
     return bool(((gap >= 0) & (gap < HOUR)).any())
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("event", [{"effect": "delete"}, {"effect": "taint", "taint": "old:NoExecute"}])
 def test_event_without_a_duration_spares_the_nodes_that_join_later(event):
     fault = ListedFailures(events=[{"at": "20m", "label": "kubernetes.io/os", "value": "linux", **event}])

@@ -61,6 +61,7 @@ def test_precision_and_recall_are_nan_without_events():
     assert scores["wrong_s"] == 0
 
 
+@pytest.mark.long
 def test_run_reports_detector_scores():
     run = small_run()
     scores = run.frames.detectors.set_index("detector")

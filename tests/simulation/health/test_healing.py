@@ -138,6 +138,7 @@ def test_false_alarm_restores_readiness_and_evicts_nothing():
     assert (world.state.pod_restarts[pods] == 0).all()
 
 
+@pytest.mark.long
 def test_short_outage_is_undetected_but_restarts_containers():
     world = simulate([WEB], [down("node-2", "10m", "20s")])
     assert rows(world, "health", "condition") == []
@@ -155,6 +156,7 @@ def test_no_pod_finishes_on_failed_node():
     assert ends[5:] == [2400 + 900]
 
 
+@pytest.mark.long
 def test_no_pod_becomes_ready_on_failed_node():
     db, job = StatefulSet("db", SMALL, replicas=4, startup="8s"), Job("batch", SMALL, at="20s", durations="2h")
     faults = [down("node-0", "10s", "30s")]
@@ -199,6 +201,7 @@ def test_nodes_are_tainted_at_zone_eviction_rate():
     assert np.diff(added).tolist() == [10, 10]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("nodes", "share", "gap"), [(30, 6, None), (300, 60, 100)])
 def test_partial_disruption_slows_or_stops_tainting(nodes, share, gap):
     events = [{"node": f"node-{row}", "at": "10m", "duration": "3h"} for row in range(0, 3 * share, 3)]
@@ -220,6 +223,7 @@ def test_fully_disrupted_zone_is_tainted_at_normal_rate():
     assert rows(world, "events", "detail", event="ZoneState")[0] == (":zone-1: FullDisruption, 0.1 nodes/s",)
 
 
+@pytest.mark.long
 def test_no_pod_is_evicted_if_all_zones_are_silent():
     all_zones = ListedFailures(events=[zone_event(f"zone-{z}", effect="silent", duration="30m") for z in range(3)])
     world = simulate([WEB], [all_zones], hours=2)
@@ -265,6 +269,7 @@ def test_drain_without_budget_evicts_all_pods_with_grace_period():
     assert len(world.state.pods_on(2)) == 0
 
 
+@pytest.mark.long
 def test_label_budget_protects_only_matching_pods():
     own = Deployment("db", SMALL, replicas=6, labels={"app": "db"})
     budget = DisruptionBudget(name="db", labels={"app": "db"}, min_available="100%")
@@ -308,6 +313,7 @@ def bound_s(world: World) -> list[int]:
     return (world.state.journal.to_frame().query("verb == 'BOUND'")["time_ns"] // SECOND_NS).tolist()
 
 
+@pytest.mark.long
 def test_job_backoff_grows_until_a_pod_succeeds():
     world = simulate([Job("batch", SMALL, durations="1h", backoff_limit=8)], [PodCrashes(mtbf="1s", shape=0)])
     assert np.diff(bound_s(world)).tolist() == [1 + pause for pause in (10, 20, 40, 80, 160, 320, 600, 600)]
@@ -379,6 +385,7 @@ def test_hung_pod_fails_readiness_then_liveness():
     assert rows(world, "healing", "time_ns", "reason") == [(90 * SECOND_NS, "liveness probe failed")]
 
 
+@pytest.mark.long
 def test_probe_results_on_silent_node_apply_when_heartbeats_resume():
     one = Deployment("one", SMALL, replicas=1)
     health = Health(probes={"one": Probes(readiness=READINESS)})
@@ -403,6 +410,7 @@ def test_pod_restarted_on_silent_node_is_ready_when_heartbeats_resume():
     assert list(zip(frame["time_s"].round().tolist(), frame["ready"], strict=True)) == [(8, 1), (130, 0), (325, 1)]
 
 
+@pytest.mark.long
 def test_a_slow_node_fails_probes_that_time_out():
     health = Health(probes={"web": Probes(readiness=READINESS, latency_seconds=0.4, timeout_seconds=1)})
     slow = down("node-2", "10m", "10m", effect="slow", amount=5)

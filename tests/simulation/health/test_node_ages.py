@@ -36,6 +36,7 @@ def test_short_run_has_the_unavailability_of_renewal_reward(kind, shape):
     assert run.metrics["unavailable_mean"][0] == pytest.approx(5, rel=0.2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("shape", "hours"), [(0.5, 0.1), (0.5, 30), (2, 0.5), (2, 3)])
 def test_expected_failures_of_new_nodes_equal_the_drawn_ones(shape, hours):
     count, until_ns = int(20_000 / hours), int(hours * HOUR)
@@ -43,6 +44,7 @@ def test_expected_failures_of_new_nodes_equal_the_drawn_ones(shape, hours):
     assert failure_ratio(Weibull(HOUR, shape), until_ns) == pytest.approx(len(start) / count / hours, rel=0.05)
 
 
+@pytest.mark.long
 def test_run_warns_only_if_the_default_age_matters():
     with pytest.warns(InputWarning, match="less often.*steady_state=True"):
         simulate(sim.NodeFailures(mtbf="10d", shape=2), "1h")

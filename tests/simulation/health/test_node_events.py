@@ -39,6 +39,7 @@ def partition(at, duration):
     return {"at": at, "duration": duration, "effect": "partition"}
 
 
+@pytest.mark.long
 def test_partitioned_node_reports_a_finished_pod_when_it_returns():
     job = Job("work", {"cpu": 1}, durations=100, spec=ON_A)
     assert times(start(job, partition(30, 200)), "ended_s") == [230]
@@ -56,6 +57,7 @@ def test_outage_during_a_partition_restarts_the_pod():
     assert times(start(job, partition(30, 60), {"at": 40, "duration": 10}), "ended_s") == [150]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("duration", "gone_s"), [(20, 70), (100, 130)])
 def test_partitioned_node_keeps_a_deleted_pod_until_it_returns(duration, gone_s):
     run = start(WEB, partition(30, duration), updates=[WorkloadUpdate("web", at=40, replicas=0)])
@@ -67,6 +69,7 @@ def test_partition_is_refused_with_checkpoints():
         start(Job("work", {"cpu": 1}), partition(30, 60), checkpoints=k8slab.Checkpoints("1m"))
 
 
+@pytest.mark.long
 def test_not_ready_kubelet_loses_its_pods_after_the_toleration_and_still_stops_them():
     run = start(StatefulSet("db", {"cpu": 1}, spec=ON_A), {"at": 30, "duration": "20m", "effect": "not_ready"})
     run.advance(30)
@@ -88,7 +91,7 @@ def test_plot_counts_a_node_once_whether_it_is_unreachable_or_not_ready():
     assert levels.tolist() == [0, 1, 1, 1, 0]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("effect", "bound_s"), [("NoExecute", [0, 60]), ("NoSchedule", [0])])
 def test_taint_as_a_fault_and_as_an_action(effect, bound_s):
     taint = f"maintenance=true:{effect}"
@@ -105,6 +108,7 @@ def test_no_execute_taint_evicts_from_a_node_that_has_another_taint():
     assert times(run, "bound_s") == [0, 60]
 
 
+@pytest.mark.long
 def test_taint_ends_with_its_duration_or_by_an_action():
     late = Job("late", {"cpu": 1}, at=70, spec={"nodeSelector": {"kubernetes.io/hostname": "a"}})
     listed = start(late, {"at": 60, "duration": 60, "effect": "taint", "taint": "x:NoSchedule"})
@@ -129,6 +133,7 @@ def test_pods_of_a_deleted_node_wait_for_the_garbage_collector():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("effect", ["down", "partition", "not_ready", "silent"])
 def test_fault_as_an_action_equals_the_listed_one(effect):
     web = Deployment("web", {"cpu": 1}, replicas=3, load=Load(2.3))
@@ -148,6 +153,7 @@ def test_fault_as_an_action_needs_health_controllers():
         start(WEB).actions.fail_node("a", "5m")
 
 
+@pytest.mark.long
 def test_scenario_lists_node_events():
     text = """
     until = "10m"

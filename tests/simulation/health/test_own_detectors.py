@@ -56,6 +56,7 @@ def test_learning_detector_without_history_raises_the_false_alarms_of_a_direct_c
     assert "without a history" in cold.methods()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("history", "false_alarms"), [(True, 0), (False, 5)])
 def test_start_without_history_affects_healthy_nodes_and_misses_no_outage(history, false_alarms):
     outage = sim.ListedFailures(events=[{"node": k8slab.Cluster.synthetic(6).names[0], "at": 0, "duration": "1m"}])

@@ -36,6 +36,7 @@ def test_other_effects_need_no_duration(keys):
     assert incident([{**DOWN, **keys}]).frames.faults["end_ns"].tolist() == [END_NS]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     "fault",
     [
@@ -51,6 +52,7 @@ def test_random_fault_is_never_repaired(fault):
     assert_lasts_for_good(incident([], faults=[fault]))
 
 
+@pytest.mark.long
 def test_flapping_and_hangs_can_last_for_good():
     faults = [sim.FlappingHeartbeats(mtbf=1, duration=None), sim.PodHangs(mtbf=1, shape=0, duration=None)]
     frame = incident([], faults=faults).frames.faults

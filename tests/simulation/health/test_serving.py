@@ -24,6 +24,7 @@ def values(run, *names):
     return [run.metrics[name][0] for name in names]
 
 
+@pytest.mark.long
 def test_hung_replica_serves_nothing_without_a_probe():
     web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(cpu=1))
     run = simulate([sim.PodHangs(mtbf="30m", shape=0, duration=None)], "50m", web)
@@ -42,6 +43,7 @@ def test_requests_to_a_hung_replica_fail():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("probes", "cycle_s", "down_s", "misrouted_s"),
     [
@@ -80,6 +82,7 @@ def test_misrouted_traffic_is_weighted_by_loads_or_else_by_replicas(other_load, 
     assert run.metrics["misrouted_traffic_percent"][0] == pytest.approx(percent)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "store", "lost_s"), [(sim.Deployment, sim.Store(), 20), (sim.StatefulSet, None, 270)])
 def test_eviction_costs_the_time_until_the_owners_replacement_has_started(kind, store, lost_s):
     partition = sim.ListedFailures(events=[{"at": "10m", "duration": "10m", "node": "a", "effect": "partition"}])

@@ -16,7 +16,7 @@ from tests.support.simulation.jobs import job, nodes, run, run_stepwise, starts,
 JOBS = trace(job("a", 0, 100, 4), job("b", 1, 50, 4), job("c", 30, 10, 4), job("d", 30, 10, 4), job("e", 500, 900, 4))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("order", "needs_python"),
     [

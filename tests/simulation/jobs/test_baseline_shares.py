@@ -14,6 +14,7 @@ def starts(queue, **table):
     return k8slab.Simulation(*inputs, queue=queue).run("completion", progress=False).frames.jobs["start_s"].tolist()
 
 
+@pytest.mark.long
 def test_themis_compares_each_job_with_its_share_of_the_cluster():
     # On half of the cluster, the wide job would take 2 * 1000 s, and the narrow one still 2000 s. After one more lease
     # of 600 s, the narrow job's unfairness is always 2600 / 2000. The wide job's is 1600 / 2000 at first, 2200 / 2000

@@ -44,6 +44,7 @@ def test_conservative_starts_each_job_at_its_reservation(seed):
     assert on_pool(table, "conservative", processors=8)["start_s"].tolist() == reserved_starts(table, 8)
 
 
+@pytest.mark.long
 def test_conservative_protects_the_second_waiting_job_and_easy_does_not():
     table = {"submit": [0, 1, 2, 3], "duration": [100, 100, 100, 300], "cpu": [3, 3, 4, 1]}
     assert on_pool(table, "conservative", processors=4)["start_s"].tolist() == [0, 100, 200, 300]
@@ -72,6 +73,7 @@ def test_conservative_keeps_its_first_promise_when_jobs_end_early(seed):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("seed", "recorded_s"), [(0, 8_856_871), (3, 9_883_151), (4, 9_018_000)])
 def test_conservative_has_the_total_wait_that_pyss_gives(seed, recorded_s):
     random = np.random.default_rng(seed)
@@ -105,6 +107,7 @@ def test_conservative_survives_overruns():
     assert not jobs["preemptions"].any()
 
 
+@pytest.mark.long
 def test_optimus_gives_pods_to_the_jobs_that_gain_most():
     # The long job saves 3000, 1000, 500 and 300 s with its second to fifth pod, and the short one 600 and 200 s.
     pods = gangs([0, 0], [6000, 1200], np.array([1, 1]), min_gpus=[1, 1], max_gpus=[8, 8])
@@ -177,6 +180,7 @@ def test_gavel_rounds_approach_the_fractions():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_themis_has_the_sharing_incentive(seed):
     """None of 12 jobs is slower than on its own twelfth of the cluster, although the long ones came first."""

@@ -98,6 +98,7 @@ def test_totals_equal_those_of_a_simulation_by_the_second(seed):
     assert totals(result) == by_the_second(400, interval, cost, failures, repair=5)
 
 
+@pytest.mark.long
 def test_useful_work_is_weighted_by_size_and_needs_no_checkpoints():
     jobs = trace(job("a", 0, 100, 3), job("b", 1, 100, 1))
     result = run(nodes(3, 1), jobs, queue="fcfs", faults=outages(30))

@@ -72,13 +72,13 @@ def deferring(period_s, from_s):
     return k8slab.QueuePolicy(allocate=later)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("period_s", "from_s"), [(30 * DAY_S, 30 * DAY_S), (DAY_S, 90 * DAY_S), (3600, 7 * DAY_S)])
 def test_run_waits_for_the_calls_that_the_queue_asks_for(period_s, from_s):
     assert starts(run(queue=deferring(period_s, from_s))) == [from_s, from_s + 600]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("period_s", "end_days"), [(DAY_S, 102), (3600, 10)])
 def test_run_ends_if_the_queue_never_starts_a_job(period_s, end_days):
     with pytest.warns(InputWarning, match="the queue later allowed no start"):

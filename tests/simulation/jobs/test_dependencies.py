@@ -24,7 +24,7 @@ def run_jobs(cluster, pods, **settings):
     return Simulation(cluster, pods, **settings).run("completion", progress=False).frames.jobs.set_index("job")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:All 5 jobs have the same tenant")
 @pytest.mark.parametrize("queue", ["kubernetes", "fcfs", "easy", "drf"])
 def test_job_starts_after_its_last_parent(queue):
@@ -33,6 +33,7 @@ def test_job_starts_after_its_last_parent(queue):
     assert jobs.loc["d", ["submit_s", "jct_s"]].tolist() == [0, 31]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cell", ["b;c", "b c", "b|c", "\"['b', 'c']\"", "c;b;c"])
 def test_parents_may_be_listed_in_several_ways(cell):
     assert run_jobs(*trace_of(DIAMOND.replace('"b, c"', cell)).pool(8))["start_s"].to_dict() == STARTS
@@ -52,6 +53,7 @@ def test_invalid_dependency_is_an_error_with_the_line(old, new, message):
         trace_of(DIAMOND.replace(old, new))
 
 
+@pytest.mark.long
 def test_parent_that_is_skipped_or_not_selected_is_reported():
     with pytest.warns(InputWarning) as caught:
         trace = trace_of(DIAMOND.replace("c,0,20", "c,0,"))
@@ -61,6 +63,7 @@ def test_parent_that_is_skipped_or_not_selected_is_reported():
     assert run_jobs(*pool)["start_s"].to_dict() == {"b": 0, "d": 5, "e": 100}
 
 
+@pytest.mark.long
 def test_children_of_a_job_that_cannot_run_are_blocked():
     with pytest.warns(UserWarning) as caught:  # noqa: PT030
         jobs = run_jobs(*trace_of(DIAMOND.replace("c,0,20,1", "c,0,20,9")).pool(8), queue="fcfs")
@@ -75,6 +78,7 @@ def test_long_chain_of_instant_jobs_completes_at_once():
     assert (jobs["end_s"] == 0).all()
 
 
+@pytest.mark.long
 def test_opendc_lists_parents(tmp_path):
     pytest.importorskip("pyarrow")
     tasks = {"id": [1, 2, 3], "submission_time": 0, "duration": 5000, "cpu_count": 1, "mem_capacity": 2**20}
@@ -82,6 +86,7 @@ def test_opendc_lists_parents(tmp_path):
     assert run_jobs(*load_trace(tmp_path / "tasks.parquet").pool(8))["start_s"].tolist() == [0, 5, 10]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_alibaba_task_names_list_parents_of_the_same_job():
     tasks = [("M1", "j_1", 100), ("M1", "j_2", 500), ("R2_1", "j_1", 10), ("J3_1_2_9_Stg4", "j_1", 10)]
@@ -95,6 +100,7 @@ def test_alibaba_task_names_list_parents_of_the_same_job():
     assert run_jobs(cluster, trace.workload(cluster))["start_s"].tolist() == [0, 0, 100, 110]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_repair_skips_the_jobs_in_and_after_a_cycle():
     rows = "".join(f"{task},1,j,1,Terminated,1,9,100,0.3\n" for task in ("M1_2", "R2_1", "R3_2", "M4", "R5_4_7"))
@@ -120,6 +126,7 @@ def test_table_of_pods_keeps_dependencies_when_saved_and_pooled(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_random_graphs_of_gangs_with_faults_and_an_autoscaler(seed):

@@ -25,6 +25,7 @@ def simulate(parts, *faults, until="completion", **settings):
     return k8slab.Simulation(NODES, parts, faults=faults, **settings).run(until)
 
 
+@pytest.mark.long
 def test_replaced_pod_continues_its_job():
     run = simulate(JOB, outage())
     (job,) = run.frames.jobs.itertuples()
@@ -98,6 +99,7 @@ def test_random_hangs_and_crashes_cost_the_same_with_tracked_progress(seed):
     assert plain.metrics["useful_work_percent"][0] == pytest.approx(tracked.metrics["useful_work_percent"][0])
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("usage", [None, pytest.param("workloads", marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     ("use", "limits", "neighbor", "end_s"),

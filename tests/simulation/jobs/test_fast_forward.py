@@ -162,6 +162,7 @@ def test_loop_runs_with_each_feature_and_equals_a_step_by_step_run(seed, feature
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(5)
 @pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(["faults", "priorities", "kueue", "cluster-autoscaler"])))
 @pytest.mark.parametrize("rule", ["hold", "aging"])
@@ -170,8 +171,8 @@ def test_loop_holds_turns_and_evaluates_aging_orders_as_a_step_by_step_run(rule,
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(8)
 @pytest.mark.parametrize("seed", range(12))
 def test_loop_equals_a_step_by_step_run_with_several_features(seed):
     compiled_attempts(tuple(Random(seed).sample(FEATURES, 3)), seed)
@@ -202,6 +203,7 @@ def test_loop_runs_with_scores_that_the_index_lacks(seed, name):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(["drains", "odd jobs", "staggered", "progress order"])))
 def test_loop_runs_with_checkpoints_and_equals_a_step_by_step_run(seed, feature):
@@ -285,6 +287,7 @@ class NodeUpdater:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.compiled
 @pytest.mark.parametrize("features", [("topology",), ("least-stranded",), ("kueue",)])
 def test_loop_outlasts_only_node_updates_that_it_can_follow(features, monkeypatch):

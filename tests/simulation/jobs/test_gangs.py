@@ -37,7 +37,7 @@ def test_gang_does_not_start_before_a_pod_that_arrives_after_the_run():
         assert starts(run(nodes(8), workload.with_times([0, 10**12], workload.duration_ns), "1m")) == {}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["kube-default", "best-fit", "fgd"])
 def test_gang_stays_in_one_topology_domain(policy):
     gangs = [job(name, 0, 100, 4, pods=2, topology=ZONE, gpu_milli=500) for name in "xyz"]
@@ -47,6 +47,7 @@ def test_gang_stays_in_one_topology_domain(policy):
     assert starts(result) == {"x": 0, "y": 0, "z": 100}
 
 
+@pytest.mark.long
 def test_gang_that_loses_a_node_is_requeued_whole_and_counts_the_lost_work():
     # The other pod would finish at 200 s, long before the failure leads to an eviction.
     faults = [sim.ListedFailures(events=[{"node": "n0", "at": "100s", "duration": "1h"}])]
@@ -57,6 +58,7 @@ def test_gang_that_loses_a_node_is_requeued_whole_and_counts_the_lost_work():
     assert (row.status, row.requeues, row.end_s, row.lost_cpu_s) == ("completed", 1, evicted_s + 200, 8 * 100)
 
 
+@pytest.mark.long
 def test_gang_restarts_whole_after_a_container_crash():
     workload = trace(*(job(f"g{k}", 0, 600, 1, pods=4) for k in range(4)))
     result = run(nodes(8, 8), workload, faults=[sim.PodCrashes(mtbf="40m")])
@@ -66,6 +68,7 @@ def test_gang_restarts_whole_after_a_container_crash():
     assert (jobs["lost_cpu_s"] / 4).to_numpy() == pytest.approx(jobs["jct_s"] - 600)
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("queue", ["kubernetes", "fcfs", "easy"])
 def test_preempting_one_pod_requeues_its_gang_once(queue):
     workload = trace(job("gang", 0, 100, 4, pods=2), job("urgent", 10, 5, 4, priority=9))
@@ -150,7 +153,7 @@ def placed(cluster, objects):
     return run(cluster, k8slab.Workload.from_kubernetes(objects), "1m").metrics["pods_placed"][0]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("objects", POD_GROUPS.values(), ids=POD_GROUPS)
 def test_pod_group_sets_the_minimum_count(objects):
     assert placed(nodes(4, 4, 4), objects) == 3
@@ -158,6 +161,7 @@ def test_pod_group_sets_the_minimum_count(objects):
         assert placed(nodes(4, 4), objects) == 0
 
 
+@pytest.mark.long
 def test_pod_group_with_topology_or_basic_policy():
     spec = {"schedulingPolicy": GANG_OF_3, "schedulingConstraints": {"topology": [{"key": ZONE}]}}
     cluster = nodes(4, 4, 4, 4, 4, zones="ababa")

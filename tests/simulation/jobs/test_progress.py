@@ -39,6 +39,7 @@ def test_preempted_job_continues_from_its_checkpoint(checkpoints, end, overhead,
     assert result.until_ns == end * 10**9
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("checkpoints", "lost"), [(None, 250), (Checkpoints(100), 50), (Checkpoints(0), 0)])
 @pytest.mark.parametrize("queue", ["kubernetes", "srtf"])
 def test_node_failure_loses_the_work_since_the_checkpoint(queue, checkpoints, lost):
@@ -54,6 +55,7 @@ def test_replacement_pod_of_a_job_workload_continues_from_the_checkpoint():
     assert result.frames.job_segments[["start_s", "end_s"]].to_numpy().tolist() == [[0, 260], [260, 1060]]
 
 
+@pytest.mark.long
 def test_gang_preempts_lower_priorities_only_and_only_if_it_then_fits():
     jobs = trace(
         job("low", 0, 100, 4),
@@ -80,6 +82,7 @@ def test_no_job_is_stopped_for_one_that_a_filter_rejects():
     assert row(result, "long", "end_s", "preemptions", "requeues") == [100, 0, 0]
 
 
+@pytest.mark.long
 def test_order_reads_a_column_of_the_trace():
     jobs = trace(job("a", 0, 100, 4), job("b", 10, 200, 4)).with_arrays(due=[900, 300])
     result = run(nodes(4), jobs, queue=QueuePolicy(lambda job: job["due"], preemption="suspend"))
@@ -120,6 +123,7 @@ def test_elastic_job_grows_into_free_capacity():
     assert row(result, "elastic", "status", "pods", "cpu_milli", "resizes") == ["completed", 2, 2000, 1]
 
 
+@pytest.mark.long
 def test_allocation_shrinks_and_grows_a_job_in_rounds():
     def equal_shares(jobs, capacity):
         return dict.fromkeys(jobs, capacity.gpus // len(jobs))
@@ -148,6 +152,7 @@ def test_infeasible_allocation_names_the_job_and_the_reason(answer, reason):
         run(nodes(4, 4, zones="xy"), trace(job("a", 0, 10, 3, 2)), queue=queue)
 
 
+@pytest.mark.long
 def test_run_ends_with_a_warning_if_an_allocation_never_starts_a_job():
     with pytest.warns(k8slab.errors.InputWarning, match="still waited: a"):
         run(nodes(4), trace(job("a")), queue=QueuePolicy(allocate=lambda jobs, capacity: {}, every="6h"))

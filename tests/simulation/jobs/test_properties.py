@@ -40,6 +40,7 @@ def assert_equal_runs(compiled, stepwise):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(3)
 @pytest.mark.compiled
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES_WITHOUT_PREEMPTION)))
 def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
@@ -53,8 +54,8 @@ def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(5)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(15)
 @pytest.mark.parametrize("seed", range(24))
 def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed, monkeypatch):
     monkeypatch.setattr(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
@@ -67,7 +68,7 @@ def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed, m
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(6))
 def test_backfilling_never_delays_the_reservation(seed, monkeypatch):
     promised, reserve = [], SchedulingPass._reserve
@@ -90,7 +91,7 @@ def test_backfilling_never_delays_the_reservation(seed, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore:Queue .* starts that did not fit the nodes")
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES)))
 def test_gangs_stay_whole_under_faults_and_minimum_counts(seed, queue):
@@ -130,6 +131,7 @@ def test_batches_and_shapes_do_not_change_a_pass(seed, queue, monkeypatch):
     assert fast.state.version < slow.state.version, "no jobs were bound in one batch"
 
 
+@pytest.mark.long
 def test_long_backfill_uses_only_nodes_that_the_head_does_not_need():
     # The totals leave 2 spare cores at time 100, but the head needs all of n0, the only node with room now.
     jobs = [job("a", 0, 100, 6), job("b", 0, 500, 4), job("head", 1, 10, 8), job("long", 2, 1000, 2)]
@@ -138,6 +140,7 @@ def test_long_backfill_uses_only_nodes_that_the_head_does_not_need():
         assert result.frames.jobs["start_s"].tolist() == [0, 0, 100, 110]
 
 
+@pytest.mark.long
 def test_long_backfill_avoids_the_node_that_the_policy_prefers_if_the_head_needs_it():
     jobs = [job("a", 0, 100, 6), job("b", 0, 500, 5), job("head", 1, 10, 10), job("long", 2, 1000, 1)]
     for simulate in (run, run_stepwise):
@@ -154,6 +157,7 @@ def test_long_backfill_needs_a_head_of_equal_pods_and_one_smaller(simulate, head
     assert result.frames.jobs["start_s"].tolist() == [0, 100, long_start_s, 3]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("simulate", [run, run_stepwise])
 def test_long_job_beyond_the_spare_capacity_waits_without_a_scheduling_attempt(simulate):
     # The head leaves one of the eight cores free at time 100.
@@ -163,6 +167,7 @@ def test_long_job_beyond_the_spare_capacity_waits_without_a_scheduling_attempt(s
     assert result.metrics["attempts"][0] == 3 + 7 + 2 + 1
 
 
+@pytest.mark.long
 def test_one_instant_may_have_more_events_than_the_limit_of_a_compiled_call(monkeypatch):
     monkeypatch.setattr(fast_forward, "MAX_EVENTS", 2)
     # At time 5, each of ten pods arrives, starts and ends.

@@ -96,6 +96,7 @@ def test_invalid_settings_are_rejected(settings, error, text):
         k8slab.Simulation(nodes(4), BLOCKED, **settings)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("simulate", [run, run_stepwise])
 @pytest.mark.parametrize("queue", ["kubernetes", "fcfs", "easy"])
 def test_job_larger_than_the_cluster_is_reported_and_does_not_block(simulate, queue):
@@ -124,6 +125,7 @@ def test_run_to_completion_needs_work_that_ends():
         run(nodes(4), sim.Deployment("web", {"cpu": 1}))
 
 
+@pytest.mark.long
 def test_load_factor_divides_arrival_times_and_survives_copies():
     simulation = k8slab.Simulation(nodes(4), trace(job("a", 90), job("b", 30)), load_factor=3, queue="easy")
     for copy in (simulation, simulation.replaced(seed=1), pickle.loads(pickle.dumps(simulation))):
@@ -131,6 +133,7 @@ def test_load_factor_divides_arrival_times_and_survives_copies():
         assert (copy.manifest()["load_factor"], copy.manifest()["queue"]["name"]) == (3, "easy")
 
 
+@pytest.mark.long
 def test_metrics_of_a_small_schedule():
     result = run(nodes(4), trace(job("a", 0, 100, 4, tenant="x"), job("b", 20, 5, 2, tenant="y")), queue="fcfs")
     jobs = result.frames.jobs
@@ -152,6 +155,7 @@ def test_counterfactual_runs_the_other_queue_to_completion():
     assert frame.set_index("metric").loc["makespan", ["base", "other"]].tolist() == [552, 650]
 
 
+@pytest.mark.long
 def test_services_bypass_a_blocked_queue():
     web = sim.Deployment("web", {"cpu": 1}, replicas=1)
     result = run(nodes(5), [BLOCKED, web], queue="fcfs")
@@ -159,6 +163,7 @@ def test_services_bypass_a_blocked_queue():
     assert result.frames.pods.query("workload == 'web'")["bound_s"].tolist() == [0]
 
 
+@pytest.mark.long
 def test_run_to_completion_lists_no_faults_after_its_end():
     cluster, jobs = k8slab.datasets.example_trace(jobs=20).pool()
     simulation = k8slab.Simulation(cluster, jobs, queue="fcfs", faults=[k8slab.simulation.NodeFailures(mtbf="20h")])
@@ -167,6 +172,7 @@ def test_run_to_completion_lists_no_faults_after_its_end():
     assert (len(run.frames.faults), run.metrics["faults_told"][0]) == (0, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("queue", "value"),
     [("priority", "priority"), ("drf", "tenant"), (lambda job: job["due"], "value in the column 'due'")],

@@ -29,6 +29,7 @@ def run_with(queue, seed):
 
 
 @pytest.mark.mostly_long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("seed", "queue"), [(0, "srtf"), (1, "srsf"), (2, "tiresias:40,200"), (3, "priority")])
 def test_recorded_keys_equal_those_of_the_function(seed, queue, monkeypatch):
     recorded = RecordedKeys.__call__

@@ -71,7 +71,7 @@ SPEEDS_OF = {
 }
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("speed_of", SPEEDS_OF.values(), ids=SPEEDS_OF)
 def test_speed_reads_the_state_of_the_allocator(speed_of):
     scheduler = Scheduler()
@@ -83,6 +83,7 @@ def test_speed_reads_the_state_of_the_allocator(speed_of):
     assert scheduler.gain == 1.0
 
 
+@pytest.mark.long
 def test_speed_that_cannot_reach_the_copy_is_reported():
     scheduler = Scheduler()
 
@@ -108,6 +109,7 @@ def test_decorator_may_supply_the_second_argument_of_an_order():
     assert run(pool(1, duration=[10, 20]), QueuePolicy(order)).frames.jobs["start_s"].tolist() == [20, 0]
 
 
+@pytest.mark.long
 def test_hooks_are_called_between_rounds_and_the_copy_can_be_read():
     scheduler = Scheduler()
     hooks = {"on_arrival": partial(scheduler.hear, "arrived"), "on_completion": partial(scheduler.hear, "completed")}
@@ -124,6 +126,7 @@ def test_hook_needs_allocate_and_its_failure_names_it():
         run(pool(1, job=["a"]), QueuePolicy(allocate=Scheduler(), on_completion=lambda job, now_s: 1 / 0))
 
 
+@pytest.mark.long
 def test_rejected_job_ends_at_once():
     def admit(jobs, capacity):
         for job in jobs[1:]:
@@ -159,6 +162,7 @@ def gpu_inputs(*requests):
     return cluster, k8slab.Workload.from_frame(pods)
 
 
+@pytest.mark.long
 def test_allocator_chooses_gpus_and_speed_sees_which_jobs_share_them():
     chosen = {"a": [("n", 3)], "b": [("n", 3)], "c": [("n", [0, 2])], "d": [("n", 1)]}
     seen = {}

@@ -29,6 +29,7 @@ def test_gang_runs_at_the_speed_of_its_slowest_gpu_and_its_spread(pods, by_type,
     assert gang_end_s(pods, [types, locality]) == by_type * by_spread / 60
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("speed", "message"),
     [(sim.GpuTypeSpeed({"V100": 1}), "GPU model 'K80'"), (sim.LocalitySpeed(1, 1, "pod"), "node a has no label 'pod'")],
@@ -45,6 +46,7 @@ def busy_end_s(share, **settings):
     return Simulation(SMALL, job, **settings).run("completion", progress=False).frames.jobs["end_s"].max()
 
 
+@pytest.mark.long
 def test_sixteen_busy_cores_on_four_take_four_times_as_long_or_give_a_warning():
     assert busy_end_s(4, speed=sim.CpuContention()) == 400
     with pytest.warns(UserWarning, match="such as 16 cores of 4 on small, but ran at full speed"):

@@ -24,12 +24,14 @@ def test_blocked_job_loses_its_turn_under_wait():
     assert starts(run(nodes(4), JOBS, queue=QueuePolicy(ORDERS[0]))) == {"a": 0, "short": 3, "mid": 100, "wide": 130}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("simulate", [run, run_stepwise])
 def test_next_turn_goes_to_the_first_job_in_the_order(simulate):
     jobs = trace(job("a", 0, 100, 4), job("b", 1, 50, 4), job("c", 2, 40, 4), job("d", 3, 30, 4), job("e", 110, 1, 4))
     assert starts(simulate(nodes(4), jobs, queue=HOLD)) == {"a": 0, "b": 100, "d": 150, "e": 180, "c": 181}
 
 
+@pytest.mark.long
 def test_turn_lasts_while_another_controller_acts():
     result = run(nodes(4), [JOBS, sim.Job("late", {"cpu": 1}, at=2.5, durations=1)], queue=HOLD)
     assert starts(result) == IN_TURN | {"late-0": 150}

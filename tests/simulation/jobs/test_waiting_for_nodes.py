@@ -28,24 +28,28 @@ class ReplacesNode:
         actions.remove_node(cluster.nodes()[0].name)
 
 
+@pytest.mark.long
 def test_replaced_nodes_do_not_keep_a_too_large_job_at_the_head():
     result = run(CLUSTER, trace(job("huge", cores=8), job("small", 1)), queue="fcfs", controllers=[ReplacesNode()])
     assert statuses(result) == ["too_large", "completed"]
     assert result.frames.jobs["start_s"].max() == 900
 
 
+@pytest.mark.long
 def test_run_outlasts_the_waits_of_several_too_large_jobs():
     jobs = trace(*(job(f"huge{at}", cores=8) for at in range(5)), job("small", 1))
     scaler = sim.ClusterAutoscaler(groups=[POOL], scan_interval="5m")
     assert run(CLUSTER, jobs, queue="fcfs", autoscalers=[scaler]).frames.jobs["start_s"].iloc[-1] == 5 * 900
 
 
+@pytest.mark.long
 def test_run_waits_for_a_late_uncordon():
     health = sim.Health(drains=[sim.Drain(node="n0", at=5, uncordon="3h")])
     result = run(nodes(4, 4), trace(job("wide", 10, cores=4, pods=2)), health=health)
     assert result.frames.jobs["start_s"].tolist() == [5 + 3 * 3600]
 
 
+@pytest.mark.long
 def test_run_waits_for_a_late_update():
     parts = [sim.Deployment("web", {"cpu": 3}), trace(job("a", 10, cores=4))]
     assert statuses(run(nodes(4), parts, updates=[sim.WorkloadUpdate("web", at="3h", replicas=0)])) == ["completed"]
@@ -56,6 +60,7 @@ def test_job_is_not_too_large_while_its_nodes_boot():
     assert statuses(run(CLUSTER, trace(job("wide", cores=4, pods=3)), "30s", autoscalers=[scaler])) == ["waiting"]
 
 
+@pytest.mark.long
 def test_node_groups_of_a_stepped_run_do_not_change_its_result():
     simulation = k8slab.Simulation(CLUSTER, trace(job("wide", cores=4, pods=2), job("small", 1)), queue="fcfs")
     stepped = simulation.start("completion", node_groups=[POOL]).finish()

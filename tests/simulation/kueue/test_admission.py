@@ -39,7 +39,7 @@ def ends(result):
     return dict(result.frames.jobs[["job", "end_s"]].to_numpy())
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("delay", "checkpoints", "expected"),
     [
@@ -57,6 +57,7 @@ def test_victim_holds_quota_for_the_delay_and_resumes_from_its_checkpoint(delay,
     assert result.metrics["job_preemptions"][0] == (delay < 900)
 
 
+@pytest.mark.long
 def test_usage_frame_and_explanations_follow_the_run():
     result = run(two_teams(), jobs(*RECLAIM), delay=30)
     usage = result.frames.kueue_usage.query("cluster_queue == 'b'")
@@ -83,6 +84,7 @@ def flavored():
     return objects, k8slab.Cluster.from_kubernetes(nodes)
 
 
+@pytest.mark.long
 def test_flavor_selects_the_nodes_and_a_job_can_have_quota_but_no_room():
     objects, cluster = flavored()
     result = run(objects, jobs(*((f"j{n}", "a", n, 100, 3) for n in range(3))), cluster)
@@ -108,6 +110,7 @@ def test_node_selector_of_a_job_limits_its_flavor_and_its_nodes(selector, expect
     assert run(objects, workload, cluster, policy="first-fit").frames.pods["node"].tolist() == [expected]
 
 
+@pytest.mark.long
 def test_nodes_of_a_flavor_stay_usable_after_its_first_job_has_moved_to_another():
     objects = [kueue_object("ResourceFlavor", name, nodeLabels={"pool": name}) for name in "xy"]
     objects += [*team("a", group(x=4), preemption={"reclaimWithinCohort": "Any"}), *team("b", group(x=0, y=4))]
@@ -120,6 +123,7 @@ def test_nodes_of_a_flavor_stay_usable_after_its_first_job_has_moved_to_another(
     }
 
 
+@pytest.mark.long
 def test_node_autoscaler_sees_only_admitted_jobs():
     machine = sim.InstanceType(name="m", resources={"cpu": 4, "memory": "8Gi"}, price_per_hour=1, boot="30s")
     groups = [sim.NodeGroup(name="g", instance_type=machine, initial=0, max_size=9)]
@@ -144,7 +148,7 @@ def test_job_that_is_never_admitted_is_reported_with_the_reason(spec, cpu, reaso
     assert result.frames.kueue_jobs["state"].tolist() == ["pending"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("delay", [0, 30])
 def test_preemption_cycle_is_named_and_ends(delay):
     # Under fair sharing, the small job has the lower share, so it is admitted again before the job that preempted it.
@@ -190,6 +194,7 @@ def test_simulation_with_kueue_can_be_pickled():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("seed", range(4))
 def test_running_gangs_stay_within_the_quota_despite_faults(seed):
@@ -282,6 +287,7 @@ def test_job_that_loses_its_nodes_waits_for_room_with_its_quota():
     assert "runs from 2m 30s to 17m 30s" in result.explain_job("long", at=200)
 
 
+@pytest.mark.long
 def test_mapping_without_jobs_and_job_workload_are_reported():
     batch = sim.Job(name="batch", requests={"cpu": 1}, durations=10)
     cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["1Gi"]})
@@ -293,6 +299,7 @@ def test_mapping_without_jobs_and_job_workload_are_reported():
     assert "No quota limits the Job workload batch" in workload
 
 
+@pytest.mark.long
 def test_scenario_names_the_manifests(tmp_path):
     (tmp_path / "quotas.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": two_teams()}))
     (tmp_path / "jobs.csv").write_text("job,tenant,submit_s,duration_s,cpu,memory\nx,b,0,1000,8,0\ny,a,100,50,4,0\n")

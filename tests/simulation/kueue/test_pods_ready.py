@@ -23,6 +23,7 @@ def times(result, job, event):
     return events.loc[(events["job"] == job) & (events["event"] == event), "time_s"].tolist()
 
 
+@pytest.mark.long
 def test_job_without_room_is_evicted_after_30_minutes_with_a_doubling_backoff():
     result = run(BEHIND_A_LONG_JOB)
     admitted, evicted, requeued = (times(result, "second", event) for event in ("admit", "evict", "requeue"))
@@ -49,6 +50,7 @@ def test_job_is_deactivated_after_its_last_requeue():
     assert "is deactivated from 1h 1m 10s to the end" in result.explain_job("second")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("timestamp", "start_s"), [("Eviction", 1900), ("Creation", 3700)])
 def test_requeued_job_goes_behind_those_that_came_before_its_eviction(timestamp, start_s):
     rows = (("huge", "a", 0, 100, 5), ("next", "a", 1, 100, 4), ("last", "a", 2, 100, 4))
@@ -57,6 +59,7 @@ def test_requeued_job_goes_behind_those_that_came_before_its_eviction(timestamp,
     assert "after a timeout" in result.explain_job("huge", at=1870)
 
 
+@pytest.mark.long
 def test_run_ends_when_only_jobs_that_fit_no_node_are_left():
     assert run([("huge", "a", 0, 100, 5), ("over quota", "a", 0, 100, 9)]).until_ns < 60 * 10**9
     # The two take turns until their backoffs are long enough to leave the quota to the job of lower priority.
@@ -64,12 +67,14 @@ def test_run_ends_when_only_jobs_that_fit_no_node_are_left():
     assert run(rows, quota=5, priority=[1, 1, 0]).metrics["jobs_completed"][0] == 1
 
 
+@pytest.mark.long
 def test_run_ends_although_jobs_that_fit_no_node_starve_another():
     rows = (("x", "a", 0, 100, 5), ("small", "a", 0, 100, 4))
     settings = {"waitForPodsReady": {"requeuingStrategy": {"backoffBaseSeconds": 0}}}
     assert run(rows, quota=5, priority=[1, 0], settings=settings).metrics["jobs_completed"][0] == 0
 
 
+@pytest.mark.long
 def test_job_that_loses_its_node_has_the_recovery_timeout_and_runs_after_the_repair():
     faults = [sim.ListedFailures(events=[{"node": "m", "at": 100, "duration": 3000}])]
     waiting = {"recoveryTimeout": "10m", "requeuingStrategy": {"backoffBaseSeconds": 3600}}

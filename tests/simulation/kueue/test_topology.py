@@ -59,25 +59,26 @@ def either(request):
 SCATTERED = [("w", 0, 100, 1), ("x", 1, 9, 1), ("y", 2, 200, 1), ("z", 20, 50, 2)]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_required_job_waits_for_a_rack_and_preferred_job_spreads(either):
     assert outcome(run(trace(*SCATTERED, topology_key="rack"), **either))["z"] == (100, "a0 a1")
     assert outcome(run(trace(*SCATTERED, **{"Preferred Topology": "rack"}), **either))["z"] == (20, "a1 b1")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_slices_stay_in_racks(either):
     jobs = trace(*SCATTERED, slice_topology=[None, None, None, "rack"], slice_size=[None, None, None, 2])
     assert outcome(run(jobs, **either))["z"] == (100, "a0 a1")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_smaller_last_pod_stays_with_its_gang(either):
     frame = pd.DataFrame({"job": ["x", "y"], "submit": [0, 1], "duration": 9, "cpu": [2, 6], "memory": "1Gi"})
     jobs = k8slab.datasets.load_trace(frame.assign(tenant="a", topology_key="rack"))
     assert outcome(run(jobs, **either)) == {"x": (0, "a0"), "y": (1, "a0 a1")}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("columns", "message"),
     [
@@ -91,6 +92,7 @@ def test_invalid_request_is_an_error(either, columns, message):
         run(trace(("x", 0, 1, 3), **columns), **either)
 
 
+@pytest.mark.long
 def test_kueue_requires_a_level_only_for_equal_pods_and_one_other():
     def run_gang(cores, level):
         gang = job_trace(job("x", cores=cores, tenant="a", topology=level))
@@ -124,6 +126,7 @@ def test_wait_for_a_rack_is_explained():
     assert "had room for 1 of 2 pods in one rack." in str(result.explain("z"))
 
 
+@pytest.mark.long
 def test_kueue_preempts_only_what_frees_a_rack():
     jobs = trace(*SCATTERED, topology_key="rack", priority=[0, 0, 1, 2])
     result = run(jobs, kueue=kueue(preemption={"withinClusterQueue": "LowerPriority"}))
@@ -131,12 +134,14 @@ def test_kueue_preempts_only_what_frees_a_rack():
     assert outcome(result)["z"][0] == 20
 
 
+@pytest.mark.long
 def test_queues_of_different_cohorts_share_the_nodes():
     jobs = trace(("x", 0, 10, 2), ("y", 0, 20, 2), ("z", 1, 5, 2), topology_key="rack", tenant=["a", "b", "b"])
     result = run(jobs, kueue=kueue(*team("b", group(tas=99), cohortName="other")))
     assert outcome(result) == {"x": (0, "a0 a1"), "y": (0, "b0 b1"), "z": (10, "a0 a1")}
 
 
+@pytest.mark.long
 def test_job_waits_for_a_pod_that_bypasses_kueue():
     bypassed = kueue()
     bypassed.local_queues["b"] = None
@@ -144,7 +149,7 @@ def test_job_waits_for_a_pod_that_bypasses_kueue():
     assert outcome(run(jobs, kueue=bypassed))["y"][0] == 30
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_job_moves_to_another_rack_after_a_node_fails(either):
     fault = ListedFailures(events=[{"node": "a1", "at": 100, "duration": 9000}])
     with warnings.catch_warnings(record=True) as caught:
@@ -155,7 +160,7 @@ def test_job_moves_to_another_rack_after_a_node_fails(either):
     assert any("would first try to replace" in str(item.message) for item in caught) == ("kueue" in either)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{"when_blocked": "backfill"}, {"preemption": "restart"}])
 def test_default_level_holds_with_backfilling_and_preemption(settings):
     queue = QueuePolicy(lambda job: -job.priority, topology=Topology(LEVELS, required="rack"), **settings)
@@ -164,6 +169,7 @@ def test_default_level_holds_with_backfilling_and_preemption(settings):
     assert found["z"][1] in ("a0 a1", "b0 b1")
 
 
+@pytest.mark.long
 def test_partly_used_gpus_are_not_counted_as_free():
     jobs = trace(("x", 0, 50, 2), ("y", 1, 9, 1), cpu=1, gpus=[0.6, 0.6], preferred_topology="node")
     assert outcome(run(jobs, cluster(gpus=2), queue=SKIP)) == {"x": (0, "a0 a0"), "y": (1, "a1")}
@@ -186,6 +192,7 @@ def test_requests_that_are_not_served_get_a_notice():
         k8slab.replay(trace(("x", 0, 1, 2)), kueue=kueue(), progress=False)
 
 
+@pytest.mark.long
 def test_topology_that_does_not_match_the_nodes_is_an_error():
     with pytest.raises(InputError, match="node a0 has no label 'row'"):
         run(trace(("x", 0, 1, 2)), queue=QueuePolicy(topology=Topology(["row"])))

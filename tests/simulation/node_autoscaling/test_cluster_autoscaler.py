@@ -84,6 +84,7 @@ def steps(run, *columns):
     return [tuple(row) for row in frame[list(columns)].itertuples(index=False)]
 
 
+@pytest.mark.long
 def test_pending_pods_are_scheduled_after_new_nodes_boot():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     run = simulate(groups, Deployment("app", ONE_CORE, replicas=10), until="10m")
@@ -102,6 +103,7 @@ def test_pending_pods_are_scheduled_after_new_nodes_boot():
     assert run.metrics["node_hours"][0] == pytest.approx((600 + 2 * 590) / 3600)
 
 
+@pytest.mark.long
 def test_node_join_and_new_pod_class_between_scans_cause_no_extra_scale_up():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     late = Job("late", {"cpu": "700m", "memory": "1Gi"}, durations="5m", at="95s")
@@ -124,7 +126,7 @@ def test_unneeded_nodes_are_removed_after_ten_minutes_down_to_minimum():
     assert run.frames.node_intervals["end"].value_counts().to_dict() == {"removed": 2, "still there": 1}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_group_at_minimum_receives_pods_from_removable_nodes(scoring):
     """The node of the first group is equally underutilized, but is not a candidate for removal."""
@@ -136,6 +138,7 @@ def test_group_at_minimum_receives_pods_from_removable_nodes(scoring):
     assert steps(run, "time_ns", "action", "node")[0] == (620 * S, "scale-down", "more-0")
 
 
+@pytest.mark.long
 def test_node_can_become_unneeded_when_its_group_grows_above_minimum():
     groups = [
         NodeGroup(name="home", instance_type=FOUR, min_size=1, initial=1, max_size=1),
@@ -153,6 +156,7 @@ def test_node_can_become_unneeded_when_its_group_grows_above_minimum():
     ]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_empty_node_is_removed_before_node_whose_pods_would_move_there(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
@@ -167,7 +171,7 @@ def test_empty_node_is_removed_before_node_whose_pods_would_move_there(scoring):
     ]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_expendable_pods_do_not_block_scale_down(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=4, max_size=5)]
@@ -181,6 +185,7 @@ def test_expendable_pods_do_not_block_scale_down(scoring):
     assert run.frames.pods["node"].isna().sum() == 3
 
 
+@pytest.mark.long
 def test_bare_expendable_pods_are_rescheduled_after_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     shape = k8slab.Workload.from_frame({"pod": ["a"], "cpu": [3], "memory": ["1Gi"], "priority": [-20]})
@@ -190,6 +195,7 @@ def test_bare_expendable_pods_are_rescheduled_after_scale_down():
     assert (pods["outcome"] == "succeeded").all()
 
 
+@pytest.mark.long
 def test_terminating_bare_pods_are_rescheduled_after_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     shape = k8slab.Workload.from_frame({"pod": ["a"], "cpu": [3], "memory": ["1Gi"], "priority": [-20]})
@@ -200,6 +206,7 @@ def test_terminating_bare_pods_are_rescheduled_after_scale_down():
     assert run.frames.pods[["outcome", "node"]].to_numpy().tolist() == [["succeeded", "web-1"]]
 
 
+@pytest.mark.long
 def test_expendable_pods_are_deleted_with_node_without_eviction():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     parts = [Deployment("app", ONE_CORE, replicas=2), Deployment("spare", ONE_CORE, replicas=2, priority=-20)]
@@ -210,6 +217,7 @@ def test_expendable_pods_are_deleted_with_node_without_eviction():
     assert ended_s["spare-0"] == run.frames.node_intervals["ended_s"][0]
 
 
+@pytest.mark.long
 def test_delay_after_delete_postpones_next_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=6, max_size=6)]
     job = Job("job", {"cpu": 3}, completions=4, parallelism=4, durations="25s")
@@ -219,6 +227,7 @@ def test_delay_after_delete_postpones_next_scale_down():
     assert began == [620, 1220, 1220, 1220, 1220]
 
 
+@pytest.mark.long
 def test_oversized_pod_is_reported_once_and_triggers_no_scale_up():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=1, max_size=5)]
     huge = Deployment("huge", {"cpu": "64", "memory": "1Gi"}, replicas=1)
@@ -230,7 +239,7 @@ def test_oversized_pod_is_reported_once_and_triggers_no_scale_up():
     assert run.metrics["pods_never_placed"][0] == 1
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_preemptor_triggers_no_scale_up(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=5)]
@@ -242,6 +251,7 @@ def test_preemptor_triggers_no_scale_up(scoring):
     assert run.frames.pods.set_index("pod").loc["important-0", "pending_s"] == 30
 
 
+@pytest.mark.long
 def test_nominated_capacity_is_unavailable_to_other_pods():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     important = Job("important", {"cpu": 4}, at="5m", durations="1h", priority=1000)
@@ -271,6 +281,7 @@ def test_scale_up_waits_while_all_pending_pods_are_new(at, resources, delay, ask
     assert steps(run, "time_ns", "action") == [(asked * S, "scale-up")]
 
 
+@pytest.mark.long
 def test_scale_down_waits_while_all_pending_pods_are_new():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=2)]
     for at, gone in (("618s", 620), ("619s", 630)):
@@ -278,6 +289,7 @@ def test_scale_down_waits_while_all_pending_pods_are_new():
         assert steps(run, "time_ns", "action")[0] == (gone * S, "scale-down-empty")
 
 
+@pytest.mark.long
 def test_group_at_maximum_emits_event():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=2)]
     run = simulate(groups, Deployment("app", ONE_CORE, replicas=12), until="20m")
@@ -287,6 +299,7 @@ def test_group_at_maximum_emits_event():
     assert len(run.frames.node_intervals) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("expander", "options", "chosen"),
     [
@@ -359,6 +372,7 @@ def test_successful_launch_resets_backoff():
     assert spans[-1][0] == 300
 
 
+@pytest.mark.long
 def test_launch_fails_after_max_provision_time():
     slow = InstanceType(name="slow", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.1, boot="1h")
     groups = [
@@ -409,6 +423,7 @@ def test_drain_respects_disruption_budget():
     assert ready.min() >= 3
 
 
+@pytest.mark.long
 def test_scale_down_fails_if_eviction_is_blocked_for_two_minutes():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     one = Health(budgets=[DisruptionBudget(name="app", workload="app", max_unavailable=1)])
@@ -474,6 +489,7 @@ def test_recovered_unneeded_node_is_removed_at_next_scan_during_pod_stream():
     assert steps(run, "time_ns", "node")[0] == (910 * S, "web-1")
 
 
+@pytest.mark.long
 def test_bare_pods_block_scale_down_unless_evictable():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3, max_size=3)]
     pods = k8slab.Workload.from_frame({"pod": ["a", "b", "c"], "cpu": [1, 1, 1], "memory": ["1Gi"] * 3})
@@ -481,7 +497,7 @@ def test_bare_pods_block_scale_down_unless_evictable():
     assert simulate(groups, pods, evict_bare_pods=True).metrics["nodes_removed"][0] == 2
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_planned_removal_consumes_disruption_budget(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3)]
@@ -535,7 +551,7 @@ def pods_of(*given):
     )
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_capacity_for_evicted_pod_is_reserved(scoring):
     # b's node is drained at 620 s, and b is pending again at 655 s. The late pod leaves capacity for only one of a and
@@ -549,7 +565,7 @@ def test_capacity_for_evicted_pod_is_reserved(scoring):
     ]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("scoring", [False, True])
 def test_evicted_pod_that_lost_its_capacity_triggers_early_scale_up(scoring):
     groups = [NodeGroup(name="small", instance_type=FOUR, initial=1), SMALL_AND_LARGE[1]]
@@ -563,6 +579,7 @@ def test_evicted_pod_that_lost_its_capacity_triggers_early_scale_up(scoring):
     assert run.metrics["nodes_launched"][0] == 1
 
 
+@pytest.mark.long
 def test_recreated_pod_triggers_only_one_scale_up():
     groups = [NodeGroup(name="small", instance_type=FOUR, initial=1), SMALL_AND_LARGE[1]]
     parts = [pods_of(("base", 3, 0, 0), ("late", 4.5, 605, 0)), Deployment("app", {"cpu": 3, "memory": "1Gi"})]
@@ -572,6 +589,7 @@ def test_recreated_pod_triggers_only_one_scale_up():
     assert run.metrics["nodes_launched"][0] == 1
 
 
+@pytest.mark.long
 def test_late_bare_pod_aborts_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     # The node is tainted at 620 s and would be removed at 625 s.
@@ -583,6 +601,7 @@ def test_late_bare_pod_aborts_scale_down():
     assert run.frames.pods["outcome"].tolist() == ["running", "running"]
 
 
+@pytest.mark.long
 def test_all_or_nothing_group_scales_as_a_whole():
     groups = [
         NodeGroup(name="home", instance_type=FOUR, min_size=1, initial=1, max_size=1),
@@ -597,6 +616,7 @@ def test_all_or_nothing_group_scales_as_a_whole():
     assert len(set(gone)) == 1
 
 
+@pytest.mark.long
 def test_node_template_includes_taints_labels_and_daemon_sets():
     gpu = InstanceType(
         name="gpu", resources={"cpu": 8, "memory": "32Gi", "nvidia.com/gpu": 1}, price_per_hour=2.0, taints="gpu"
@@ -620,6 +640,7 @@ def test_node_template_includes_taints_labels_and_daemon_sets():
         simulate(groups, [big])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("tolerations", "nodes"), [((), ["home-0"]), (("dedicated",), ["home-0", "ml-0"])])
 def test_daemon_set_skips_nodes_with_untolerated_taints(tolerations, nodes):
     groups = [
@@ -634,6 +655,7 @@ def test_daemon_set_skips_nodes_with_untolerated_taints(tolerations, nodes):
     assert pods.loc[pods["workload"] == "learns", "node"].notna().sum() == (0 if tolerations else 2)
 
 
+@pytest.mark.long
 def test_initial_node_taint_does_not_affect_group_template():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=5)]
     frame = cluster_of(groups).to_frame()
@@ -643,6 +665,7 @@ def test_initial_node_taint_does_not_affect_group_template():
     assert run.frames.pods["node"].tolist() == ["web-0", "web-2"]
 
 
+@pytest.mark.long
 def test_hostname_anti_affinity_adds_one_node_per_pod_in_one_scale_up():
     web = (Requirement("app", "In", ("web",)),)
     apart = PodSpec(anti_affinity=(PodTerm(HOSTNAME, web, ("default",)),))
@@ -849,6 +872,7 @@ def test_halt_resets_unneeded_time():
     assert gone_ns - back_ns > 600 * S
 
 
+@pytest.mark.long
 def test_required_unneeded_time_depends_on_current_readiness():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=4)]
     faults = [ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": f"{4 + 6 * k}m"} for k in (0, 1)])]
@@ -863,6 +887,7 @@ def test_required_unneeded_time_depends_on_current_readiness():
     assert began.to_dict() == {"web-0": 620, "web-1": 900, "web-2": 620, "web-3": 620}
 
 
+@pytest.mark.long
 def test_a_group_whose_nodes_are_down_does_not_grow():
     groups = [NodeGroup(name=name, instance_type=FOUR, initial=count) for name, count in (("dark", 4), ("light", 6))]
     dark = ListedFailures(events=[{"node": f"dark-{k}", "at": "5m", "duration": "1h"} for k in range(4)])
@@ -896,6 +921,7 @@ def test_removed_failed_node_is_no_longer_shown_as_unreachable():
     plt.close("all")
 
 
+@pytest.mark.long
 def test_nodes_that_are_not_ready_stay_if_scaling_them_down_is_disabled():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3)]
     faults = [ListedFailures(events=[{"node": "web-0", "at": "5m", "duration": "6h"}])]
@@ -924,6 +950,7 @@ def test_mean_count_averages_over_bins():
     np.testing.assert_allclose(_mean_count(start, end, np.array([0, 10, 20])), [1.5, 1.5])
 
 
+@pytest.mark.long
 def test_scenario_configures_cluster_autoscaler():
     groups = [{"name": "web", "instance_type": "general-4", "initial": 1}]
     flags = {

@@ -32,6 +32,7 @@ def test_flags_set_their_arguments(command):
     assert from_flags(command) == replace(DEFAULT, **changes)
 
 
+@pytest.mark.long
 def test_every_mapped_flag_changes_its_argument():
     values = {flags._duration: "7s", int: "7", float: "0.7", str: "0:7"}
     for name, (setting, parser) in flags._SETTINGS.items():

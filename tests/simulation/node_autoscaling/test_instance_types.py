@@ -50,6 +50,7 @@ def test_csv_and_toml_load_the_same_type(tmp_path):
     assert as_distribution(SMALL.boot) == Fixed("60s")
 
 
+@pytest.mark.long
 def test_saved_catalog_round_trips(tmp_path):
     odd = InstanceType(
         name="odd",

@@ -72,6 +72,7 @@ def leases(run):
 
 @pytest.mark.usefixtures("first_node_is_warned")
 class TestOneInterruption:
+    @pytest.mark.long
     def test_karpenter_drains_and_launches_another_offering_at_once(self):
         run = simulate(karpenter(consolidate_after="Never"), sim.SpotInterruptions())
         assert leases(run) == [["box-spot", 0, 630, "removed"], ["box", 601, 1800, "still there"]]
@@ -79,6 +80,7 @@ class TestOneInterruption:
         assert metrics(run, "spot_interruptions", "spot_pods_lost", "spot_pods_killed") == [1, 1, 0]
         assert metrics(run, "cost_spot", "cost_on_demand") == pytest.approx([0.3 * 630 / 3600, 1199 / 3600])
 
+    @pytest.mark.long
     def test_karpenter_returns_to_the_offering_after_three_minutes(self):
         run = simulate(karpenter(), sim.SpotInterruptions())
         assert [row[0] for row in leases(run)] == ["box-spot", "box", "box-spot"]
@@ -91,6 +93,7 @@ class TestOneInterruption:
         assert leases(run)[0] == ["box-spot", 0, 720, "interrupted"]
         assert metrics(run, "spot_pods_lost", "spot_pods_killed", "nodes_removed") == [1, 1, 1]
 
+    @pytest.mark.long
     def test_karpenter_evicts_the_other_pods_beside_one_with_do_not_disrupt(self):
         runner = sim.Deployment("runner", {"cpu": 1}, labels={"karpenter.sh/do-not-disrupt": "true"})
         run = simulate(
@@ -99,7 +102,7 @@ class TestOneInterruption:
         assert run.frames.pod_intervals.query("pod.str.startswith('web')")["end_s"].iloc[0] == WARNED_S + 30
         assert metrics(run, "spot_pods_lost", "spot_pods_killed") == [2, 1]
 
-    @pytest.mark.mostly_long
+    @pytest.mark.long
     @pytest.mark.parametrize(("min_size", "launches"), [(2, 1), (1, 0)])
     def test_group_keeps_trying_only_for_its_minimum_under_cluster_autoscaler(self, min_size, launches):
         autoscaler = sim.ClusterAutoscaler(groups=groups(spot=2, min_size=min_size), scale_down=False)
@@ -108,7 +111,7 @@ class TestOneInterruption:
         assert launched_s == [pytest.approx(WARNED_S + 330, abs=30)] * launches
         assert metrics(run, "nodes_launched", "launches_failed") == [1 + launches, 1]
 
-    @pytest.mark.mostly_long
+    @pytest.mark.long
     @pytest.mark.parametrize("refills", [False, True])
     def test_group_without_cluster_autoscaler_returns_to_its_size_once(self, refills):
         class Sizer:
@@ -132,6 +135,7 @@ class TestOneInterruption:
         run = simulate(autoscaler, sim.SpotInterruptions(unavailable="10m"))
         assert run.frames.node_intervals["group"].tolist() == ["a", "b"]
 
+    @pytest.mark.long
     def test_without_a_handler_the_pod_waits_for_detection_and_garbage_collection(self):
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions())
         first, second = leases(run)
@@ -142,22 +146,26 @@ class TestOneInterruption:
         assert 100 <= unavailable_s(run) <= 120
         assert metrics(run, "spot_pods_lost", "spot_pods_killed", "nodes_launched") == [1, 1, 1]
 
+    @pytest.mark.long
     def test_handler_drains_the_node_so_that_the_autoscaler_acts_early(self):
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions(termination_handler=True))
         assert leases(run)[1][1] == WARNED_S + 10  # at the next scan
         assert unavailable_s(run) == pytest.approx(70)
         assert metrics(run, "spot_pods_lost", "spot_pods_killed") == [1, 0]
 
+    @pytest.mark.long
     def test_grace_period_that_is_longer_than_the_warning_is_cut_short(self):
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions(termination_handler=True, warning="20s"))
         assert leases(run)[0][2] == 620
         assert metrics(run, "spot_pods_killed") == [1]
 
+    @pytest.mark.long
     def test_cluster_autoscaler_falls_back_while_the_offering_is_unavailable(self):
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions(unavailable="1h"))
         assert [row[0] for row in leases(run)] == ["box-spot", "box"]
         assert metrics(run, "launches_failed") == [1]
 
+    @pytest.mark.long
     @pytest.mark.parametrize(("checkpoints", "lost_s"), [(None, 630), (k8slab.Checkpoints("500s"), 130)])
     def test_lost_work_is_the_time_since_the_last_checkpoint(self, checkpoints, lost_s):
         jobs = k8slab.Workload.from_frame(
@@ -166,23 +174,27 @@ class TestOneInterruption:
         run = simulate(karpenter(), sim.SpotInterruptions(), workload=jobs, checkpoints=checkpoints)
         assert metrics(run, "spot_work_lost") == [pytest.approx(lost_s)]
 
+    @pytest.mark.long
     @pytest.mark.parametrize(("checkpoints", "lost_s"), [(None, 720), (k8slab.Checkpoints("500s"), 220)])
     def test_gang_that_is_killed_loses_its_work_once(self, checkpoints, lost_s):
         gang = trace(job("train", run=900, pods=2))
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions(), workload=gang, checkpoints=checkpoints)
         assert metrics(run, "spot_pods_killed", "spot_work_lost") == [2, pytest.approx(lost_s)]
 
+    @pytest.mark.long
     def test_losses_do_not_depend_on_pods_that_have_not_arrived(self):
         late = trace(job("late", 1_000_000, 10))
         parts = [late, sim.DaemonSet("agent", {"cpu": "100m"}), sim.Job("long", {"cpu": 1}, durations=900)]
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions(), workload=parts)
         assert metrics(run, "spot_pods_lost", "spot_pods_killed", "spot_work_lost") == [1, 1, pytest.approx(720)]
 
+    @pytest.mark.long
     def test_daemon_set_pods_and_pods_that_finish_in_time_are_not_lost(self):
         parts = [sim.DaemonSet("agent", {"cpu": "100m"}), sim.Job("short", {"cpu": 1}, durations=650)]
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions(), workload=parts)
         assert metrics(run, "spot_interruptions", "spot_pods_lost", "spot_work_lost") == [1, 0, 0]
 
+    @pytest.mark.long
     def test_node_that_is_gone_before_its_warning_is_not_interrupted(self):
         run = simulate(karpenter(), sim.SpotInterruptions(), workload=sim.Job("short", {"cpu": 1}, durations=10))
         assert metrics(run, "spot_interruptions") == [0]
@@ -193,6 +205,8 @@ class TestOneInterruption:
             run = simulation.run("30m", progress=False)
         assert not run.world.state.node_alive.any()
 
+    @pytest.mark.long
+    @pytest.mark.ci_cases(1)
     @pytest.mark.parametrize("autoscaler", [cluster_autoscaler, karpenter])
     def test_explanations_name_the_interruption(self, autoscaler):
         run = simulate(autoscaler(), sim.SpotInterruptions())
@@ -201,6 +215,7 @@ class TestOneInterruption:
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("launch_failure", "unavailable"), [(0, "5m"), (0.5, 0)])
 def test_group_stays_near_its_minimum_despite_failed_launches(launch_failure, unavailable):
     group = sim.NodeGroup(
@@ -223,6 +238,7 @@ def warnings_h(fault, *, nodes=400, hours=1000):
     ]
 
 
+@pytest.mark.long
 def test_mean_time_to_the_warning_is_the_inverse_of_the_rate_of_the_offering():
     in_a, in_b = warnings_h(sim.SpotInterruptions(per_hour=0.1, rates={"b": 0.5}))
     assert [in_a.mean() - 1, in_b.mean() - 1] == pytest.approx([10, 2], rel=0.15)
@@ -259,6 +275,7 @@ def test_labels_of_the_providers(labels, expected):
     assert sim.SpotInterruptions(nodes={"market": "spot"}).reclaims(labels) == ("market" in labels)
 
 
+@pytest.mark.long
 def test_run_without_spot_nodes_says_so():
     with pytest.warns(InputWarning, match="interrupted nothing"):
         run = simulate(sim.ClusterAutoscaler(groups=groups()[1:]), sim.SpotInterruptions(per_hour=60))
@@ -362,6 +379,7 @@ def test_wait_for_the_only_offering_is_put_down_to_the_interruption():
     assert run.text.startswith("Spot interruptions took 1 node with 1 pod; recovery took")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("first_node_is_warned")
 def test_history_of_a_node_has_the_warning_and_the_termination():
     history = simulate(cluster_autoscaler(), sim.SpotInterruptions()).explain("spot-0").history

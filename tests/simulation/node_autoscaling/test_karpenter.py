@@ -130,6 +130,7 @@ def decisions(run, *columns):
 # -- provisioning ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_batch_gets_the_cheapest_type_that_holds_all_its_pods():
     run = simulate({"consolidate_after": "Never"}, Deployment("app", ONE_CORE, replicas=8), until="5m")
     # Two pods run. The other six are pending immediately, and their batch closes a second later.
@@ -157,6 +158,7 @@ def test_batch_stays_open_while_pods_arrive_up_to_ten_seconds():
     assert ups == [12 * S, 22 * S, 30_500_000_000]
 
 
+@pytest.mark.long
 def test_oversized_pod_is_reported_once_and_launches_nothing():
     huge = Deployment("huge", {"cpu": "64", "memory": "1Gi"}, replicas=2)
     run = simulate({"initial": {"two": 1}, "consolidation_policy": "WhenEmpty", "budgets": [{"nodes": "0"}]}, huge)
@@ -166,6 +168,7 @@ def test_oversized_pod_is_reported_once_and_launches_nothing():
     assert run.metrics["pods_never_placed"][0] == 2
 
 
+@pytest.mark.long
 def test_pool_at_limits_emits_event():
     run = simulate({"limits": {"cpu": 10}}, Deployment("app", ONE_CORE, replicas=14), until="10m")
     assert run.metrics["nodes_launched"][0] == 1
@@ -174,6 +177,7 @@ def test_pool_at_limits_emits_event():
     assert len(recorded) == 4
 
 
+@pytest.mark.long
 def test_pools_are_selected_by_weight_and_taints():
     pools = [
         {"name": "plain", "weight": 1},
@@ -203,6 +207,7 @@ def test_launch_failure_falls_back_to_next_cheapest_type():
     assert 2 <= len(failed) <= 4
 
 
+@pytest.mark.long
 def test_types_at_their_limit_are_skipped():
     few = kind(4, 0.2, limit=1)
     pool = {"instance_types": [TWO, few, EIGHT], "budgets": ()}
@@ -211,6 +216,7 @@ def test_types_at_their_limit_are_skipped():
     assert sorted(launched) in (["default.eight", "default.eight"], ["default.eight", "default.four"])
 
 
+@pytest.mark.long
 def test_daemon_sets_count_as_overhead_and_must_fit():
     agent = DaemonSet("agent", {"cpu": "500m", "memory": "100Mi"})
     run = simulate({"initial": {"four": 1}}, [agent, Deployment("app", {"cpu": "4", "memory": "1Gi"})], until="5m")
@@ -220,7 +226,7 @@ def test_daemon_sets_count_as_overhead_and_must_fit():
         simulate({}, [big])
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("after", ["Never", "4m"])
 def test_preemptor_gets_no_new_node_and_keeps_nominated_node(after):
     web = Deployment("web", {"cpu": 3}, replicas=2)
@@ -237,6 +243,7 @@ def test_preemptor_gets_no_new_node_and_keeps_nominated_node(after):
 # -- disruption ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_empty_node_is_deleted_after_validation():
     job = Job("crunch", ONE_CORE, completions=6, parallelism=6, durations="5m")
     stays = Deployment("stays", ONE_CORE, replicas=2)
@@ -281,7 +288,7 @@ def test_consolidation_replaces_or_removes_underutilized_nodes():
     assert (run.frames.node_intervals.query("end == 'removed'")["ended_s"].max()) > joined
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("limits", [{}, {"cpu": 8}, {"cpu": 7}])
 @pytest.mark.parametrize("apart", [False, True])
 def test_replacement_is_allowed_at_pool_limits_but_not_above(limits, apart):
@@ -298,6 +305,7 @@ def test_replacement_is_allowed_at_pool_limits_but_not_above(limits, apart):
         assert run.frames.pods["node"].tolist() == ["default.two-0"]
 
 
+@pytest.mark.long
 def test_expired_node_is_replaced_immediately_at_pool_limits():
     pool = {"expire_after": "10m", "initial": {"four": 1}, "instance_types": [FOUR], "limits": {"cpu": 4}}
     run = simulate(pool, Deployment("web", ONE_CORE, replicas=3), until="12m")
@@ -339,6 +347,7 @@ def test_node_budgets_block_consolidation_by_schedule_and_reason():
     assert decisions(simulate(pool, parts, until="30m"), "method") == []
 
 
+@pytest.mark.long
 def test_cordoned_node_does_not_consume_budget():
     # The pod cannot be evicted, so the node stays cordoned.
     held = Health(
@@ -362,7 +371,7 @@ def test_cordoned_and_failed_nodes_are_removed():
     assert run.frames.node_intervals["end"].tolist() == ["removed", "still there", "still there", "still there"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Deployment, StatefulSet, None])
 def test_capacity_is_reserved_for_pods_recreated_after_termination(kind):
     four = {"pod": list("abcd"), "cpu": [1] * 4, "memory": ["1Gi"] * 4}
@@ -387,6 +396,7 @@ def test_evictions_respect_disruption_budgets():
     assert ready.min() >= 3
 
 
+@pytest.mark.long
 def test_pod_with_two_budgets_is_never_evicted():
     pool, parts = oversized_pool()
     budgets = [DisruptionBudget(name=name, workload="web", max_unavailable=2) for name in ("one", "other")]
@@ -407,6 +417,7 @@ def test_always_allow_policy_permits_evicting_unready_pods():
     assert (gone("AlwaysAllow"), gone(None)) == (2, 0)
 
 
+@pytest.mark.long
 def test_nodes_are_reconsidered_when_budgeted_pods_become_ready():
     one = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=1)])
     web = Deployment("web", ONE_CORE, replicas=2, startup="6m")
@@ -437,6 +448,7 @@ def test_do_not_disrupt_protects_pods_and_nodes():
     assert expired.frames.node_intervals["end"].tolist() == ["removed"] * 2
 
 
+@pytest.mark.long
 def test_expiration_ignores_node_budgets_and_reschedules_pods():
     pool = {"expire_after": "10m", "budgets": [{"nodes": "0"}], "initial": {"four": 1}}
     run = simulate(pool, Deployment("web", ONE_CORE, replicas=3), until="16m")
@@ -461,7 +473,7 @@ def test_blocked_node_is_removed_after_termination_grace_period():
     assert 900 <= ended[0] <= 910
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("budgets", "launched"),
     # Pods that can never be evicted, or have two budgets, get no new capacity. Others get it once, and it is kept.
@@ -480,6 +492,7 @@ def test_blocked_drain_launches_no_duplicate_nodes(budgets, launched):
     assert run.frames.node_intervals["end"].tolist() == ["still there"] * (2 + launched)
 
 
+@pytest.mark.long
 def test_expired_node_is_removed_despite_failed_kubelet():
     pool = {"expire_after": "10m", "initial": {"four": 1}}
     dead = ListedFailures(events=[{"node": "default.four-0", "at": "9m50s", "duration": "6h"}])
@@ -499,6 +512,7 @@ def test_node_is_kept_if_replacement_never_registers():
     )
 
 
+@pytest.mark.long
 def test_launch_is_retried_after_registration_timeout():
     slow = kind(2, 0.1, boot="1h")
     run = simulate({"instance_types": [slow]}, Deployment("web", ONE_CORE, replicas=3), "12m", registration="5m")
@@ -526,6 +540,7 @@ def web_pods(count, cpu, **rules):
 WEB = (Requirement("app", "In", ("web",)),)
 
 
+@pytest.mark.long
 def test_hostname_anti_affinity_gets_and_keeps_one_node_per_pod():
     apart = web_pods(4, 500, anti_affinity=(PodTerm(HOSTNAME, WEB, ("default",)),))
     run = simulate({"budgets": UNLIMITED_BUDGET}, apart, until="10m")
@@ -564,6 +579,7 @@ def test_preferences_launch_nodes_and_keep_them():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(2))
 def test_plugin_simulation_matches_kernel_simulation(monkeypatch, seed):
@@ -748,6 +764,7 @@ def test_limit_on_unknown_resource_is_rejected():
         simulate({"limits": {"nvidia.com/gpu": 4}}, Deployment("app", ONE_CORE), until="1m")
 
 
+@pytest.mark.long
 def test_scenario_configures_karpenter():
     pools = [
         {

@@ -56,6 +56,7 @@ def test_pod_that_leaves_too_few_types_stays_pending_with_that_reason():
     assert reasons == ["no instance type fits: 1 Insufficient cpu, 1 are too few for the pool's minValues"]
 
 
+@pytest.mark.long
 def test_spot_and_on_demand_offerings_are_one_instance_type():
     types = [box(2), box(2, 1, spot=True)]
     assert remaining(simulate(web(), {"instance_types": types, "min_values": {TYPE: 2}})) == []
@@ -126,6 +127,7 @@ def test_fruitless_search_is_repeated_after_five_minutes_and_not_when_a_delay_en
     assert command_times(simulate(web(2, 3), held, two, late, until="6m")) == [60 + 15]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("limits", "reason"),
     [

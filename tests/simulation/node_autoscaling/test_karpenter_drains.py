@@ -55,6 +55,7 @@ def removed_s(run):
     return first["ended_s"] - BEGINS_S if first["end"] == "removed" else None
 
 
+@pytest.mark.long
 def test_drain_skips_only_the_pod_with_do_not_disrupt_and_waits_for_it():
     run = expire(pod("web"), pod("runner", labels=PROTECTED))
     assert evicted_s(run) == {"web": 0}
@@ -62,6 +63,7 @@ def test_drain_skips_only_the_pod_with_do_not_disrupt_and_waits_for_it():
     assert "drained" not in set(run.frames.healing["action"])
 
 
+@pytest.mark.long
 def test_pod_is_evicted_when_its_protection_ends():
     run = expire(pod("web"), pod("runner", labels={DO_NOT_DISRUPT: "1m"}))
     assert evicted_s(run) == {"web": 0, "runner": 50}
@@ -80,7 +82,7 @@ def test_node_waits_for_a_protected_daemon_set_pod_unless_it_tolerates_the_taint
     assert removed_s(expire(agent, until="1m")) == expected_s
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [
@@ -97,6 +99,7 @@ def test_pod_that_tolerates_the_taint_is_not_evicted_and_ends_with_its_node(opti
     assert proxies["end_s"].tolist() == [BEGINS_S + 30, 60]
 
 
+@pytest.mark.long
 def test_budget_of_a_tolerating_pod_does_not_keep_it_from_getting_a_new_node():
     run = expire(
         pod("proxy", tolerations=[TOLERATION]), pod("runner", labels=PROTECTED), health=blocking_budget("proxy")
@@ -104,7 +107,7 @@ def test_budget_of_a_tolerating_pod_does_not_keep_it_from_getting_a_new_node():
     assert run.metrics["nodes_launched"][0] == 1
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("tolerations", "removed"), [([TOLERATION], 1), ((), 0)])
 def test_budget_of_a_tolerating_pod_does_not_block_consolidation(tolerations, removed):
     small = sim.InstanceType(name="small", resources={"cpu": 2, "memory": "8Gi"}, price_per_hour=0.2, boot="10s")
@@ -113,6 +116,7 @@ def test_budget_of_a_tolerating_pod_does_not_block_consolidation(tolerations, re
     assert run.metrics["nodes_removed"][0] == removed
 
 
+@pytest.mark.long
 def test_each_pod_is_deleted_its_own_grace_period_before_the_deadline():
     held = [pod("slow", grace_s=63), pod("runner", labels=PROTECTED), pod("quick", grace_s=0, labels=PROTECTED)]
     run = expire(*held, deadline="100s", health=blocking_budget("slow"))
@@ -120,6 +124,7 @@ def test_each_pod_is_deleted_its_own_grace_period_before_the_deadline():
     assert removed_s(run) == 100
 
 
+@pytest.mark.long
 def test_grace_period_that_is_longer_than_the_deadline_is_cut_short():
     run = expire(pod("slow", grace_s=600), deadline="40s", health=blocking_budget("slow"), until="1m")
     assert evicted_s(run) == {"slow": 0}
@@ -136,6 +141,7 @@ def test_deadline_cuts_short_a_pod_that_was_already_terminating():
     assert removed_s(expire(pod("slow", grace_s=600), deadline="40s", controllers=[ScaleToZero()], until="1m")) == 40
 
 
+@pytest.mark.long
 def test_system_critical_pod_is_evicted_after_the_others_are_gone():
     run = expire(pod("web"), pod("dns", priority=SYSTEM_CRITICAL), until="80s")
     assert evicted_s(run) == {"web": 0, "dns": 30}

@@ -38,7 +38,7 @@ def commands(run):
     return run.frames.disruptions.query("decision in ('replace', 'delete')")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("nodes", "waves"), [("1", [1, 1, 1]), ("2", [2, 1]), ("100%", [3])])
 def test_drifted_nodes_are_replaced_within_the_budget_at_any_price(nodes, waves):
     run = simulate(web(), budgets=[{"nodes": nodes}])
@@ -50,6 +50,7 @@ def test_drifted_nodes_are_replaced_within_the_budget_at_any_price(nodes, waves)
     assert (run.frames.pods["pending_s"] == 0).all()
 
 
+@pytest.mark.long
 def test_budget_for_drift_does_not_limit_other_reasons_and_explains_the_wait():
     run = simulate(web(replicas=2), budgets=[{"nodes": "0", "reasons": ["Drifted"]}], consolidate_after=0)
     assert commands(run)["reason"].tolist() == ["Empty"]
@@ -64,24 +65,28 @@ def test_empty_drifted_node_goes_first_and_needs_no_replacement():
     assert commands(run)["decision"].tolist() == ["delete", "replace", "replace"]
 
 
+@pytest.mark.long
 def test_one_drifted_node_can_get_several_replacements():
     run = simulate(web(cpu=2, replicas=2), instance_types=[SMALL], initial={"old": 1})
     assert counts(run) == (2, 1)
     assert commands(run)["replacement"].tolist() == ["small; small"]
 
 
+@pytest.mark.long
 def test_drifted_node_stays_if_its_pods_fit_no_allowed_type():
     run = simulate(web(), instance_types=[SMALL])
     assert counts(run) == (0, 0)
     assert run.frames.disruptions["detail"].str.startswith("it has drifted, but a pod would find no node").sum() == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("grace", "expected"), [(None, (0, 0)), ("5m", (3, 3))])
 def test_blocking_budget_stops_drift_unless_the_pool_has_a_grace_period(grace, expected):
     health = sim.Health(budgets=[sim.DisruptionBudget(name="web", workload="web", max_unavailable=0)])
     assert counts(simulate(web(), health=health, termination_grace_period=grace)) == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("limit", "expected"), [(4, (3, 3)), (3, (0, 0))])
 def test_static_pool_replaces_each_drifted_node_below_its_limit(limit, expected):
     assert counts(simulate(web(replicas=1), replicas=3, limits={"nodes": limit})) == expected
@@ -114,7 +119,7 @@ def rule(key, operator, *values):
     return {"key": key, "operator": operator, "values": list(values)}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "pools",
     [
@@ -151,6 +156,7 @@ def consolidating(parts, **settings):
     return simulate(parts, instance_types=[OLD], drifted_types=None, budgets=[], **settings)
 
 
+@pytest.mark.long
 def test_empty_node_is_removed_before_a_busy_one():
     run = consolidating(web(cpu=1, replicas=2), consolidate_after=0)
     assert commands(run)["reason"].tolist() == ["Empty", "Underutilized"]
@@ -163,6 +169,7 @@ def test_node_that_just_became_empty_is_no_destination():
     assert commands(run)["time_ns"].iloc[0] > 19 * 60e9
 
 
+@pytest.mark.long
 def test_pods_planned_for_a_booting_node_launch_no_second_one():
     pods = k8slab.Workload.from_frame(
         {"pod": list("abcde"), "cpu": 1, "memory": "1Gi", "arrival_s": [0, 15, 30, 45, 50]}

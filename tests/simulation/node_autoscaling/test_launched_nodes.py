@@ -26,6 +26,7 @@ def outcome(result):
     return result.metrics["nodes_launched"][0], result.metrics["pods_never_placed"][0]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("tables", [{}, {"cluster": {"nodes": 0}}])
 def test_autoscaler_starts_from_zero_nodes(kind, tables):
     result = run(kind, **tables)
@@ -33,6 +34,7 @@ def test_autoscaler_starts_from_zero_nodes(kind, tables):
     assert result.nodes_text() == "0 to 1 nodes"
 
 
+@pytest.mark.long
 def test_first_node_can_be_a_gpu_node(kind):
     machine = next(name for name, one in InstanceCatalogue.example().items() if one.amounts().get("nvidia.com/gpu"))
     options = {"groups": [{"name": "gpu", "instance_type": machine}]} if kind == "cluster" else {}
@@ -40,12 +42,13 @@ def test_first_node_can_be_a_gpu_node(kind):
     assert outcome(run(kind, deployment=[trainer], autoscaler=[{"kind": kind, **options}])) == (1, 0)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_synthetic_stream_runs_without_initial_nodes(kind):
     stream = {"name": "s", "pods": {"classes": 3}, "arrivals": {"kind": "poisson", "every": "1m"}, "lifetimes": "1m"}
     assert run(kind, stream=[stream]).metrics["pods_placed"][0] > 1
 
 
+@pytest.mark.long
 def test_launched_nodes_have_standard_labels(kind):
     selector = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux"}
     if kind == "karpenter":
@@ -53,7 +56,7 @@ def test_launched_nodes_have_standard_labels(kind):
     assert outcome(run(kind, spec={"nodeSelector": selector})) == (1, 0)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_label_that_no_node_can_have_is_reported(kind):
     arm = {"kubernetes.io/arch": "arm64"}
     term = {"matchExpressions": [{"key": "kubernetes.io/arch", "operator": "In", "values": ["arm64"]}]}
@@ -64,6 +67,7 @@ def test_label_that_no_node_can_have_is_reported(kind):
         assert outcome(run(kind, labels=arm, spec=spec)) == (1, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("default", "expected"), [("1200m", "general-4"), ("3", "general-8")])
 def test_node_size_includes_limit_range_defaults_of_daemon_sets(kind, default, expected):
     namespace = {"name": "default", "limits": [{"default_request": {"cpu": default}}]}
@@ -72,7 +76,7 @@ def test_node_size_includes_limit_range_defaults_of_daemon_sets(kind, default, e
     assert [expected in node for node in result.frames.pods["node"]] == [True, True]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 def test_fault_can_name_a_zone_that_has_no_nodes_yet(kind):
     outage = {"kind": "list", "events": [{"at": "5m", "duration": "10s", "label": ZONE, "value": "a"}]}
     assert run(kind, fault=[outage]).metrics["restarts"][0] == 1

@@ -139,6 +139,7 @@ def test_safe_to_evict_decides_before_the_budget(safe, drained_s):
     assert first_s(frame, "removed") is None  # The eviction API still refuses.
 
 
+@pytest.mark.long
 def test_pod_on_a_booting_node_keeps_others_out_of_its_zone_in_scale_down():
     term = {"topologyKey": "topology.kubernetes.io/zone", "labelSelector": {"matchLabels": {"app": "web"}}}
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}

@@ -54,6 +54,7 @@ def test_formats(name, encoding, tmp_path):
     assert sim.SpotPrices(tmp_path / name).frame.to_numpy().tolist() == [["box", "a", 0, 0.2], ["box", "a", 3600, 0.5]]
 
 
+@pytest.mark.long
 def test_start_shifts_dates():
     shifted = sim.SpotPrices(pd.DataFrame(RECORDS), start="2026-01-05T09:30+01:00")
     assert shifted.frame["time_s"].tolist() == [-1800, 1800]
@@ -85,6 +86,7 @@ def test_invalid_table_is_refused(table, message):
         sim.SpotPrices(table)
 
 
+@pytest.mark.long
 def test_node_is_billed_at_the_current_price():
     table = prices((-60, 9), (-30, 0.2), (900, 0.6), (3600, 9), zone="a")
     run = simulate(sim.ClusterAutoscaler(groups=GROUPS), table)
@@ -95,6 +97,7 @@ def test_node_is_billed_at_the_current_price():
     assert [bins.iloc[0], bins.iloc[-1], bins.mean()] == pytest.approx([0.2, 0.6, cost])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("at", "kind"), [(500, "box-spot"), (700, "box")])
 def test_price_expander_chooses_by_the_current_price(at, kind):
     autoscaler = sim.ClusterAutoscaler(groups=GROUPS, expander="price")
@@ -102,6 +105,7 @@ def test_price_expander_chooses_by_the_current_price(at, kind):
     assert run.frames.node_intervals["instance_type"].tolist() == ["box-spot", kind]
 
 
+@pytest.mark.long
 def test_karpenter_moves_to_spot_once_it_is_cheaper():
     pool = sim.NodePool(instance_types=[SPOT, ON_DEMAND], initial={"box": 1})
     run = simulate(sim.Karpenter(node_pools=[pool]), prices((0, 2), (1000, 0.5), (3600, 0.5)))
@@ -110,7 +114,7 @@ def test_karpenter_moves_to_spot_once_it_is_cheaper():
     assert 1000 < new.launched_s <= 1000 + 330
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("in_b", "types"), [(0.9, ["box", "box-spot"]), (1.1, ["box"])])
 def test_karpenter_judges_a_replacement_by_its_dearest_zone(in_b, types):
     pool = sim.NodePool(instance_types=[SPOT, ON_DEMAND], initial={"box": 1}, zones=["a", "b"])

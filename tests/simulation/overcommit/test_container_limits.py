@@ -50,7 +50,7 @@ def test_limits_apply_to_a_pod_without_a_workload(is_sidecar):
     assert kill_details(k8slab.Simulation.from_kubernetes([node(), pod], usage=usage).run(5))[0] == "container main"
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("loads", "used", "throttled"), [({}, 2000, 50), ({"shop/cart": Load(cpu=8)}, 3000, 62.5)])
 @pytest.mark.filterwarnings("ignore:.*the CPU usage of workloads with a load is not used")
 def test_container_is_throttled_at_its_own_cpu_limit(loads, used, throttled):

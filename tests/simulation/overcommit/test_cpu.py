@@ -34,6 +34,7 @@ def test_run_without_usage_notes_the_excess_and_keeps_it():
     assert "6 cores of 4 on n0, but none was throttled" in str(*run.notices)
 
 
+@pytest.mark.long
 def test_peaks_at_different_times_are_no_excess():
     parts = [
         Deployment(name, {"cpu": 1}, load=Load(1.9, swing=1, peak=peak)) for name, peak in (("a", 0), ("b", "12h"))
@@ -42,6 +43,7 @@ def test_peaks_at_different_times_are_no_excess():
     assert k8slab.Simulation(nodes(), parts, usage="workloads").run("1d").metrics["cpu_throttled_percent"][0] == 0
 
 
+@pytest.mark.long
 def test_utilization_leaves_out_a_throttled_node_while_it_is_cordoned():
     agent = k8slab.simulation.DaemonSet("agent", {"cpu": 1}, usage=Usage(cpu=3), limits={"cpu": 2})
     health = Health(drains=[Drain(at=25, node="n0", uncordon=30)])
@@ -49,6 +51,7 @@ def test_utilization_leaves_out_a_throttled_node_while_it_is_cordoned():
     assert run.frames.utilization["cpu_used_percent"].tolist() == pytest.approx([50] * len(run.frames.utilization))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("usage", "replicas"), [(None, 4), ("workloads", 1)])
 def test_limit_hides_the_load_from_the_horizontal_autoscaler(usage, replicas):
     web = Deployment("web", {"cpu": "500m"}, load=Load(2), limits={"cpu": "500m"})
@@ -87,6 +90,7 @@ def test_plugin_sees_what_pods_get():
     assert node_of["c"] == node_of["b"] != node_of["a"]
 
 
+@pytest.mark.long
 def test_run_says_that_throttled_jobs_keep_their_run_time():
     pods = k8slab.Workload.from_frame({"pod": ["a"], "cpu": 1, "memory": "1Gi", "duration_s": 10})
     with pytest.warns(InputWarning, match="each job kept its run time"):

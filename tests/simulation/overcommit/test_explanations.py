@@ -34,12 +34,13 @@ def test_higher_requests_let_the_autoscaler_provide_the_memory():
     assert removed["memory requests 2 times as high"] > 40
 
 
+@pytest.mark.long
 def test_pod_that_fits_no_node_does_not_blame_the_pressure():
     run = k8slab.Simulation(nodes(), [WEB, Deployment("huge", {"cpu": 9})], usage="workloads").run("5m")
     assert set(run.wait_causes()["cause"]) == {"memory pressure", "too large"}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "usage",
     [

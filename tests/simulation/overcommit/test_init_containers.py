@@ -26,7 +26,7 @@ def kills(run):
     return run.metrics.get("oom_kills", [0])[0]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("bare", [False, True])
 @pytest.mark.parametrize("init", [SETUP, container("setup", SMALL, LARGE), container("setup", LARGE)])
 def test_container_is_killed_at_its_own_limit(init, bare):
@@ -34,7 +34,7 @@ def test_container_is_killed_at_its_own_limit(init, bare):
     assert kills(simulated(init, {"memory": "512Mi"}, bare=bare)) == 0
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("bare", [False, True])
 def test_container_is_throttled_at_its_own_limit(bare):
     run = simulated(SETUP, {"cpu": "1"}, bare=bare)
@@ -42,6 +42,7 @@ def test_container_is_throttled_at_its_own_limit(bare):
     assert run.metrics["cpu_throttled_percent"][0] == 50
 
 
+@pytest.mark.long
 def test_given_load_is_throttled():
     run = simulated(SETUP, {"memory": "100Mi"}, loads={"shop/cart": Load(cpu=1)})
     assert run.pod_usage(5)["cpu_used_milli"].tolist() == [500]

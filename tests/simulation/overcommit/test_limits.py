@@ -42,12 +42,14 @@ def test_quota_counts_limits():
     assert k8slab.Simulation(nodes(), web, namespaces=[namespace]).run(10).metrics["pods_placed"][0] == 3
 
 
+@pytest.mark.long
 def test_limit_range_gives_the_default():
     parts = [Deployment("plain", {"cpu": "100m"}), Deployment("own", {"cpu": "100m"}, limits={"cpu": 1})]
     namespace = Namespace(limits=[LimitRange(default={"cpu": 2})])
     assert cpu_limits(k8slab.Simulation(nodes(), parts, namespaces=[namespace])) == {"plain": 2000, "own": 1000}
 
 
+@pytest.mark.long
 def test_table_gives_limits_in_the_units_of_its_headings(tmp_path):
     table = "pod,cpu,memory,CPU limit (m),Memory limits (GiB)\na,0,1Gi,1500,2\nb,0,1Gi,,\nc,0,1Gi,<none>,3\n"
     (tmp_path / "pods.csv").write_text(table)
@@ -64,6 +66,7 @@ def test_limit_below_the_request_in_a_table_is_skipped():
     assert pods.specs[0] is None
 
 
+@pytest.mark.long
 def test_dump_limits_a_pod_only_if_all_its_containers_have_a_limit():
     def spec(*limits):
         resources = [{"requests": {"cpu": "0"}, "limits": {"cpu": limit} if limit else {}} for limit in limits]

@@ -30,7 +30,7 @@ def healed(run, reason):
     return list(zip(rows["time_ns"] / 1e9, rows["pod"], strict=True))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("health", [None, Health()])
 def test_container_is_killed_when_it_exceeds_its_limit_and_restarts_with_a_backoff(health):
     workload = pods(pod=["a", "b"], memory="1Gi", memory_limit="2Gi")
@@ -45,6 +45,7 @@ def test_container_is_killed_when_it_exceeds_its_limit_and_restarts_with_a_backo
     assert run.metrics["memory_used_mean"][0] == pytest.approx(100 * gib_seconds / 200 / 8)
 
 
+@pytest.mark.long
 def test_pods_above_their_requests_are_evicted_first_then_by_priority_then_by_excess():
     workload = pods(pod=["within", "high", "small", "large"], memory=["3Gi", *["1Gi"] * 3], priority=[-5, 9, 0, 0])
     usage = memory_samples(within={0: 3}, high={0: 1, 95: 4.5, 150: 5.5}, small={0: 1, 95: 1.5}, large={0: 1, 95: 2})
@@ -87,6 +88,7 @@ def test_critical_pod_is_not_evicted_and_the_run_says_so():
     assert events(run, "NodeHasSufficientMemory") == []
 
 
+@pytest.mark.long
 def test_machine_that_is_down_evicts_nothing():
     outage = ListedFailures(events=[{"at": 20, "duration": 25, "node": "n0"}])
     usage = memory_samples(a={0: 1, 30: 9})
@@ -102,7 +104,7 @@ def test_kills_and_evictions_count_against_the_backoff_limit_of_a_job(limits):
     assert run.frames.pods["outcome"].tolist() == ["failed"] * 3
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, {"checkpoints": k8slab.Checkpoints("10m")}])
 @pytest.mark.parametrize(("limit", "metric"), [("2Gi", "oom_kills"), (None, "memory_evictions")])
 def test_replay_ends_although_a_job_is_stopped_again_and_again(limit, metric, settings):
@@ -117,6 +119,7 @@ def test_replay_ends_although_a_job_is_stopped_again_and_again(limit, metric, se
     assert "in the kubelet's order" in result.methods()
 
 
+@pytest.mark.long
 def test_gang_that_is_evicted_again_and_again_fails_as_a_whole():
     gang = pods(pod=["a", "b"], gang="g", memory="5Gi", arrival_s=0, duration_s=3600)
     with pytest.warns(InputWarning, match="7 times: a"):
@@ -124,6 +127,7 @@ def test_gang_that_is_evicted_again_and_again_fails_as_a_whole():
     assert result.runs["easy"].frames.pods["outcome"].tolist() == ["failed", "failed"]
 
 
+@pytest.mark.long
 def test_job_that_waits_for_the_end_of_the_taint_is_not_too_large():
     jobs = pods(pod=["a", "b"], memory="1Gi", arrival_s=0, duration_s=[100, 600])
     simulation = k8slab.Simulation(nodes(), jobs, queue="fcfs", usage=memory_samples(a={0: 4}, b={0: 5}))
@@ -132,6 +136,7 @@ def test_job_that_waits_for_the_end_of_the_taint_is_not_too_large():
     assert simulation.run("completion").frames.jobs["end_s"].tolist() == [100, 910]
 
 
+@pytest.mark.long
 def test_replay_on_one_node_is_not_exact_if_its_usage_is_drawn():
     jobs = pods(pod=["a", "b"], memory="1Gi", arrival_s=0, duration_s=100)
     assert "exact" in k8slab.replay(jobs, nodes(), queues="fcfs", usage=Usage()).methods()
@@ -175,6 +180,7 @@ def test_no_node_stays_above_its_memory_and_steps_do_not_change_the_run(seed):
     pd.testing.assert_frame_equal(stepped.finish().frames.healing, run.frames.healing)
 
 
+@pytest.mark.long
 def test_run_without_usage_warns_of_the_memory_that_it_does_not_enforce():
     web = Deployment("web", {"memory": "2Gi"}, replicas=3, usage=Usage(memory=1.5), limits={"memory": "2.5Gi"})
     with pytest.warns(InputWarning) as caught:
@@ -197,12 +203,14 @@ def scaled_down(jump_s, **options):
     return deleted, [at for at, pod in healed(run, "OOMKilled") if pod == deleted.pod]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("health", [None, Health(), Health(move_after=0)])
 def test_terminating_pod_ends_at_its_first_kill(health):
     deleted, kills_s = scaled_down(105, health=health)
     assert (kills_s, deleted.restarts, deleted.ended_s) == ([105], 0, 105)
 
 
+@pytest.mark.long
 def test_pod_that_is_deleted_during_its_backoff_ends_at_once():
     deleted, kills_s = scaled_down(95)
     assert (kills_s, deleted.ended_s) == ([95, 96], 100)

@@ -63,6 +63,7 @@ def test_replicas_follow_daily_load():
     assert (seen["value"] / seen["target"]).dropna().between(0, 3.5).all()
 
 
+@pytest.mark.long
 def test_constant_load_converges_without_flapping():
     done = run([HorizontalAutoscaler("web", 1, 20, [Metric(utilization=50)])], [deployment(load=Load("2"))], "1h")
     # 2 cores over 3 pods of half a core: 133 %, so 8. Pods are ready after 20 s, and sampled for a whole 15 s at 45 s.

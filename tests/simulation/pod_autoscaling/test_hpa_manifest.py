@@ -28,7 +28,7 @@ def simulation(**autoscaler):
     return build_scenario({"cluster": {"nodes": 3}, "deployment": [front], "autoscaler": [hpa]}).simulation
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("metrics", "replicas"),
     [

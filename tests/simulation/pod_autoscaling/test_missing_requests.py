@@ -81,6 +81,7 @@ def test_rule_applies_to_an_autoscaler_from_python():
     assert scaled([], autoscalers=[own], containers=[MAIN, PROXY])[0] == 3
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize(("containers", "is_named"), [([MAIN, PROXY], True), ([MAIN], False)])
 def test_text_of_a_run_names_an_autoscaler_that_never_read_its_metric(containers, is_named):

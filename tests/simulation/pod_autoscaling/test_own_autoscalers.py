@@ -58,6 +58,7 @@ def test_autoscalers_need_the_name_of_a_workload():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("present", [HPA, Threshold()])
 def test_variant_replaces_the_autoscaler_of_its_workload_or_the_answer_names_the_conflict(present):
     variants = {"stock": HPA, "mine": Threshold(), "undeclared": Undeclared()}
@@ -68,6 +69,7 @@ def test_variant_replaces_the_autoscaler_of_its_workload_or_the_answer_names_the
     assert result.text.count("compete") == result.text.count("Under undeclared, ") == 1
 
 
+@pytest.mark.long
 def test_run_names_competing_autoscalers():
     with pytest.warns(InputWarning, match="autoscaler 'web' and controller 'Undeclared' compete"):
         run = simulation(THRESHOLD, controllers=[Undeclared()]).run("3m")
@@ -100,7 +102,7 @@ def test_threshold_rule_leaves_out_a_resource_without_a_request(requests):
     assert set(run.frames.scaling["metric"]) == set(requests)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("autoscaler", "replicas"), [(THRESHOLD, 6), (BOTH, 9)], ids=["holds", "drives"])
 def test_assumed_memory_is_named_if_it_decides(autoscaler, replicas):
     settings = {"requests": WITH_MEMORY, "load": sim.Load(1)}
@@ -111,7 +113,7 @@ def test_assumed_memory_is_named_if_it_decides(autoscaler, replicas):
     assert len(assumed.frames.pods) == len(given.frames.pods) == replicas
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("autoscaler", [THRESHOLD, BOTH])
 def test_assumed_memory_is_not_named_if_the_load_decides(autoscaler):
     assert "assumed" not in simulation(autoscaler, requests=WITH_MEMORY, load=sim.Load(30)).run("3m").text

@@ -36,6 +36,7 @@ def from_dump(containers, usage, mode="recreate", init=()):
     return simulation.replaced(autoscalers=[VerticalAutoscaler("shop/web", mode)])
 
 
+@pytest.mark.long
 def test_kills_before_the_first_sample_end_a_crash_loop():
     web = Deployment("web", {"cpu": "250m", "memory": "512Mi"}, replicas=2, limits={"memory": "512Mi"})
     usage = pd.DataFrame({"workload": ["web"], "cpu": "200m", "memory": "700Mi"})
@@ -44,7 +45,7 @@ def test_kills_before_the_first_sample_end_a_crash_loop():
     assert kills(run)["time_ns"].max() == 75e9
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("request_", "target_mib"), [("1280Mi", 5834), ("4Gi", 1181)])
 def test_eviction_above_the_request_counts_as_a_kill_at_that_usage(request_, target_mib):
     agent = DaemonSet("agent", {"memory": "1Gi"}, priority=2_000_001_000)
@@ -56,6 +57,7 @@ def test_eviction_above_the_request_counts_as_a_kill_at_that_usage(request_, tar
     assert targets(run)[""][1] // MIB == target_mib
 
 
+@pytest.mark.long
 def test_eviction_raises_only_the_containers_above_their_requests():
     containers = [container("main", {"memory": "1Gi"}), container("proxy", {"memory": "1Gi"})]
     rows = [("main", 0, "300Mi"), ("proxy", 0, "20Mi"), ("main", 90, "40Gi"), ("proxy", 90, "900Mi")]
@@ -66,7 +68,7 @@ def test_eviction_raises_only_the_containers_above_their_requests():
     assert found["proxy"][1] == 1_102_117_711  # 900Mi and the margin, without the 20 % of a kill
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["recreate", "in-place"])
 def test_each_container_gets_its_own_target_and_share_of_the_minimum(mode):
     web = Deployment("web", {"cpu": "300m", "memory": "320Mi"}, replicas=2)
@@ -78,6 +80,7 @@ def test_each_container_gets_its_own_target_and_share_of_the_minimum(mode):
     assert len(run.frames.right_sizing) == 2
 
 
+@pytest.mark.long
 def test_allowed_range_applies_to_each_container():
     web = Deployment("web", {"cpu": "300m", "memory": "320Mi"})
     sizer = VerticalAutoscaler("web", "off", {"cpu": "50m"}, {"cpu": "100m"})
@@ -88,6 +91,7 @@ def test_allowed_range_applies_to_each_container():
     ]
 
 
+@pytest.mark.long
 def test_sum_of_the_containers_stays_within_a_limit_range():
     web = Deployment("web", {"cpu": "100m", "memory": "320Mi"}, replicas=2)
     namespace = Namespace(name="default", limits=[LimitRange(max={"cpu": "110m"}, default={"cpu": "100m"})])
@@ -98,6 +102,7 @@ def test_sum_of_the_containers_stays_within_a_limit_range():
     assert newest_requests(run)[0] == 110
 
 
+@pytest.mark.long
 def test_one_container_outside_its_bounds_updates_the_pod():
     """The sums of the requests equal those of the targets."""
     swapped = [
@@ -107,6 +112,7 @@ def test_one_container_outside_its_bounds_updates_the_pod():
     assert len(from_dump(swapped, by_container(USAGE, "shop/web")).run(301).frames.right_sizing) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["recreate", pytest.param("in-place", marks=pytest.mark.long)])
 def test_kill_raises_the_request_and_the_limit_of_its_container_only(mode):
     main = container("main", {"cpu": "247m", "memory": "4Gi"}, {"memory": "4Gi"})

@@ -37,6 +37,7 @@ def without_follower(seed=0, **clients):
         return lab.run(raft.Transfer("700ms", "n1"), raft.Crash("900ms", "n3"), *writes, until="2s")
 
 
+@pytest.mark.long
 def test_client_model_sets_the_latency_without_a_follower():
     assert without_follower(finds_leader=1).metrics["write_latency_p99_ms"] == 4
     assert 50 * raft.MS < without_follower(retry="50ms").commit_latency_ns().max() < 400 * raft.MS
@@ -48,6 +49,7 @@ def test_long_retry_time_does_not_violate_liveness():
     assert lab.run(raft.Request(0, 1, "put", "x"), until="1s").violation is None
 
 
+@pytest.mark.long
 def test_methods_state_the_client_model_only_if_there_are_requests():
     def methods(trial):
         return k8slab.sweep(trial, {"retry": ["50ms", "400ms"]}, 1, workers=1, progress=False).methods()

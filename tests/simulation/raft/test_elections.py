@@ -38,6 +38,7 @@ MEASURED = {
 }
 
 
+@pytest.mark.long
 def test_random_generator_is_splitmix64():
     rng_state = np.array([12345], dtype=np.uint64)
     state = 12345
@@ -47,7 +48,7 @@ def test_random_generator_is_splitmix64():
         assert int(rng_state[0]) == state
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("timeout", MEASURED)
 def test_time_without_leader_matches_published_measurements(timeout):
     median, slowest, mean = MEASURED[timeout]
@@ -57,6 +58,7 @@ def test_time_without_leader_matches_published_measurements(timeout):
     assert elections.quantile(0.99) == pytest.approx(slowest, rel=0.35)
 
 
+@pytest.mark.long
 def test_five_millisecond_timeout_range_matches_published_median():
     assert after_crash((150, 155), trials=10_000, seed=1).quantile(0.5) == pytest.approx(287.3, rel=0.25)
 
@@ -71,6 +73,7 @@ def test_narrow_timeout_range_slows_elections():
     assert 8000 < after_crash((150, 150), trials=100, seed=2, jitter=0.4, horizon=1e6).quantile(0.5) < 1e5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dead", "same_logs", "median", "mean", "within"),
     [
@@ -105,6 +108,7 @@ SPLIT_VOTES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "size",
     [size if size in ((3, 1), (5, 1)) else pytest.param(size, marks=pytest.mark.long) for size in SPLIT_VOTES],
@@ -126,7 +130,7 @@ MEAN_ELECTIONS = {
 }
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("size", MEAN_ELECTIONS, ids=str)
 def test_mean_election_time_matches_formula(size):
     for spread, published in zip(SPREADS, MEAN_ELECTIONS[size], strict=True):
@@ -148,11 +152,13 @@ def test_spread_of_ten_to_twenty_delays_bounds_splits_and_mean():
             assert 11 < spread * mean_election(members, dead, 1 / spread) < 28
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("dead", "published"), [(1, 0.16), (2, 0.395)])
 def test_split_vote_rate_with_variable_delays_matches_thesis(dead, published):
     assert split_share(split_votes(5, dead, (0.1, 0.2), seed=5)) == pytest.approx(published, abs=0.02)
 
 
+@pytest.mark.long
 def test_earliest_timer_distribution_matches_formula():
     """P(earliest of s uniform timers <= t) = 1 - (1 - t)^s; mean 1 / (s + 1)."""
     elections = run_elections(
@@ -164,6 +170,7 @@ def test_earliest_timer_distribution_matches_formula():
     assert first.mean() == pytest.approx(1 / 5, abs=0.005)
 
 
+@pytest.mark.long
 @given(seed=st.integers(0, 2**63), members=st.integers(1, 7), loss=st.sampled_from([0.0, 0.2]))
 def test_trials_are_deterministic_for_a_seed(seed, members, loss):
     setup = ElectionSetup(members=members, loss=loss)
@@ -174,6 +181,7 @@ def test_trials_are_deterministic_for_a_seed(seed, members, loss):
     assert (one.term >= 1).all()
 
 
+@pytest.mark.long
 def test_no_leader_is_elected_without_majority():
     elections = run_elections(ElectionSetup(members=4, dead=2), trials=10, horizon=10_000)
     assert np.isinf(elections.time).all()
@@ -181,6 +189,7 @@ def test_no_leader_is_elected_without_majority():
     assert elections.candidacies.min() > 10
 
 
+@pytest.mark.long
 def test_pre_vote_stops_unreachable_member_from_deposing_leaders():
     """The member can send but not receive. With check_quorum and pre-vote, the others reject its pre-votes."""
     loss = np.zeros((5, 5))
@@ -194,6 +203,7 @@ def test_pre_vote_stops_unreachable_member_from_deposing_leaders():
     assert share[False] < 0.9 < 0.95 < share[True]
 
 
+@pytest.mark.long
 def test_frame_has_one_row_per_trial():
     frame = after_crash((150, 300), trials=7).to_frame()
     assert list(frame) == ["trial", "time", "term", "served_share", "candidacies", "leaders"]

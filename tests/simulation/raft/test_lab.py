@@ -131,6 +131,7 @@ def test_duplicate_write_without_sessions_violates_linearizability():
     assert [RaftLab(3, seed, network=DUPLICATING).run(*writes(20)).violation for seed in range(5)] == [None] * 5
 
 
+@pytest.mark.long
 def test_membership_changes_lose_no_concurrent_write():
     schedule = Schedule(
         ("n1", "n2", "n3"),

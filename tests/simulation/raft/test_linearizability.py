@@ -67,6 +67,7 @@ register_operations = st.builds(
 )
 
 
+@pytest.mark.long
 @given(st.lists(register_operations, min_size=3, max_size=5))
 def test_checker_matches_brute_force_for_register(history):
     assert bool(check_linearizable(history, register_model)) == naive_linearizable(history, register_model)
@@ -169,6 +170,7 @@ def test_register_rejects_unknown_operation():
         check_linearizable(register_history((1, "append", 1, None, 0, 1)), register_model)
 
 
+@pytest.mark.long
 def test_checker_handles_hundreds_of_concurrent_operations():
     """With fifty concurrent clients on one key, a search without memoization would not finish."""
     history = [Operation(n, "put", "x", n % 3, (n % 3,), n // 50 * 100, n // 50 * 100 + 90) for n in range(400)]

@@ -19,7 +19,7 @@ def first_violation(lab, family, seeds):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name.replace(" ", "-"))
 def test_lab_catches_mutant(mutant):
     with mutated(mutant) as lab:

@@ -26,6 +26,7 @@ def lab_run(*faults, timeout="1s"):
     return lab.run(*faults, *writes, until="7s")
 
 
+@pytest.mark.long
 def test_leader_that_is_blocked_on_its_disk_is_not_available():
     run = lab_run(raft.SlowDisk("4s", raft.LEADER, 3000))
     replaced_ms = run.elections()["elected_ns"].iloc[1] / 1e6
@@ -39,6 +40,7 @@ def test_lab_counts_the_writes_that_never_finished():
     assert run.metrics["write_latency_median_ms"] > 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("effect", "misrouted"), [("down", 12.5), ("not_ready", 0)])
 def test_no_node_is_marked_without_a_quorum(effect, misrouted):
     run = without_quorum(sim.ListedFailures(events=[{"at": "10m", "node": "a", "effect": effect}]))

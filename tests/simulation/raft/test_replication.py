@@ -26,6 +26,7 @@ def run(writes=100, **setup):
 # -- worked examples -------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_commit_takes_one_round_trip():
     """The first write also waits for the leader's probe, until the followers acknowledge its initial entry."""
     done = run(delay=(1.0, 1.0))
@@ -34,6 +35,7 @@ def test_commit_takes_one_round_trip():
     assert done.throughput == pytest.approx(500.0)
 
 
+@pytest.mark.long
 def test_parallel_write_counts_disk_latency_once():
     at_once = run(delay=(1.0, 1.0), disk=(3.0, 3.0))
     one_after_the_other = run(delay=(1.0, 1.0), disk=(3.0, 3.0), parallel_write=False)
@@ -41,16 +43,19 @@ def test_parallel_write_counts_disk_latency_once():
     assert one_after_the_other.quantile(0.5) == pytest.approx(8.0)
 
 
+@pytest.mark.long
 def test_single_member_latency_is_disk_latency():
     assert run(members=1, disk=(3.0, 3.0)).latency[1:].tolist() == [3.0] * 99
 
 
+@pytest.mark.long
 def test_writes_are_batched_while_disk_is_busy():
     """The first of ten writes finds the disk idle and the other nine form a batch, so ten writes take two syncs."""
     alone, together = (run(members=1, clients=clients, disk=(1.0, 1.0), writes=1000) for clients in (1, 10))
     assert together.throughput == pytest.approx(5 * alone.throughput, rel=0.02)
 
 
+@pytest.mark.long
 def test_latency_includes_client_delay_and_cpu_time():
     done = run(delay=(1.0, 1.0), client_delay=0.5, request_cpu=0.25, message_cpu=0.125)
     # The client's round trip, the request, the first append, the round trip to a follower, its response, and the two
@@ -120,6 +125,7 @@ MEASURED = {1: (1.5, 1.05, 1.07, 1.03, 1.02), 100: (29.5, 21.0, 19.6, 16.7, 14.6
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("clients", MEASURED)
 def test_throughput_matches_thesis_measurements(clients):
     for members, published in enumerate(MEASURED[clients], 1):
@@ -158,6 +164,7 @@ def test_scaling_trends_match_thesis_figure():
 # -- properties --------------------------------------------------------------------
 
 
+@pytest.mark.long
 @given(
     seed=st.integers(0, 2**63),
     members=st.integers(1, 7),
@@ -182,12 +189,14 @@ def test_runs_are_deterministic_and_answer_in_order(seed, clients, **parts):
     assert all((begun <= at).sum() - (one.answered_at <= at).sum() <= clients for at in one.answered_at[::20] - 1e-9)
 
 
+@pytest.mark.long
 def test_run_stops_at_horizon():
     done = run_replication(ReplicationSetup(), writes=1000, horizon=100.0)
     assert 5 < len(done.latency) < 60
     assert done.answered_at[-1] <= 100.0
 
 
+@pytest.mark.long
 def test_frame_has_one_row_per_write():
     frame = run(writes=7).to_frame()
     assert list(frame) == ["write", "latency_ms", "answered_ms"]

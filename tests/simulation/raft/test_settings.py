@@ -26,6 +26,7 @@ def test_timing_adds_to_a_configuration():
     assert config == raft.RaftConfig(lease_reads=True, election_timeout="150ms")
 
 
+@pytest.mark.long
 def test_long_election_timeout_is_no_liveness_violation():
     run = raft.RaftLab(election_timeout="40s", heartbeat="4s", clocks=raft.ClockModel(tick="1s")).run(until="1s")
     assert run.violation is None
@@ -87,6 +88,7 @@ def interrupt_after(calls, monkeypatch):
     monkeypatch.setattr(elections, "perf_counter", perf_counter)
 
 
+@pytest.mark.long
 def test_interrupted_elections_keep_the_completed_trials(monkeypatch):
     setup = raft.ElectionSetup(3)
     whole = raft.run_elections(setup, trials=10)
@@ -97,6 +99,7 @@ def test_interrupted_elections_keep_the_completed_trials(monkeypatch):
     assert whole.to_frame()["time"].nunique() == 10
 
 
+@pytest.mark.long
 def test_interrupted_ablation_keeps_the_completed_levels(monkeypatch):
     interrupt_after(11, monkeypatch)  # Each level takes eight calls.
     with pytest.raises(Interrupted, match="after 1 of 2 levels") as caught:
@@ -116,7 +119,7 @@ RESULTS = {
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("name", RESULTS)
 def test_report_has_the_text_and_the_settings(name, tmp_path):
     result = RESULTS[name]()

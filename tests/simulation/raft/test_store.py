@@ -74,6 +74,7 @@ def test_latencies_match_raft_core(members):
 # -- leaders -------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_leader_loss_lasts_one_election_and_quorum_loss_until_recovery():
     store = Store(losses=[{"at": "10m", "duration": "5m"}, {"at": "30m", "duration": "5m", "members": 2}])
     run = store_run(store)
@@ -113,6 +114,7 @@ def test_leaderless_intervals_cover_quorum_loss_and_block_commits(members, mtbf,
         assert again <= len(run.leaderless)
 
 
+@pytest.mark.long
 def test_random_leader_losses_match_mtbf():
     store = Store(members=3, mtbf="1h", repair="1m")
     run = store_run(store, until_ns=2000 * 3600 * SECOND, seed=7)
@@ -124,6 +126,7 @@ def test_random_leader_losses_match_mtbf():
 # -- effect on the cluster ------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_pods_are_bound_when_binding_is_committed():
     run = simulation(Store(fsync="4ms", network="1ms")).run("10m")
     pods = run.frames.pods
@@ -172,6 +175,7 @@ def test_healing_waits_for_a_leader():
     assert 1020 < first_eviction(held_up) < 1030
 
 
+@pytest.mark.long
 def test_run_without_store_has_no_store_frames_or_metrics():
     plain, twice = simulation(None), simulation(None)
     assert "store" not in plain.manifest()
@@ -235,6 +239,7 @@ def test_invalid_store_is_rejected(given, message):
         Store(**given)
 
 
+@pytest.mark.long
 def test_store_plot_shows_commits_and_leaderless_intervals():
     axes = stored_run().plot.store()
     assert axes.get_yscale() == "log"
@@ -242,6 +247,7 @@ def test_store_plot_shows_commits_and_leaderless_intervals():
     assert len(axes.patches) == 1
 
 
+@pytest.mark.long
 def test_listed_losses_do_not_increase_random_failure_rate():
     def failures(losses):
         streams = map(np.random.default_rng, (0, 1))
@@ -252,6 +258,7 @@ def test_listed_losses_do_not_increase_random_failure_rate():
     assert failures(often) < 1.2 * failures([]) + len(often)
 
 
+@pytest.mark.long
 def test_network_slower_than_election_timeout_is_rejected():
     slow = Store(network="2s", losses=[{"at": "1h", "duration": "10m"}])
     with pytest.raises(InputError, match=r"network='2s' .* no leader is ever elected; increase election_timeout"):

@@ -31,7 +31,7 @@ def prefers(member):
     return Prefers
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_rewritten_rules_give_the_built_in_run(seed):
     own, plain = (next(raft.RaftLab(protocol=kind).search(range(seed, seed + 1))) for kind in (Rewritten, raft.Raft))

@@ -164,6 +164,7 @@ def test_node_of_a_dump_fails_before_any_pod_arrives(at):
     assert Simulation(dump(2), [], faults=[failure]).run("10m").frames.pods["node"].tolist() == ["n1", "n1"]
 
 
+@pytest.mark.long
 def test_pod_stays_pending_after_the_last_node_is_removed():
     karpenter = sim.Karpenter(node_pools=[{"initial": {"general-2": 1}}])
     huge = sim.Deployment("web", {"cpu": 1000})
@@ -171,7 +172,7 @@ def test_pod_stays_pending_after_the_last_node_is_removed():
     assert (run.nodes_text(), run.metrics["pods_never_placed"][0]) == ("0 to 1 nodes", 1)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [sim.Deployment, sim.StatefulSet, sim.DaemonSet, None])
 @pytest.mark.parametrize("store", [None, sim.Store()])
 def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(kind, store):
@@ -183,7 +184,7 @@ def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(
     assert run.metrics["pods_evicted"][0] == 11
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.compiled
 @pytest.mark.parametrize(
     "part", [sim.StatefulSet("db", {}, replicas=40), sim.Job("job", {}, completions=40, durations=0)], ids=str

@@ -170,6 +170,7 @@ def world_of(simulation):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(6)
 @pytest.mark.parametrize("simulation", SIMULATIONS)
 def test_built_in_controllers_keep_the_contract(simulation):
     check_contract(world_of(simulation))

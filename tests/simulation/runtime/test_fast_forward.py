@@ -70,6 +70,7 @@ def test_fast_forward_matches_stepped_run(rows, with_job, scale):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(7)
 @pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(8))
 def test_overloaded_queue_matches_stepped_run(seed):
@@ -94,6 +95,7 @@ def test_overloaded_queue_matches_stepped_run(seed):
     assert max(fast[1]["failures"]) > 20
 
 
+@pytest.mark.long
 def test_uneventful_interval_takes_few_steps():
     rng = np.random.default_rng(0)
     at, lasting = rng.integers(0, 10**6, 500), rng.integers(1, 9000, 500)
@@ -141,7 +143,7 @@ def fast_forward_calls(**watches):
     return calls
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.compiled
 @pytest.mark.parametrize(
     ("pods", "pending", "pods_on", "nodes", "node"),
@@ -172,6 +174,7 @@ def test_calendar_reads_watches_under_standard_and_released_names(pods, pending,
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(examples(4)))
 def test_fast_forward_matches_stepped_run_under_faults(seed):
@@ -251,8 +254,8 @@ def test_threshold_rule_takes_steps_only_to_scale():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", range(examples(3)))
 @pytest.mark.parametrize("load", [SWING, Load("500m")])
 @pytest.mark.parametrize("rule", ["hpa", "threshold"])
@@ -282,6 +285,7 @@ def test_autoscaler_lookahead_matches_stepped_run(seed, load, rule):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("seed", range(examples(3)))
 def test_incremental_hpa_metrics_match_full_recount(seed, monkeypatch):

@@ -210,6 +210,7 @@ def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed,
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.compiled
 @pytest.mark.parametrize("soft_taints", [0, 10])
 def test_balanced_and_limited_scans_are_identical_without_fast_paths(soft_taints, monkeypatch):

@@ -63,6 +63,7 @@ def eviction_rejections(run):
     return healing["detail"][healing["action"] == "refuse"].tolist()
 
 
+@pytest.mark.long
 def test_daemon_sets_and_static_pods_stay_with_their_nodes():
     drained = Simulation(dumped_cluster(), NEW, health=Health(drains=DRAIN)).run("10m")
     failed = Simulation(dumped_cluster(), NEW, faults=[NodeFailures(mtbf="20m", repair="1h", nodes=["n1"])]).run("2h")
@@ -72,6 +73,7 @@ def test_daemon_sets_and_static_pods_stay_with_their_nodes():
         assert nodes_of(run, "agent") == nodes_of(run, "proxy") == ["n0", "n1", "n2"]
 
 
+@pytest.mark.long
 def test_budget_uses_scale_of_owners_named_in_dump():
     one = DisruptionBudget(name="web", labels={"app": "web"}, max_unavailable="25%")
     run = Simulation(dumped_cluster(), NEW, health=Health(drains=DRAIN, budgets=[one])).run("10m")
@@ -80,6 +82,7 @@ def test_budget_uses_scale_of_owners_named_in_dump():
     assert "n0" not in nodes_of(run, "web")
 
 
+@pytest.mark.long
 def test_budgets_in_dump_protect_its_pods():
     run = Simulation(dumped_cluster(minAvailable=4), NEW, health=Health(drains=DRAIN)).run("10m")
     assert eviction_rejections(run) == ["429: budget default/web needs 4 healthy pods and has 4"] * 2
@@ -89,6 +92,7 @@ def test_budgets_in_dump_protect_its_pods():
     assert "n0" not in nodes_of(half, "web")
 
 
+@pytest.mark.long
 def test_explicit_budget_replaces_dump_budget_of_same_name():
     less = DisruptionBudget(name="web", labels={"app": "web"}, min_available=1)
     run = Simulation(dumped_cluster(minAvailable=4), NEW, health=Health(drains=DRAIN, budgets=[less])).run("10m")
@@ -108,6 +112,7 @@ THREE = InstanceType(name="three", resources={"cpu": 3, "memory": "12Gi"}, price
 GROUP = NodeGroup(name="three", instance_type=THREE, min_size=1, max_size=9)
 
 
+@pytest.mark.long
 def test_backtest_moves_initial_pods_to_new_nodes():
     run = Simulation(dumped_cluster(), NEW).run("1h", progress=False)
     found = backtest(run, [ClusterAutoscaler(groups=[GROUP])], seeds=[0], workers=1, progress=False).frame.iloc[0]
@@ -117,6 +122,7 @@ def test_backtest_moves_initial_pods_to_new_nodes():
     assert found["cost"] == pytest.approx(4, abs=0.1)
 
 
+@pytest.mark.long
 def test_backtest_reports_pods_that_were_never_scheduled():
     few = replace(GROUP, max_size=2)
     found = backtest(

@@ -113,7 +113,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
 
 SimulationMachine.TestCase.settings = settings(max_examples=at_least(15), stateful_step_count=20, deadline=None)
-TestSimulationMachine = SimulationMachine.TestCase
+TestSimulationMachine = pytest.mark.long(SimulationMachine.TestCase)
 
 
 def test_resuming_node_twice_finishes_its_pods_once():

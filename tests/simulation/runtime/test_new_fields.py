@@ -68,6 +68,7 @@ UNSUPPORTED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", PATHS)
 def test_lists_name_every_field_of_today(name):
     """A failure means that the path is switched off for a field. List it in fast_paths.py once that is safe."""
@@ -138,7 +139,7 @@ def test_new_pod_spec_field_leaves_every_compiled_placement():
         assert (not feasibility.any_relational(feasibility.class_of(rows))) == is_fast
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("part", "queue", "changed"),
     [(TRACE, "easy", "queue"), (TRACE, "easy", "workload"), (STREAM, "kubernetes", "workload")],
@@ -152,6 +153,7 @@ def test_new_field_of_a_queue_or_a_pod_source_runs_step_by_step(part, queue, cha
     assert slow.frames.pods.equals(fast.frames.pods)
 
 
+@pytest.mark.long
 def test_new_mode_of_a_queue_runs_step_by_step():
     queue = QueuePolicy(lambda job: job.submit_s)
     object.__setattr__(queue, "when_blocked", "preempt")
@@ -159,6 +161,7 @@ def test_new_mode_of_a_queue_runs_step_by_step():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", ["cluster-autoscaler", "karpenter"])
 def test_new_autoscaler_setting_prevents_skipped_scans(kind, monkeypatch):
     groups = [sim.NodeGroup(name="a", instance_type=sim.InstanceCatalogue.example()["general-16"], initial=1)]

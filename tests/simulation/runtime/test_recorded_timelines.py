@@ -13,7 +13,7 @@ SEEDS = {"zone/whole-then-partial": 4, "zone/four-of-six-one-returns": 3}
 NEEDS_ITS_TIME = "heal/one-node@270"
 
 
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", [name for name in cases() if name != NEEDS_ITS_TIME])
 def test_timeline_matches_the_recording(name):
     assert differences(cases()[name], SEEDS.get(name, 0)) == {}

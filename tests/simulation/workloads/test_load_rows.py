@@ -24,6 +24,7 @@ def long_table(**seconds_by_pod):
     return csv(pd.DataFrame(sorted(rows), columns=["time", "pod", "cpu"]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("heading", "labels"),
     [
@@ -41,6 +42,7 @@ def test_label_that_returns_gives_a_warning(heading, labels):
     assert RecordedLoad.from_file(csv(table), column="cpu", columns={"series": ""}) == load
 
 
+@pytest.mark.long
 def test_fractional_amounts_are_no_identifiers():
     table = {"time": [0, 60, 120, 180], "web": [1, 2, 3, 4], "login-id": [0.25, 0.31, 0.25, 0.42]}
     loads = RecordedLoad.by_workload(csv(table))
@@ -48,6 +50,7 @@ def test_fractional_amounts_are_no_identifiers():
     assert RecordedLoad.from_file(csv(table), column="web") == loads["web"]
 
 
+@pytest.mark.long
 def test_overlapping_exports_are_merged():
     table = {"time": [0, 60, 120, 60, 120, 180], "cpu": [1, 2, 3, 2, 3, 4], "source": [*"aaabbb"]}
     with pytest.warns(InputWarning, match="'source'"), pytest.warns(InputWarning, match="line 5: merged 2 rows"):
@@ -56,6 +59,7 @@ def test_overlapping_exports_are_merged():
     assert RecordedLoad.from_file(csv(table), column="cpu", repeats="merge") == load
 
 
+@pytest.mark.long
 def test_rows_of_single_requests_are_summed_on_request():
     table = {"timestamp": np.repeat([0, 1, 2], [5, 20, 10]), "requests": 1}
     with pytest.warns(InputWarning, match="merged 32 rows.*repeats='sum'"):
@@ -66,6 +70,7 @@ def test_rows_of_single_requests_are_summed_on_request():
         RecordedLoad.from_file(csv(table), repeats="summed")
 
 
+@pytest.mark.long
 def test_sum_of_series_without_common_times_gives_a_warning():
     assert RecordedLoad.from_file(long_table(a=[0, 60], b=[0, 60]), column="cpu", repeats="sum").at(0) == 4000
     with pytest.warns(InputWarning, match="'pod' may separate"):
@@ -116,6 +121,7 @@ def test_series_with_different_steps_have_no_gaps():
     assert [len(load.times_ns) for load in loads.values()] == [40, 10]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("offset_s", [0, 0.00004, -0.00004])
 @pytest.mark.parametrize("count", [3, 12])
 @pytest.mark.parametrize("missing", [0, 1, -1])
@@ -165,6 +171,7 @@ def test_sum_reports_rows_without_a_value():
         assert RecordedLoad.from_file(csv({"time": [0, 0], "cpu": [1, None]}), repeats="sum").at(0) == 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["a", ""])
 def test_advice_selects_the_label_of_the_first_row(first):
     table = {"time": [0, 60, 120, 180], "cpu": [1, 2, 3, 4], "pod": [first, "b", first, "b"]}
@@ -173,6 +180,7 @@ def test_advice_selects_the_label_of_the_first_row(first):
     assert RecordedLoad.from_file(csv(table), where={"pod": first}).cpu_milli.tolist() == [1000, 3000]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("gaps", "core_hours"), [("zero", 2 * 7), ("hold", 2 * 168)])
 def test_rule_for_gaps_applies_between_the_runs_of_a_nightly_job(gaps, core_hours):
     hours = np.arange(168) * 3600
@@ -184,6 +192,7 @@ def summed(table, **options):
     return (RecordedLoad.from_file(csv(table), repeats="sum", **options).cpu_milli / 1000).tolist()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("times_ms", "options", "counts"),
     [
@@ -202,6 +211,7 @@ def test_requests_of_a_log_are_counted_in_each_step(times_ms, options, counts):
     assert summed(log | {"status": 200}, columns={"value": ""}, **options) == counts
 
 
+@pytest.mark.long
 def test_values_of_a_log_are_added_up_with_a_warning_unless_a_step_is_given():
     log = {"time": [0.1, 0.2, 0.9, 2.5], "tokens": [1, 2, 3, 4]}
     with pytest.warns(InputWarning, match="values of each second were added up"):
@@ -215,6 +225,7 @@ def test_workloads_of_a_log_share_their_steps():
     assert {name: load.cpu_milli.tolist() for name, load in loads.items()} == {"a": [2000, 0, 1000], "b": [0, 1000, 0]}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("times", [[0, 0.25, 0.5, 0.75], [0.003, 0.998, 2.001, 2.999], [0.1, 15.2, 30.1, 45.3]])
 def test_evenly_spaced_samples_keep_their_values(times):
     assert summed({"time": times, "cpu": [2, 5, 3, 1]}) == [2, 5, 3, 1]
@@ -234,6 +245,7 @@ def range_query(**labels):
     return StringIO(json.dumps({"status": "success", "data": {"resultType": "matrix", "result": result}}))
 
 
+@pytest.mark.long
 def test_range_query_takes_the_options_of_a_table():
     with pytest.raises(InputError, match="where="):
         RecordedLoad.from_file(range_query())

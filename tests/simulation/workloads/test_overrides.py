@@ -37,7 +37,7 @@ def final_replicas(simulation):
     return simulation.run("10m", progress=False).frames.scaling.groupby("workload")["desired"].last().to_dict()
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "loads",
     [
@@ -102,6 +102,7 @@ def test_scenario_has_loads_and_startups(tmp_path):
     assert simulation.startups == {"shop/web": "45s"}
 
 
+@pytest.mark.long
 def test_hpa_scales_a_declared_stateful_set_down_one_grace_period_at_a_time():
     db = StatefulSet("db", {"cpu": 1}, replicas=4, load=Load(cpu=1), spec={"terminationGracePeriodSeconds": 20})
     scaler = HorizontalAutoscaler("db", metrics=[Metric(utilization=50)])

@@ -63,6 +63,7 @@ def test_autoscaled_pods_respect_anti_affinity():
     assert (sorted(found[0]), found[1]) == (["n0", "n1", "n2", "n3", "n4", "n5"], 2)
 
 
+@pytest.mark.long
 def test_hard_spread_keeps_pods_pending_after_zone_failure():
     web = Deployment("web", ONE, replicas=8, labels={"app": "web"}, spec={"topologySpreadConstraints": [EVEN]})
     dark = ListedFailures(events=[{"label": ZONE, "value": "x", "at": "5m", "duration": "2h"}])
@@ -82,6 +83,7 @@ def test_label_keys_select_by_the_pods_own_label_values(key, waiting):
     assert [pods_of(*parts)[1] for parts in (versions, [replace(versions[0], replicas=3)])] == waiting
 
 
+@pytest.mark.long
 def test_missing_requests_use_kubernetes_scoring_defaults():
     nodes = k8slab.Cluster.of(["a", "b"], [[16000, 8000], [2**36, 2**35], [110, 110]])
     manifest = {"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [{"name": "c"}]}}

@@ -19,6 +19,7 @@ def serving(run):
     return run.frames.availability[["time_s", "serving"]].to_numpy().tolist()
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("settings", [{}, {"store": sim.Store()}, {"queue": "fcfs"}], ids=["plain", "store", "queue"])
 def test_service_with_enough_replicas_is_never_overloaded_or_unavailable(settings):
     run = simulate(**settings)

@@ -175,6 +175,7 @@ def test_autoscaler_follows_a_series():
     assert 64 * MINUTE_NS <= changes["time_ns"].iloc[-1] <= 66 * MINUTE_NS
 
 
+@pytest.mark.long
 def test_run_beyond_the_recording_warns():
     with pytest.warns(InputWarning, match="Deployment 'web' covers 2m of a run of 10m"):
         simulate(by_minute([1, 2]), "10m")

@@ -14,7 +14,7 @@ def last_rollout(workload, faults, **update):
     return k8slab.Simulation(CLUSTER, workload, faults=faults, updates=updates).run("25m").frames.rollouts.iloc[-1]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("workload", "update", "state"),
     [

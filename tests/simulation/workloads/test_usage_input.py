@@ -24,6 +24,7 @@ def test_constant_usage_replaces_that_of_the_workload(usage):
     assert cpu_percent(run(usage)) == pytest.approx([25, 25])
 
 
+@pytest.mark.long
 def test_each_sample_holds_until_the_next():
     result = run(pd.DataFrame({"workload": "web", "time": [0, 900], "cpu": ["250m", "1"]}))
     assert cpu_percent(result) == pytest.approx([12.5, 31.25])
@@ -49,6 +50,7 @@ def web(**options):
     return sim.Deployment("web", {"cpu": 1, "memory": "1Gi"}, **options)
 
 
+@pytest.mark.long
 def test_samples_of_a_job_count_from_its_start():
     usage = pd.DataFrame({"job": list("aabb"), "age": [0, 1800] * 2, "cpu": [1, 2, 0.5, 1]})
     result = k8slab.Simulation(two_nodes(), jobs(two_nodes()), usage=usage).run("80m")
@@ -58,12 +60,14 @@ def test_samples_of_a_job_count_from_its_start():
     assert "memory usage of 2 pods is assumed, not measured: a constant 100% of the requests" in result.methods()
 
 
+@pytest.mark.long
 def test_pods_of_a_job_share_its_usage():
     pods = jobs(two_nodes(), pods=[2, 1])
     result = k8slab.Simulation(two_nodes(), pods, usage=pd.DataFrame({"job": ["a", "b"], "cpu": 1})).run("completion")
     assert result.pod_usage("1d")["cpu_demand_milli"].tolist() == [500, 500, 1000]
 
 
+@pytest.mark.long
 def test_cordoned_node_is_left_out_of_the_cluster_mean():
     usage = pd.DataFrame({"job": ["a", "b"], "cpu": 1})
     pods = jobs(two_nodes(), submit=0, cpu=3)
@@ -101,6 +105,7 @@ def test_vertical_autoscaler_reads_the_samples():
     assert last_request(2.0) == pytest.approx(2300, rel=0.06)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("by_usage", "evictions"), [(False, 0), (True, 1)])
 def test_descheduler_reads_the_samples(by_usage, evictions):
     pods = jobs(two_nodes(), submit=0, cpu=0.5)
@@ -119,6 +124,7 @@ def test_policy_that_reads_usage_says_that_a_trace_has_none():
     assert "CPU usage of 2 pods is assumed" in result.methods()
 
 
+@pytest.mark.long
 def test_rows_and_pods_without_a_match_are_reported():
     usage = pd.DataFrame({"job": ["a", "typo"], "cpu": 1})
     with pytest.warns(InputWarning) as caught:

@@ -171,6 +171,7 @@ def test_file_with_several_replies_is_joined(tmp_path):
     assert RecordedUsage({"cpu": tmp_path / "cpu.json"}).frame["cpu"].tolist() == [1, 2]
 
 
+@pytest.mark.long
 def test_export_may_have_a_row_for_each_sample(tmp_path):
     rows = [
         "namespace,Pod,id,timestamp,value",

@@ -45,6 +45,7 @@ def test_different_values_at_one_time_are_rejected():
         RecordedUsage(pd.DataFrame({"pod": "a", "cpu": [1, 2]}))
 
 
+@pytest.mark.long
 def test_fragments_of_opendc_follow_one_another(tmp_path):
     pytest.importorskip("pyarrow")
     pd.DataFrame({"id": [1, 2], "cpu_count": 4, "cpu_capacity": 8000.0}).to_parquet(tmp_path / "tasks.parquet")
@@ -60,6 +61,7 @@ def test_task_usage_of_google_leaves_out_the_time_between_attempts(tmp_path):
         assert rows(file) == [["31/0", 0, 16, 128 * GIB], ["31/0", 300, 32, 64 * GIB]]
 
 
+@pytest.mark.long
 def test_sacct_gives_the_mean_cpu_and_the_peak_of_the_largest_step(tmp_path):
     assert rows(written(tmp_path, "jobs.txt", SACCT)) == [["7", 0, 2.5, 4 * GIB]]
 
@@ -69,6 +71,7 @@ def test_sacct_without_gathered_usage_is_rejected(tmp_path):
         RecordedUsage(written(tmp_path, "jobs.txt", "JobID|Elapsed|TotalCPU|MaxRSS\n7|00:10:00|00:00:00|\n"))
 
 
+@pytest.mark.long
 def test_replay_uses_the_usage_in_its_trace(tmp_path):
     file = written(tmp_path, "log.swf", SWF)
     assert rows(file) == [["1", 0, 2, 4 * GIB]]

@@ -117,6 +117,7 @@ def test_replacement_of_an_evicted_pod_uses_as_much_as_its_workload():
     assert run.pod_usage("1h")["memory_used_bytes"].min() > 4 * GIB
 
 
+@pytest.mark.long
 def test_table_for_one_simulated_pod_leaves_the_others_alone():
     cluster = k8slab.Cluster.from_frame({"node": ["ash"], "cpu": 8, "memory": "8Gi"})
     web, table = sim.Deployment("web", {"cpu": 1}, replicas=2), pd.DataFrame({"pod": ["web-0"], "cpu": 3})

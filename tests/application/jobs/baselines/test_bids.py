@@ -52,7 +52,7 @@ def assert_same_without_reuse(name, study, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", FUNCTIONS)
 @pytest.mark.parametrize("seed", range(10))
 def test_run_equals_one_with_whole_answers_in_which_nothing_is_reused(name, seed, monkeypatch):

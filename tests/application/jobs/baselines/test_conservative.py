@@ -19,6 +19,7 @@ def test_answer_has_the_jobs_that_start_and_the_next_call_is_at_the_first_reserv
     assert result.allocator.calls[0] == (0, {"a": 3, "d": 1}, 100)
 
 
+@pytest.mark.long
 def test_whole_node_job_starts_although_small_jobs_keep_arriving():
     submit = [*range(0, 2500, 100), 550]
     result = run([8] * 4, "worst-fit", submit=submit, duration=1000, gpu=[1] * 25 + [8])
@@ -32,17 +33,19 @@ def test_job_backfills_only_if_it_ends_by_the_reservation(duration, start_s):
     assert starts(run([4], duration=[100, 50, duration], gpu=[3, 4, 1])) == [0, 100, start_s]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("policy", "node"), [("first-fit", "n0"), ("worst-fit", "n1")])
 def test_placement_policy_chooses_the_nodes(policy, node):
     assert stays(run([4, 4], policy, submit=[0, 1], duration=100, gpu=1), "b") == [(1, 101, node)]
 
 
+@pytest.mark.long
 def test_placement_policy_cannot_choose_a_reserved_node():
     result = run([8, 4], submit=[0, 1, 2], duration=[100, 100, 500], gpu=[1, 8, 1])
     assert stays(result, "c") == [(2, 502, "n1")]
 
 
+@pytest.mark.long
 def test_gang_takes_its_reserved_nodes_if_the_policy_would_crowd_a_later_reservation():
     # First fit would put both pods of c on n0, where b leaves room for only one.
     result = run([8, 4], submit=[0, 1, 2], duration=[100, 100, 500], pods=[1, 1, 2], gpu=[2, 7, 1])
@@ -57,24 +60,27 @@ def test_reservation_names_a_gpu():
     assert starts(result) == [0, 1, 100, 3]
 
 
+@pytest.mark.long
 def test_reservation_is_on_a_node_that_the_job_may_use():
     cluster = nodes_of([1, 1], **{"label:gpu-model": ["A", "B"]})
     pods = pods_of(duration=[100, 100, 500], gpu=1, gpu_model=["B", "B", "A"])
     assert starts(run_with(ConservativeBackfilling(), cluster, pods)) == [0, 100, 0]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("estimate", "next_s"), [(100, 200), (10, 70)])
 def test_job_past_its_estimate_doubles_its_run_time_or_gets_a_minute(estimate, next_s):
     result = run([4], duration=[500, 100], estimate=[estimate, 100], gpu=4)
     assert result.allocator.calls[1] == (estimate, {"a": 1}, next_s)
 
 
+@pytest.mark.long
 def test_reservations_move_forward_when_a_job_ends_early():
     result = run([4], duration=[30, 100, 100], estimate=100, gpu=4)
     assert result.allocator.calls[1] == (30, {"b": 1}, 130)
 
 
+@pytest.mark.long
 def test_reservation_leaves_a_node_that_has_failed():
     failure = sim.ListedFailures(events=[{"at": 10, "duration": 5000, "node": "n0"}])
     pods = pods_of(duration=[1000, 3000, 50], gpu=4)
@@ -110,6 +116,7 @@ def test_start_that_a_filter_pushes_onto_reserved_room_has_a_notice():
     assert starts(result) == [0, 920, 20]
 
 
+@pytest.mark.long
 def test_gang_with_one_pod_per_node_takes_other_nodes_than_its_reserved_one():
     # Each gang is reserved one whole node.
     assert starts(run([2, 2], duration=[100, 100], pods=2, gpu=1, max_per_node=1, tenant=["x", "y"])) == [0, 0]
@@ -124,8 +131,8 @@ class Promises(ConservativeBackfilling):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(4)
 @pytest.mark.compiled
-@pytest.mark.ci_cases(5)
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))])
 def test_no_later_job_delays_an_earlier_one_on_random_nodes(seed):
     random = np.random.default_rng(seed)

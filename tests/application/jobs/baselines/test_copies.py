@@ -46,6 +46,7 @@ def test_private_names_are_found():
     assert private_uses(source) == ["NEVER", "_sizes"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", ["themis", *(pytest.param(name, marks=pytest.mark.long) for name in ALLOCATORS if name != "themis")]
 )

@@ -28,6 +28,7 @@ def test_priority_is_the_time_owed_per_round_received(owed, got, priority):
     assert _Account(owed=owed, got=got).priority() == priority
 
 
+@pytest.mark.long
 def test_equal_jobs_take_turns():
     assert rounds(run([1], "A", gpu=[1, 1])) == list("abab")
 
@@ -45,33 +46,40 @@ def test_round_in_which_a_filter_rejected_a_job_does_not_count():
         assert simulation.run("completion").frames.jobs["start_s"].tolist() == [100, 200]
 
 
+@pytest.mark.long
 def test_new_job_changes_the_fractions_and_keeps_the_accounts():
     # At 300 s, a is owed 3 rounds and got 2, and b is owed 1 and got 1.
     assert rounds(run([1], "A", submit=[0, 200], duration=400, gpu=1))[:5] == list("aabab")
 
 
+@pytest.mark.long
 def test_job_runs_on_one_type_and_prefers_the_fast_one():
     result = run([1, 1], "BA", lambda job: 2 if job.nodes == ["n1"] else 1, gpu=[1])
     assert stays(result, "a") == [(0, 100, "n1")]
 
 
+@pytest.mark.long
 def test_job_needs_its_gpus_within_one_type():
     # The second job would fit the GPUs of both types together.
     assert len(rounds(run([3, 1], "AB", pods=2, gpu=[1, 1]))[0]) == 1
 
 
+@pytest.mark.long
 def test_job_needs_its_cores_as_well_as_its_gpus():
     assert rounds(run([2], "A", cpu=40, gpu=[1, 1]))[0] == "a"
 
 
+@pytest.mark.long
 def test_jobs_without_gpus_get_the_rest_and_wide_jobs_are_placed_first():
     assert rounds(run([3], "A", cpu=[63, 62, 1, 1, 1], gpu=[0, 0, 0, 1, 2]))[0] == "edb"
 
 
+@pytest.mark.long
 def test_cluster_without_gpus_runs_jobs_in_order():
     assert rounds(run([0], "A", cpu=[64, 1]))[0] == "a"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
 def test_each_job_gets_most_of_an_equal_share_of_the_gpus_on_random_nodes(seed):
     random = np.random.default_rng(seed)

@@ -27,6 +27,7 @@ def test_queue_starts_jobs_in_its_order(simulate, queue, expected):
     assert list(starts(simulate(nodes(4), JOBS, queue=queue)).values()) == expected
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize("queue", ["wfp3", "f1"])
 def test_jobs_without_length_or_width_are_ordered(queue):
     result = run(nodes(4), trace(job("a", 0, 0, 4), job("b", 0, 5, 4), job("c", 0, None, 0)), until=60, queue=queue)

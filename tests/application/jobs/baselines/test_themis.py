@@ -36,6 +36,7 @@ def test_unfairness_of_a_job_alone(duration_s, unfairness):
     assert policy._unfairness(job, 600, share=1 / 4) == pytest.approx(unfairness)
 
 
+@pytest.mark.long
 def test_job_keeps_its_resources_until_its_lease_ends():
     pods = pods_of(submit=[0, 10], duration=[9000, 100], gpu=4)
     calls = run_with(Themis(lease="1m"), nodes_of([4]), pods).allocator.calls
@@ -43,29 +44,33 @@ def test_job_keeps_its_resources_until_its_lease_ends():
     assert calls[1:3] == [(10, {"a": 1}, 60), (60, {"b": 1}, 120)]
 
 
+@pytest.mark.long
 def test_next_call_is_at_the_end_of_the_first_lease():
     calls = run([4], submit=[0, 100, 100], duration=1000, gpu=2).allocator.calls
     assert calls[1] == (100, {"a": 1, "b": 1}, 600)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("max_gpus", "end_s"), [(8, 1000), (4, 2000), (16, 1000)])
 def test_elastic_job_uses_idle_gpus(max_gpus, end_s):
     result = run([4, 4], duration=[8000], gpu=1, min_gpus=1, max_gpus=max_gpus)
     assert result.frames.jobs[["end_s", "resizes"]].values.tolist() == [[end_s, 0]]
 
 
+@pytest.mark.long
 def test_elastic_jobs_take_turns_at_the_idle_gpus():
     result = run([4, 4], duration=[8000, 6000, 100], gpu=1, min_gpus=1, max_gpus=[8, 8, 1])
     assert result.allocator.calls[0].sizes == {"a": 3, "b": 4, "c": 1}
     assert result.allocator.calls[1][:2] == (100, {"a": 4, "b": 4})
 
 
+@pytest.mark.long
 def test_elastic_job_stops_growing_where_its_speed_does():
     result = run([8], speed=lambda job: min(job.size, 3), duration=[900], gpu=1, min_gpus=1, max_gpus=8)
     assert result.allocator.calls[0].sizes == {"a": 3}
 
 
+@pytest.mark.long
 def test_elastic_job_starts_with_fewer_pods_than_in_the_trace():
     result = run([4], submit=[0, 1], duration=[500, 5000], pods=[1, 4], gpu=1, min_gpus=[1, 2], max_gpus=[1, 4])
     assert result.allocator.calls[1][:2] == (1, {"a": 1, "b": 3})
@@ -80,11 +85,13 @@ def test_whole_node_job_starts_although_small_jobs_keep_arriving():
     assert [start_s for start_s, _, _ in stays(result, "c")] == [200, 800]
 
 
+@pytest.mark.long
 def test_lease_of_a_later_job_ends_with_the_wait_of_an_earlier_one():
     result = run([2], submit=[0, 100, 200], duration=[9000, 100, 9000], gpu=[1, 2, 1])
     assert starts(result) == [0, 600, 200]
 
 
+@pytest.mark.long
 def test_job_displaces_the_last_running_job_and_no_other_moves():
     result = run([1, 1], submit=[0, 0, 600], duration=[2000, 9000, 100], gpu=1)
     assert stays(result, "a") == [(0, 2000, "n0")]
@@ -92,7 +99,7 @@ def test_job_displaces_the_last_running_job_and_no_other_moves():
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
 def test_job_furthest_from_fairness_starts_within_a_lease_on_random_nodes(seed):
     """A short job for a whole node arrives among long ones of any size."""

@@ -57,6 +57,7 @@ def test_first_burst_gets_spare_nodes_at_their_price():
     assert best["cost_change"] == pytest.approx(610 / 3600)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "autoscaler",
     [
@@ -84,6 +85,7 @@ def test_quota_that_equals_the_nodes_grows_with_them():
     assert (best.name, best["wait_s"]) == ("1 more node, added to the quota of a", 0)
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("cohort", "limits", "label"),
     [

@@ -58,6 +58,7 @@ def test_shares_count_second_causes_and_leave_out_small_ones():
     assert list(shares_by_cause(checked).items()) == [(Cause.FULL, 97), (Cause.CONSTRAINTS, 30), (Cause.QUOTA, 2)]
 
 
+@pytest.mark.long
 def test_each_further_remedy_counts_half_and_equal_changes_are_tested_once():
     run = run_of(cluster(2), replace(WEB, replicas=3), queue="fcfs")
     full = candidates_of(run.diagnosis, moments("full", [2]), Cause.FULL, 40)
@@ -69,6 +70,7 @@ def test_each_further_remedy_counts_half_and_equal_changes_are_tested_once():
     ]
 
 
+@pytest.mark.long
 def test_new_nodes_have_the_mix_of_the_usable_ones():
     run = run_of(cluster(9, cpu=[4] * 6 + [8] * 2 + [2]), replace(WEB, replicas=11))
     (steps, *_), _ = proposed(run, Cause.FULL)
@@ -81,6 +83,7 @@ def test_new_nodes_have_the_mix_of_the_usable_ones():
     assert steps[1].keywords["like"] == ["n0"] * 6 + ["n6"] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("weights", "expected"), [([4, 1], ["n0", "n1"]), ([9, 1], ["n0"]), ([1, 9], ["n1"])])
 def test_each_scarce_kind_of_node_has_its_own_remedy(weights, expected):
     parts = [replace(WEB, name=disk, spec={"nodeSelector": {"disk": disk}}) for disk in ("ssd", "hdd")]
@@ -89,6 +92,7 @@ def test_each_scarce_kind_of_node_has_its_own_remedy(weights, expected):
     assert found == [*(f"1 more node like {name}" for name in expected), "pack pods like best-fit"]
 
 
+@pytest.mark.long
 def test_gpu_pods_get_gpu_nodes_and_gpu_packing():
     run = run_of(cluster(2, **{"nvidia.com/gpu": [0, 1]}), replace(WEB, requests={"nvidia.com/gpu": 1}))
     nodes, packing = proposed(run, Cause.FULL)
@@ -105,11 +109,13 @@ def test_nodes_grow_only_for_a_pod_that_fits_none():
     assert first_labels(run_of(cluster()), Cause.TOO_LARGE) == ["1 more node"]
 
 
+@pytest.mark.long
 def test_pool_grows_instead_of_getting_nodes():
     run = run_of(cluster(node=["pool"]), replace(WEB, requests={"cpu": 5}))
     assert labels(run, Cause.TOO_LARGE) == [[f"a pool that is {percent} % larger" for percent in (25, 100, 300)]]
 
 
+@pytest.mark.long
 def test_taints_and_selectors_of_the_waiting_pods_are_relaxed():
     taints = ["rare:NoSchedule,known:NoSchedule", *["common:NoSchedule,soft:PreferNoSchedule,known:NoSchedule"] * 2]
     web = replace(WEB, tolerations=("known",), spec={"nodeSelector": {"disk": "ssd"}})
@@ -135,12 +141,14 @@ def test_pending_pods_of_a_dump_lose_the_constraint_of_their_workload():
     assert best(run) == ["no pod anti-affinity for default/web", 100]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_gate_of_a_bare_pod_is_removed():
     gated = live_pod("p", None, pod_spec(schedulingGates=[{"name": "hold"}]))
     assert best(k8slab.Simulation.from_kubernetes([node("n0"), gated]).run("10m")) == ["no scheduling gates", 100]
 
 
+@pytest.mark.long
 def test_outages_are_removed_one_kind_at_a_time():
     outage = sim.ListedFailures(events=[{"node": "n0", "at": "1m", "duration": "1m"}])
     health = sim.Health(drains=[sim.Drain(node="n0", at="20m")])
@@ -186,6 +194,7 @@ def test_autoscaler_remedies_follow_the_setting_that_was_the_cause():
     assert first_labels(failing, Cause.LAUNCH_FAILED, setting="launch_failure") == ["no failed launches", minimum]
 
 
+@pytest.mark.long
 def test_scale_down_is_stopped_only_if_it_removed_nodes():
     run = autoscaled(sim.Job("batch", {"cpu": 4}, completions=2, parallelism=2, durations="3m"))
     assert labels(run, Cause.BOOTING)[0] == ["unneeded_time=1h", "no scale-down"]
@@ -196,7 +205,7 @@ def test_priority_cutoff_is_lowered():
     assert best(autoscaled(replace(WEB, priority=-20)))[0] == "no priority cutoff"
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("queue", "cause", "setting", "expected"),
     [
@@ -216,6 +225,7 @@ def test_queue_remedies_exclude_the_present_queue(queue, cause, setting, expecte
     assert [label for label in found if label != "1 more node"] == expected
 
 
+@pytest.mark.long
 def test_other_queue_keeps_the_topology():
     run = run_of(cluster(), queue=k8slab.QueuePolicy(topology=k8slab.Topology(["zone"])))
     change = proposed(run, Cause.QUEUE_ORDER)[0].steps[0]

@@ -57,6 +57,7 @@ def test_frame_has_the_best_remedy_first(remedies):
     )
 
 
+@pytest.mark.long
 def test_code_repeats_each_remedy(full, remedies):
     for row in remedies.itertuples():
         changed = eval(row.code, {"k8slab": k8slab, "run": full}).other
@@ -74,6 +75,7 @@ def test_stronger_form_is_tested_only_if_the_first_removes_too_little():
     assert tested(100) == ["1 more node"]
 
 
+@pytest.mark.long
 def test_limit_on_runs_names_what_was_not_tested(full):
     limited = full.remedies(max_runs=1)
     assert limited["remedy"].tolist() == ["1 more node"]
@@ -97,6 +99,7 @@ def test_one_pod_has_its_own_remedies(full):
     assert "of the wait of job p1 (10m)" in full.remedies("p1", kind="job", seeds=1).text
 
 
+@pytest.mark.long
 def test_no_wait_needs_no_remedy(full):
     nothing = full.remedies("p0")
     assert (len(nothing), nothing.text) == (0, "The pod p0 did not wait, so there is nothing to remedy.")
@@ -159,6 +162,7 @@ def test_cost_of_autoscaled_nodes_is_in_money():
     assert "changes the cost by +98.3 %" in found.text
 
 
+@pytest.mark.long
 def test_cause_without_a_remedy_is_a_notice():
     chain = pods(
         ("a", 0, 600, 1), ("b", 0, 60, 1), **{"label:job": ["a", "b"], "label:k8slab.io/depends-on": [None, "a"]}
@@ -242,6 +246,7 @@ def test_invalid_arguments_are_errors(full, arguments, error, message):
         full.remedies(**arguments)
 
 
+@pytest.mark.long
 def test_views_show_the_table_and_the_code(remedies):
     assert remedies.table().to_numpy().tolist() == [
         ["3 more nodes", "100 %", "capacity +300.0 %", "none"],
@@ -253,6 +258,7 @@ def test_views_show_the_table_and_the_code(remedies):
     assert pickle.loads(pickle.dumps(remedies)).text == remedies.text
 
 
+@pytest.mark.long
 def test_plot_has_one_bar_per_remedy(remedies):
     ax = remedies.plot(Figure().subplots())
     assert [bar.get_width() for bar in ax.patches] == pytest.approx([100, 200 / 3])

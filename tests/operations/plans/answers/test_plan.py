@@ -103,6 +103,7 @@ def test_harm_in_the_replay_is_explained():
     assert_says(replace(plan, replayed=replace(EVICTING, grown=())).explanations, "--margin")
 
 
+@pytest.mark.long
 def test_new_requests_are_stated_with_their_replay():
     left_alone = pd.DataFrame({"workload": ["web", "web", "api"], "reason": ["VPA", "quota", "VPA"]})
     plan = consolidation(replayed=SHORT_OF_CPU, left_alone=left_alone, **RESIZED)

@@ -31,6 +31,7 @@ def test_drain_sorts_workloads_by_what_they_lose():
     assert (found.jobs, found.one_node, found.unsized) == ({"default/train"}, {"default/web"}, {"default/idle"})
 
 
+@pytest.mark.long
 def test_move_by_hand_passes_a_budget_and_stops_a_pod_without_a_controller():
     case = case_of("xx", app("shell", 100, "a", bare=True), app("web", 200, "ab"))
     cluster = what_if(case, budget("web", maxUnavailable=0), *job("a", 0, backoffLimit=0))
@@ -40,6 +41,7 @@ def test_move_by_hand_passes_a_budget_and_stops_a_pod_without_a_controller():
     assert result.end.world.state.requested[0].tolist() == [0, 500]
 
 
+@pytest.mark.long
 def test_move_reaches_the_fuller_node_although_another_pod_is_pending():
     case = case_of("xxx", app("web", 100, "a"), app("db", 2000, "c"), app("huge", 9000, [""]))
     result = rehearsed(what_if(case), *move_steps([Evict("default/web-0", "c")]))
@@ -56,6 +58,7 @@ def test_preemption_is_blamed_on_the_drained_node_and_its_victim_on_its_own():
     assert "default/low-0" in harms[1].text
 
 
+@pytest.mark.long
 def test_only_the_pod_that_changes_its_architecture_is_harmed():
     nodes = eks_node("a"), eks_node("b", "m6g.xlarge"), eks_node("c", "m6g.xlarge")
     cluster = k8slab.ClusterWhatIf([*nodes, *deployment("web", "a"), *deployment("db", "b")], progress=False)

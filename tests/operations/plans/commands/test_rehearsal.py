@@ -66,6 +66,7 @@ def test_stateful_pod_comes_first_only_if_it_stops_at_once():
     assert result.harms == [Harm("default/large-0 stays Pending", "a", lacks_room=True)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("order", "shuffles", "waits"), [(1, False, True), (3, True, False), (4, True, True), (5, True, False)]
 )
@@ -145,7 +146,7 @@ def test_taints_send_a_replacement_to_its_node_and_are_removed():
     assert not any(map(state.node_taints, range(4)))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("more", "harm"),
     [([], "the replacement of default/large-0 stays Pending"), ([budget("large", maxUnavailable=0)], "is refused")],

@@ -66,6 +66,7 @@ def test_finding_blames_only_the_pods_of_its_workload_on_its_nodes(workload, pod
     assert list(_misplaced(finding, outcomes)) == [Harm(f"{pod} lands on c, but it is arm64", "a")]
 
 
+@pytest.mark.long
 def test_eviction_of_the_only_pod_is_an_outage_but_no_harm(baseline):
     cluster = started(baseline)
     cluster.cordon("ab")
@@ -87,6 +88,7 @@ def test_refused_eviction_ends_the_later_steps(pod, baseline):
     assert requested_cpu(finished) == [1000, 2000, 0]
 
 
+@pytest.mark.long
 def test_replacement_without_an_open_node_is_harm(baseline):
     cluster = started(baseline)
     cluster.cordon("abc")
@@ -94,6 +96,7 @@ def test_replacement_without_an_open_node_is_harm(baseline):
     assert cluster.finish(()).harms[0] == Harm("the replacement of default/web-0 stays Pending")
 
 
+@pytest.mark.long
 def test_drain_cordons_all_its_nodes_first_and_waits_for_a_budget_in_vain(baseline):
     cluster = started(baseline)
     Drain("cab").simulate(cluster)
@@ -102,6 +105,7 @@ def test_drain_cordons_all_its_nodes_first_and_waits_for_a_budget_in_vain(baseli
     assert Harm("default/web-0 stays Pending", "a", lacks_room=True) in harms
 
 
+@pytest.mark.long
 def test_manual_move_takes_pods_with_and_without_a_budget_and_skips_absent_ones(baseline):
     cluster = started(baseline)
     cluster.cordon("ab")
@@ -123,6 +127,7 @@ def empty():
     return baseline_of(node("a"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("steps", "at_least", "orders"), [([Comment("Go."), Drain("a")], 0, 7), ([], 4, 4)])
 def test_drain_gets_four_shuffled_orders_besides_at_least_three(steps, at_least, orders, empty):
     assert rehearse(empty, steps, (), at_least=at_least)[:2] == (orders, [])

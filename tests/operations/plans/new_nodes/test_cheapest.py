@@ -92,6 +92,7 @@ def test_pods_without_a_controller_and_pending_pods_get_nodes():
     assert plan.nodes["instance_type"].tolist() == ["large"]
 
 
+@pytest.mark.long
 def test_running_pod_that_fits_no_type_is_not_ok():
     case = case_of("x", app("web", 3000, "a"), app("api", 500, "a"))
     plan = what_if(case).cheapest_nodes(catalogue_of({"types": case["types"][:1]}))

@@ -39,6 +39,7 @@ def offer(cost=0.19, **changes):
     return replacement(replaced=["a"], cost_per_hour=cost, **changes)
 
 
+@pytest.mark.long
 def test_current_node_stays_at_the_same_price_without_the_notices_of_the_new_ones(current):
     found = current.or_cheaper(offer(notices=notices("new-architecture"), unevaluated=notices("gang-topology")))
     assert (found.keeps_current, found.spare, found.consolidation, found.ok) == (True, None, None, True)
@@ -46,6 +47,7 @@ def test_current_node_stays_at_the_same_price_without_the_notices_of_the_new_one
     assert "new-architecture" not in {notice.code for notice in found.notices}
 
 
+@pytest.mark.long
 def test_cheaper_new_nodes_win_without_a_shortfall(current):
     cheaper = offer(0.18)
     assert current.or_cheaper(cheaper) is cheaper
@@ -62,6 +64,7 @@ def test_dearer_new_nodes_win_if_only_they_survive_a_loss_or_have_the_headroom(c
     assert current.or_cheaper(offer(0.5, stranded=["default/web-0"])).consolidation_shortfall == "lack the headroom"
 
 
+@pytest.mark.long
 def test_cluster_whose_gpus_have_no_price_is_left_alone():
     labels = {TYPE: "n1-standard-4", "cloud.google.com/gke-accelerator": "t4"}
     objects = [

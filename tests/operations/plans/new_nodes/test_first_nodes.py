@@ -47,6 +47,7 @@ def test_pods_that_can_use_two_zones_get_first_nodes_in_both(cluster, monkeypatc
     assert (candidates.fleet.domains, candidates.fleet.failure_domain.tolist()) == (2, [0] * 10 + [1] * 10)
 
 
+@pytest.mark.long
 def test_spare_nodes_grow_with_the_need_and_exhausted_kinds_are_tripled(cluster, monkeypatch):
     search, problem = search_of(cluster, SMALL)
     record_calls(monkeypatch, search, "_cover", [cheapest.Cover(0.0, np.array([47 - 1e-7, 3.0]))])
@@ -242,6 +243,7 @@ def test_hard_spread_among_other_rules_starts_with_nodes_in_each_zone(monkeypatc
     assert calls[0][1].tolist() == [1, 1]
 
 
+@pytest.mark.long
 def test_limits_name_the_new_nodes(cluster):
     plan = search_of(cluster, LARGE)[0].plan()
     assert plan.limits.to_numpy().tolist() == [[1, "", "the pods need at least one node", "new-node-0"]]

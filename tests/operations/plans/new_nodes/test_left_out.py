@@ -107,6 +107,7 @@ def test_cluster_runs_burstable_types_if_the_catalog_says_so(plain):
     assert needing_permission(plain, listed("m5.xlarge"), listed("t3.large", burstable=True)) == {"t3.large"}
 
 
+@pytest.mark.long
 def test_pending_pods_open_the_types_that_they_name_or_need():
     cluster = settled(
         node("a"),

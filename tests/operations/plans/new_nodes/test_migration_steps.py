@@ -93,12 +93,14 @@ def test_simulation_adds_the_spare_node_that_a_pending_pod_needs(full):
     assert [kind.at_least for kind in found.awaited] == [4]  # The two old nodes match too.
 
 
+@pytest.mark.long
 def test_harm_remains_if_the_catalog_allows_no_spare_node(full):
     cluster, plan, room = full
     found = migration_of(cluster, plan, FIRST._replace(allowance=0))._rehearsed(plan, [], room, {})
     assert (found.spare, found.harm) == (None, "default/web-1 stays Pending")
 
 
+@pytest.mark.long
 def test_plan_without_commands_is_not_simulated(full):
     cluster, plan, room = full
     found = migration_of(cluster, replace(plan, keeps_current=True), FIRST).confirmed(room, {})
@@ -124,6 +126,7 @@ def simulated(missing, harms=()):
     return Simulated(Rehearsal(1, list(harms), None, Disruptions()), +Counter({NIGHTLY: missing}))
 
 
+@pytest.mark.long
 def test_run_gets_the_cheapest_kind_for_a_whole_a_half_and_a_quarter_of_a_node(room):
     assert room.kinds.tolist() == [1, 2, 2]
 

@@ -95,7 +95,7 @@ def test_only_listed_architecture_is_used(tmp_path):
     assert plan.left_out["allow"].tolist() == ["burstable"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("more", "added"),
     [
@@ -137,6 +137,7 @@ def test_pods_keep_their_architecture_and_virtual_nodes_stay(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("labels", "allow"),
     [

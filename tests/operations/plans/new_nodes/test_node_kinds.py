@@ -215,6 +215,7 @@ def offers():
     return found
 
 
+@pytest.mark.long
 def test_kind_without_room_for_the_daemon_pods_is_dropped(offers):
     assert pairs(offers.kinds) == [("a", "two"), ("a", "six")]
     larger = offers.only(ints(0, 1) == 1)

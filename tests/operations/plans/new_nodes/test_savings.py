@@ -119,7 +119,8 @@ def test_current_nodes_are_kept_if_a_drain_needs_more_nodes(tmp_path):
     assert json.loads(json.dumps(plan.to_dict()))["summary"]["keeps_current"] is True
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("nodes", "cpu", "options", "keeps"),
     [
@@ -160,7 +161,7 @@ def test_search_ends_with_small_nodes_even_if_it_was_offered_only_large_ones():
     assert search._answer(search._shrunk_and_verified(candidates), 0).nodes["instance_type"].tolist() == ["small"]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("allowed", "expected"),
     [([[1, 1, 1]], [0, 1, 0]), ([[0, 0, 1]], [0, 0, 1]), ([[1, 0, 0], [0, 0, 1]], [1, 0, 1])],

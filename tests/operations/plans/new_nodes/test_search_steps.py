@@ -53,6 +53,7 @@ def answer(crowded, candidates):
     return crowded._answer(crowded._verified(candidates), 0.25)
 
 
+@pytest.mark.long
 def test_node_that_stays_is_free_and_cannot_be_closed(candidates):
     fleet = candidates.fleet
     assert (fleet.cost.tolist(), fleet.is_optional.tolist()) == ([0.1, 0.19, 0.36, 0], [True, True, True, False])
@@ -60,6 +61,7 @@ def test_node_that_stays_is_free_and_cannot_be_closed(candidates):
     assert candidates.packing.is_open.tolist() == [True, True, False, False]
 
 
+@pytest.mark.long
 def test_answer_leaves_the_kept_node_out_of_its_costs_and_moves(answer):
     assert (answer.kept, answer.replaced, answer.not_recreated) == (["c"], ["a", "b"], [])
     assert (answer.cost_per_hour, answer.current_cost_per_hour, answer.bound) == pytest.approx((0.29, 0.38, 0.25))
@@ -123,6 +125,7 @@ def search():
     return search_of(case_of("xx", app("web", 2000, "aab")))
 
 
+@pytest.mark.long
 def test_filters_add_a_node_for_the_pod_that_they_reject_and_that_node_shrinks(search):
     candidates = search._filled(ints(1, 1), ints(0, 1, 0), np.ones(3))
 
@@ -158,6 +161,7 @@ def test_node_keeps_room_for_the_pods_of_any_one_lost_domain(domain, expected, s
     assert shrunk(search, [2, 2, 2], [0, 1, 2], fallback=(-1, 0, 0), domain=domain) == expected
 
 
+@pytest.mark.long
 def test_saving_of_another_search_is_unknown_if_it_keeps_other_nodes(search):
     assert math.isnan(_saving(replacement(kept=["a"]), copy(search)))
 

@@ -24,7 +24,7 @@ def spare(cluster, prices, suitable="b", allowance=9):
     return [kind.model for kind in SpareSearch(cluster, "a", kinds, {"a": kinds[suitable]}, 0).run()]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("prices", "pruned", "expected"),
     [((1, 1.9, 0.1), 0, ["c"]), ((1, 2.1, 0.1), 1, ["b", "c"]), ((1, 2.1, 0.1), 2, ["c"])],
@@ -36,7 +36,7 @@ def test_node_with_the_most_relief_for_its_price_comes_first_and_may_be_dropped_
     assert spare(cluster, prices) == expected
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("few", "expected"), [(2, ["c"]), (1, ["d", "b", "c"])])
 def test_large_cluster_starts_with_the_kind_that_suits_the_blamed_node(few, expected, cluster, monkeypatch):
     monkeypatch.setattr(spare_nodes, "_MAX_PRUNED", 0)

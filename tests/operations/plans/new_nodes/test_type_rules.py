@@ -71,6 +71,7 @@ def test_pod_keeps_the_parts_of_its_platform_that_it_may_not_change(allow, expec
     assert model.allowed[model.mask_of].tolist() == [expected]
 
 
+@pytest.mark.long
 def test_pod_of_an_on_demand_node_gets_no_new_spot_node(tmp_path):
     spot = eks_node("b", labels={"eks.amazonaws.com/capacityType": "SPOT"})
     cluster = settled(eks_node("a"), spot, *deployment("web", "a"))

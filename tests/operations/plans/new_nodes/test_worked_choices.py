@@ -46,6 +46,7 @@ def current(cluster):
     return CurrentNodes(cluster, catalogue_of(CASE), Reserves(cluster, 0.0, None), QUICK, None, ())
 
 
+@pytest.mark.long
 def test_six_cpus_get_a_small_and_a_medium_node(plan):
     assert sorted(plan.nodes["instance_type"]) == ["medium", "small"]
     assert (plan.cost_per_hour, plan.bound, plan.current_cost_per_hour) == pytest.approx((0.29, 0.29, 0.57))
@@ -76,6 +77,7 @@ def test_economy_is_the_price_of_all_pods_but_at_least_that_of_one_node(search):
     assert search._economy(search._one_of_each, np.ones(3, dtype=bool)) == pytest.approx([0.3, 0.285, 0.36])
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("plan")
 def test_single_type_is_chosen_among_the_used_types_and_among_all(search):
     # One large node costs 0.36, two medium ones 0.38, and three small ones 0.30.
@@ -83,6 +85,7 @@ def test_single_type_is_chosen_among_the_used_types_and_among_all(search):
     assert [choice.tolist() for choice in choices] == [[False, False, True], [True, False, False]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("max_types", "types", "cost"), [(1, ["small"] * 3, 0.01), (2, ["medium", "small"], 0)])
 def test_limit_on_types_costs_the_difference_and_keeps_the_bound(max_types, types, cost, search, plan, current):
     limited = search.with_type_limit(plan, max_types, current, None)
@@ -91,6 +94,7 @@ def test_limit_on_types_costs_the_difference_and_keeps_the_bound(max_types, type
     assert "type-limit" not in {notice.code for notice in limited.notices}
 
 
+@pytest.mark.long
 def test_limit_has_no_cost_if_a_price_is_unknown(search, plan, current):
     assert search.with_type_limit(replace(plan, unpriced=["a"]), 2, current, None).max_types_cost_per_hour is None
 
@@ -114,6 +118,7 @@ def test_two_current_nodes_remain_in_place_of_dearer_ones(plan, current):
     assert found.node_groups["nodes_after"].tolist() == [2]
 
 
+@pytest.mark.long
 def test_node_stays_only_for_the_pod_that_no_type_holds():
     case = case_of("xy", app("db", 3000, "a"), app("web", 500, "b", zone="y"), app("shell", 500, "b", bare=True))
     plan = search_of(Settled(what_if(case)._baseline()), SMALL).plan()

@@ -75,6 +75,7 @@ def flags(is_open):
     return "".join(str(int(flag)) for flag in is_open)
 
 
+@pytest.mark.long
 def test_priced_plan_keeps_the_cheapest_node_for_the_cron_job(mixed):
     plan = consolidate(mixed, CATALOGUE, small_effort(), Reserves(mixed), None)
     assert plan.removed == sorted(plan.drainable) == ["a", "b", "e"]
@@ -119,6 +120,7 @@ def test_loss_concerns_every_pod_of_a_workload_and_no_virtual_node(mixed):
     assert "virtual-nodes" not in [notice.code for notice in consolidation_of(mixed)._caveats(ints())]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("survive", "kept"), [(None, 1), ("node", 2)])
 def test_search_keeps_a_second_node_only_to_survive_a_loss(survive, kept, even):
     solution, lowest = consolidation_of(even, survive=survive)._search()

@@ -80,6 +80,7 @@ def test_risks_name_the_workloads_without_requests_and_on_one_node():
     assert list(risks(Disruptions())) == []
 
 
+@pytest.mark.long
 def test_only_the_workload_that_loses_a_zone_on_demand_nodes_and_rollout_room_is_named(cluster, end):
     notices = given_up(cluster, *problem_with(cluster, "web-5d9-0"), end)
     assert [notice.code for notice in notices] == ["fewer-zones", "moved-to-spot", "no-room-for-rollouts"]
@@ -87,6 +88,7 @@ def test_only_the_workload_that_loses_a_zone_on_demand_nodes_and_rollout_room_is
     assert given_up_by_migration(cluster, cluster.at(end), end) == notices
 
 
+@pytest.mark.long
 def test_loss_of_the_whole_cluster_replaces_that_of_single_workloads(cluster, end):
     only_c_stays = replace(end, drained=ints(0, 1, 3))
     notices = given_up(cluster, *problem_with(cluster, "web-5d9-0"), only_c_stays)

@@ -95,6 +95,7 @@ def test_victim_displaces_a_smaller_pod_first(chain):
     assert chain.baseline.dump.get("Pod", "default/mid-0").spec.text("nodeName") == "a"
 
 
+@pytest.mark.long
 def test_commands_that_leave_the_pod_pending_are_harm(chain):
     request = make_room._named(chain, "big", None)
     plan = replace(planner_of(chain, "big").plan(chain.baseline), evictions=())

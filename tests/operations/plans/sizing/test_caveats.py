@@ -20,12 +20,13 @@ def codes(objects, usage):
     return notices, {notice.code for notice in found.measured.unevaluated}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("limits", "expected"), [(WHOLE, {"qos-class"}), ({"memory": "1Gi"}, set())])
 def test_loss_of_the_guaranteed_class_is_named(limits, expected):
     assert codes(deployment("web", containers=[container(limits=limits)]), HALF) == (expected, set())
 
 
+@pytest.mark.long
 def test_limits_that_a_vpa_lowers_are_named():
     status = {"recommendation": {"containerRecommendations": [{"containerName": "main", "target": {"cpu": "250m"}}]}}
     spec = {"targetRef": {"kind": "Deployment", "name": "web"}, "updatePolicy": {"updateMode": "Off"}}
@@ -33,6 +34,7 @@ def test_limits_that_a_vpa_lowers_are_named():
     assert codes([*deployment("web", containers=[container(limits=WHOLE)]), vpa], "vpa") == ({"lower-limits"}, set())
 
 
+@pytest.mark.long
 def test_partial_reply_is_named():
     partial = reply(series([0.1, 0.2], pod=POD)) | {"warnings": ["partial response"]}
     assert codes(deployment("web", ["ash", "ash"]), {"cpu": partial})[0] == {"partial-usage", "prometheus-warning"}
@@ -45,13 +47,13 @@ def test_queries_of_different_periods_are_named(first, expected):
     assert codes(deployment("web"), usage)[0] == expected
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("peak", "expected"), [(0, {"doubtful-usage"}), (150_000, {"doubtful-usage"}), (GIB, set())])
 def test_memory_that_cannot_be_a_working_set_is_not_confirmed(peak, expected):
     assert codes(deployment("web"), {"memory": reply(series([0, peak], pod=POD))})[1] == expected
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("names", "expected"), [(["main"], set()), (["main", "proxy"], {"container-metric"})])
 def test_hpa_for_one_of_several_containers_is_not_confirmed(names, expected):
     scaler = autoscaler("web", current=None)

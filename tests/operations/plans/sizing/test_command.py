@@ -52,7 +52,7 @@ def ask(server, options, end="2026-01-01T00:05"):
     return CliRunner().invoke(app, [*line.split(), "--effort", "0.05", "--history", f"2026-01-01/{end}"])
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("question", ["--consolidate", "--cheapest-nodes types.csv"])
 def test_patches_and_their_table_are_given_although_no_node_can_go(server, question):
     Path("token").write_text("from-file\n")

@@ -67,8 +67,8 @@ def test_stand_ins_add_only_the_pods_that_the_dump_lacks():
     assert len(found) == 3
 
 
-@pytest.mark.mostly_long
-@pytest.mark.ci_cases(3)
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("others", "usage", "nodes"),
     [

@@ -33,6 +33,7 @@ def database(spec=None, **fields):
     return running("StatefulSet", "db", ["ash"], spec, **fields)
 
 
+@pytest.mark.long
 def test_workload_of_an_operator_keeps_its_requests_and_its_nodes():
     objects = running("StatefulSet", "db", "ab", pod_spec("3"))
     objects[0]["metadata"]["ownerReferences"] = [{"kind": "Database", "name": "db", "controller": True}]
@@ -62,6 +63,7 @@ def test_request_that_the_commands_do_not_reach_gets_no_patch(objects, reason):
     assert (result.steps, result.left_alone["reason"].tolist()) == ((), [reason])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("margin", "patches"), [(0, 1), (0.15, 0)])
 def test_request_must_fit_a_node(margin, patches):
     assert len(result_of(database(), HALF.assign(cpu="3700m"), margin=margin).steps) == patches
@@ -76,8 +78,8 @@ def test_request_that_fits_no_node_is_named_but_not_printed():
     assert "4001" not in str([plan.commands, *sections(plan)])
 
 
-@pytest.mark.mostly_long
-@pytest.mark.ci_cases(1)
+@pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("question", ["consolidate", "cheapest_nodes"])
 @pytest.mark.parametrize(("cpu", "gains_nothing"), [("1", True), ("3", False)])
 def test_opening_says_if_the_current_requests_save_as_much(question, cpu, gains_nothing):
@@ -103,6 +105,7 @@ def test_rollout_comes_after_the_cut_that_makes_room_for_it():
     assert [step.patch["metadata"]["name"] for step in result.steps] == ["db", "api"]
 
 
+@pytest.mark.long
 def test_pods_of_a_replica_set_are_replaced_by_the_script():
     result = result_of(
         running("ReplicaSet", "db", ["ash"], pod_spec(volumes=[{"name": "tmp", "emptyDir": {}}]), replicas=1)
@@ -112,7 +115,7 @@ def test_pods_of_a_replica_set_are_replaced_by_the_script():
     assert disruptions.outages == disruptions.local_data == {"default/db"}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("steps", "is_short"), [([18, 19], True), ([0], True), ([0, 1, 19], True), (range(4), False)])
 def test_samples_must_cover_a_fifth_of_the_history(steps, is_short):
     values = [0.002 if step in steps else None for step in range(20)]
@@ -120,7 +123,7 @@ def test_samples_must_cover_a_fifth_of_the_history(steps, is_short):
     assert reasons([*deployment("db"), *deployment("web")], usage) == ["short history"] * is_short
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("field", "reason", "memory"),
     [("lastState", "OOMKilled", GIB), ("state", "OOMKilled", GIB), ("lastState", "Error", 512 * MIB)],
@@ -133,7 +136,7 @@ def test_oom_kill_in_any_pod_keeps_only_the_memory(field, reason, memory, tmp_pa
     assert result.frame[["cpu_milli", "memory_bytes"]].to_numpy().tolist() == [[500, memory]]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("resource", "most", "margin", "expected"),
     [

@@ -33,6 +33,7 @@ def requests_of(result):
     return result.frame[["container", "cpu_milli", "memory_bytes"]].to_numpy().tolist()
 
 
+@pytest.mark.long
 def test_replies_of_prometheus_give_requests_by_container_also_from_replaced_pods(baseline):
     cpu = reply(
         series([0.7, 0.1], pod="web-7f9b6-x7k2p", container="main"),
@@ -46,12 +47,14 @@ def test_replies_of_prometheus_give_requests_by_container_also_from_replaced_pod
     assert result.notices[-1].message.endswith("such as shop/other-0.")
 
 
+@pytest.mark.long
 def test_file_with_times_is_a_history(baseline, tmp_path):
     (tmp_path / "usage.csv").write_text("workload,time,cpu\ndb,0,100m\ndb,300,200m\ndb,600,900m\n")
     result = resized(baseline, tmp_path / "usage.csv", SizingRule.of(percentile=50))
     assert (requests_of(result), result.measured.history.names) == ([["main", 200, GIB]], ("db",))
 
 
+@pytest.mark.long
 def test_unreadable_times_give_requests_that_are_not_confirmed(baseline):
     result = resized(baseline, pd.DataFrame({"workload": "db", "time": ["noon", "night"], "cpu": ["200m", "100m"]}))
     assert requests_of(result) == [["main", 200, GIB]]
@@ -64,6 +67,7 @@ def test_saved_query_without_its_resource_is_an_error(baseline, tmp_path):
         resized(baseline, tmp_path / "cpu.json")
 
 
+@pytest.mark.long
 def test_fractions_are_replayed_as_amounts_of_the_current_requests(baseline):
     result = resized(baseline, pd.DataFrame({"workload": "web", "time": [0, 300], "cpu_fraction": [0.1, 0.25]}))
     assert result.frame["cpu_milli"].tolist() == [250, 250]
@@ -71,6 +75,7 @@ def test_fractions_are_replayed_as_amounts_of_the_current_requests(baseline):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("usage", "expected"),
     [
@@ -86,6 +91,7 @@ def test_assumed_usage_gives_requests(baseline, usage, expected):
     assert (result.measured.history is not None) == isinstance(usage, sim.RandomUsage)
 
 
+@pytest.mark.long
 def test_pod_usage_is_divided_into_whole_units_within_the_limits(baseline):
     result = resized(baseline, pd.DataFrame({"pod": [POD], "cpu": "333m", "memory": "3Gi"}))
     assert requests_of(result) == [["main", 166, 2 * GIB], ["proxy", 167, GIB]]
@@ -100,6 +106,7 @@ def test_pod_usage_is_divided_into_whole_units_within_the_limits(baseline):
     assert wait == "kubectl rollout status deployment/web -n shop --timeout=30m"
 
 
+@pytest.mark.long
 def test_sidecar_is_resized_and_an_init_container_is_not():
     sidecar = container("proxy") | {"restartPolicy": "Always"}
     spec = {"containers": [container()], "initContainers": [container("setup"), sidecar]}
@@ -111,6 +118,7 @@ def test_sidecar_is_resized_and_an_init_container_is_not():
     }
 
 
+@pytest.mark.long
 def test_what_no_patch_changes_is_left_to_the_operator():
     web = deployment("web")
     web[-1]["spec"]["containers"] = [container(), container("istio-proxy")]

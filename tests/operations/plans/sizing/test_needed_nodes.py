@@ -94,6 +94,7 @@ def test_each_harmed_workload_in_turn_gets_a_node_that_it_may_use():
     assert order == ["x1", "y1", "x2", "x3", "spare"]
 
 
+@pytest.mark.long
 def test_history_without_further_pods_keeps_no_node(baseline):
     trial = trial_of(baseline, 1)
     assert trial.needed_nodes(Settled(baseline), ["b"], ["b"]) == []

@@ -54,6 +54,7 @@ def test_plan_has_the_patches_their_effects_and_the_plan_with_the_current_reques
     assert (plan.disruptions.jobs, plan.disruptions.outages) == ({"default/report"}, {"default/db"})
 
 
+@pytest.mark.long
 def test_history_is_tried_in_the_first_search_and_an_interrupted_search_is_the_last(found):
     history = pd.DataFrame({"workload": "db", "time": [0, 300], "cpu": "500m"})
     plan, [(_, trial)] = asked(GUARANTEED, history, [replace(found, interrupted=True)], exclude="db")
@@ -61,6 +62,7 @@ def test_history_is_tried_in_the_first_search_and_an_interrupted_search_is_the_l
     assert plan.with_current_requests is None
 
 
+@pytest.mark.long
 def test_notice_about_resized_pods_stays_if_a_vpa_of_the_dump_resizes_some(found):
     status = {"recommendation": {"containerRecommendations": [{"containerName": "main", "target": {"cpu": "2"}}]}}
     vpa = api_object("VerticalPodAutoscaler", status=status, targetRef={"kind": "StatefulSet", "name": "web"})

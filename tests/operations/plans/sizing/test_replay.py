@@ -112,12 +112,14 @@ def autoscaled():
     return repeated_start(simulation_of(objects, usage), DAY_NS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("window_s", "replicas", "shortage"), [((600, 900), 3, 100 / 3), ((1000, 1060), 2, 0)])
 def test_hpa_acts_and_the_shortage_of_cpu_counts_only_in_windows(window_s, replicas, shortage, autoscaled):
     found = replayed(autoscaled.get(), [window_s], 1200).loc[WEB]
     assert found[["peak_replicas", "cpu_shortage_percent"]].tolist() == pytest.approx([replicas, shortage], abs=0.1)
 
 
+@pytest.mark.long
 def test_shortage_and_replicas_keep_their_peak_after_the_load_has_fallen(autoscaled):
     world = autoscaled.get()
     found = replayed(world, [(600, 1500)], 1500).loc[WEB]

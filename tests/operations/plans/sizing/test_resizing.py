@@ -25,6 +25,7 @@ def baseline():
     return k8slab.ClusterWhatIf([node("a", cpu="16"), *web, *twins], progress=False)._baseline()
 
 
+@pytest.mark.long
 def test_usage_of_a_pod_is_divided_by_the_requests_or_else_equally(baseline):
     table = pd.DataFrame({"pod": ["web-0", "web-1", "gone"], "cpu": ["2", "1", "1"], "memory": ["4Mi", "1Mi", ""]})
     result = resized(baseline, table)
@@ -35,6 +36,7 @@ def test_usage_of_a_pod_is_divided_by_the_requests_or_else_equally(baseline):
     assert result.notices[1].message == "Skipped 1 row without new requests for a running workload, such as gone."
 
 
+@pytest.mark.long
 def test_row_of_a_container_changes_only_that_container(baseline):
     rows = [("web", "log", "2"), ("web", "other", "2"), ("web", "main", "3")]
     result = resized(baseline, pd.DataFrame(rows, columns=["workload", "name", "cpu"]))
@@ -42,7 +44,7 @@ def test_row_of_a_container_changes_only_that_container(baseline):
     assert result.notices[1].message.endswith("such as web other.")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "namespace"), [("db", "lab"), ("lab/db", "shop"), ("lab/db", "")])
 def test_namespace_tells_workloads_of_one_name_apart(name, namespace, baseline):
     result = resized(baseline, pd.DataFrame({"workload": [name], "namespace": [namespace], "cpu": ["2"]}))
@@ -54,6 +56,7 @@ def test_ambiguous_name_is_an_error_with_its_row(baseline):
         resized(baseline, pd.DataFrame({"workload": ["web", "db"], "cpu": ["2", "2"]}))
 
 
+@pytest.mark.long
 def test_units_of_headings_apply_and_skipped_columns_and_empty_rows_are_named(baseline):
     table = pd.DataFrame({"workload": ["web", "lab/db"], "CPU (cores)": [2, None], "owner": "shop team"})
     result = resized(baseline, table)
@@ -62,7 +65,7 @@ def test_units_of_headings_apply_and_skipped_columns_and_empty_rows_are_named(ba
     assert result.notices[2].message.endswith("such as lab/db.")
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("source", "limits", "cpu_milli", "is_rejected"),
     [
@@ -93,6 +96,7 @@ def test_node_is_overcommitted_only_beyond_its_capacity_after_the_plan():
     assert overcommitted(usage[:2]) == []
 
 
+@pytest.mark.long
 def test_autoscaler_needs_a_workload_and_a_recommendation_and_replaces_reported_resources():
     controller, pod = running("StatefulSet", "db", "a")
     pod["status"]["containerStatuses"] = [{"name": "main", "ready": True, "allocatedResources": {"cpu": "1"}}]

@@ -25,6 +25,7 @@ def requested_milli(steady):
     return state.requested[state.schema.index("cpu"), 0]
 
 
+@pytest.mark.long
 def test_rollout_without_room_for_its_surge_is_undone_before_the_next_one():
     # The surge of web needs 2 cores, and 1 is free. Were its pod left Pending, it would start after the cut of db.
     objects = [*running("Deployment", "web", "a"), *running("StatefulSet", "db", "a", pod_spec("2"))]
@@ -37,6 +38,7 @@ def test_rollout_without_room_for_its_surge_is_undone_before_the_next_one():
     assert requested_milli(again) == 1500
 
 
+@pytest.mark.long
 def test_replica_set_is_replaced_pod_by_pod_without_a_surge_or_an_outage():
     volumes = [{"name": "tmp", "emptyDir": {}}, {"name": "token", "projected": {}}]
     cluster = resized_in_place(running("ReplicaSet", "web", "aa", pod_spec("2", volumes=volumes), replicas=2), web="1")
@@ -52,6 +54,7 @@ def test_cluster_without_patches_has_no_rollouts():
     assert cluster.failed_rollouts() == set()
 
 
+@pytest.mark.long
 def test_run_is_restored_only_after_its_release():
     rolled_out = resized_in_place(running("Deployment", "web", "a"), web="500m").for_commands(0)
     arguments = Change(), rolled_out.dump, rolled_out.adoption
@@ -62,7 +65,7 @@ def test_run_is_restored_only_after_its_release():
     assert rolled_out.settle(*arguments).world is not first.world
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(("min_ready_s", "probe_s", "needed_minutes"), [(1200, 0, 60), (0, 1200, 60), (600, 1200, 90)])
 def test_timeout_is_twice_the_duration_of_the_rollout(min_ready_s, probe_s, needed_minutes):
     spec = pod_spec()

@@ -12,6 +12,7 @@ from tests.support.simulation.measured_usage import series
 pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "samples", "asked", "ready", "reasons"),
     [
@@ -34,7 +35,7 @@ def test_workload_that_was_not_measured_is_left_alone(kind, samples, asked, read
     assert (found.left_alone["reason"].tolist(), found.frame.empty) == (reasons, bool(reasons))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("samples", [["100m"], ["100m", "200m"]])
 def test_opening_says_if_the_usage_is_a_single_sample(samples):
     cluster = k8slab.ClusterWhatIf([node("a"), *running("Deployment", "web", "a")], progress=False)

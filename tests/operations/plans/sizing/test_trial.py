@@ -135,6 +135,7 @@ def test_rounding_among_containers_leaves_a_plan_confirmed():
     assert "than their template" not in said(plan)
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(("gone", "expected"), [(HOSTS[:3], 67), (HOSTS[:2], 33), ([], 0)])
 def test_replay_measures_the_cpu_that_full_nodes_withhold(gone, expected):
     """At their peak, four pods want 3 cores each, and a node has 4."""

@@ -174,6 +174,7 @@ def test_maximum_above_5000_replicas_is_not_simulated():
     assert (accepted._tests_maximum, accepted._beyond_maximum([])) == (False, [])
 
 
+@pytest.mark.long
 def test_descheduler_with_a_limit_of_one_eviction_needs_a_cycle_for_each_pod():
     profile = {"name": "main", "plugins": {"deschedule": {"enabled": ["RemovePodsViolatingNodeTaints"]}}}
     profile["pluginConfig"] = [{"name": "RemovePodsViolatingNodeTaints"}]
@@ -185,6 +186,7 @@ def test_descheduler_with_a_limit_of_one_eviction_needs_a_cycle_for_each_pod():
     assert (answer.later_cycles.cycles, answer.later_cycles.evictions, answer.ok) == (2, 1, True)
 
 
+@pytest.mark.long
 def test_stateful_set_grows_past_its_unready_pod_into_the_room_that_a_change_adds():
     controller, pod = running("StatefulSet", "db", "a", pod_spec("250m"))
     pod["status"]["conditions"] = [{"type": "Ready", "status": "False"}]

@@ -45,6 +45,7 @@ def node_rows(before, after):
     return node_table(before, after)[columns].to_numpy().tolist()
 
 
+@pytest.mark.long
 def test_drain_moves_blocks_or_deletes_each_pod_of_its_node_except_daemons():
     tolerant = pod_spec("0", nodeSelector={"kubernetes.io/hostname": "a"}, tolerations=[{"operator": "Exists"}])
     scratch = pod_spec("0", volumes=[{"name": "data", "emptyDir": {}}])
@@ -113,6 +114,7 @@ def test_lost_node_keeps_the_pods_whose_controllers_or_tolerations_wait():
     assert Comparison(after, after).outcomes() == []  # What fails without a change is not its effect.
 
 
+@pytest.mark.long
 def test_controllers_say_why_they_create_no_pod():
     full = quota({"pods": 0}) | {"metadata": {"name": "none", "namespace": "full"}}
     objects = [node("a"), full, *running("Deployment", "web", "aa")]
@@ -135,6 +137,7 @@ def test_controllers_say_why_they_create_no_pod():
     assert [bool(item.reason.quota) for item in outcomes] == [False, True, False, False, True, False]
 
 
+@pytest.mark.long
 def test_taint_and_preemption_move_pods_and_a_new_node_takes_a_pending_one():
     urgent = pod_spec("4", nodeSelector={"kubernetes.io/hostname": "b"}, priorityClassName="high")
     objects = [

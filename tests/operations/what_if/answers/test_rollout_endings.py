@@ -55,6 +55,7 @@ def test_held_rollout_names_its_setting(strategy, words):
     assert words in _why_held(spec("StatefulSet", **strategy))
 
 
+@pytest.mark.long
 def test_stuck_rollouts_name_what_they_wait_for():
     unready = running("StatefulSet", "unready", "aa", pod_spec("0"))
     unready[1]["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
@@ -89,6 +90,7 @@ def test_stuck_rollouts_name_what_they_wait_for():
     assert not rollout_table(after, after, None)["is_new"].any()
 
 
+@pytest.mark.long
 def test_remedy_is_the_first_change_whose_run_finishes():
     baseline = baseline_of(node("a"), *running("Deployment", "web", "a", pod_spec("3")))
     stuck = settled(baseline, restart="web")

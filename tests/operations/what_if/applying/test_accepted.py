@@ -62,6 +62,7 @@ def test_notice_about_pods_is_accepted_with_their_workload(cluster):
     assert cluster.apply([queued("first"), queued("second")], accept="Deployment").ok
 
 
+@pytest.mark.long
 def test_findings_and_refusals_of_an_accepted_object_still_fail(cluster):
     assert cluster.apply(queued("large", cpu="9"), accept="Deployment").verdict == "unsafe"
     refused = manifest("Deployment", "bad", pod_spec("2", limits={"cpu": "1"}))

@@ -18,6 +18,7 @@ PROFILE = {
 POLICY = {"apiVersion": "descheduler/v1alpha2", "kind": "DeschedulerPolicy", "profiles": [PROFILE]}
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(
     ("selector", "target", "later"),
     [({}, "b", LaterCycles()), ({"pool": "a"}, "a", LaterCycles(10, 9, ("default/web",), is_loop=True))],

@@ -104,7 +104,7 @@ def test_node_selector_chooses_the_nodes_of_a_cycle(selector, evictions):
     assert len(apply(policy("LowNodeUtilization", LOW, nodeSelector=selector)).evictions) == evictions
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change",
     [

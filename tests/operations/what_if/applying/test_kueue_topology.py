@@ -147,7 +147,7 @@ def test_job_takes_the_next_flavor_if_the_first_topology_is_too_small():
     assert (answer.ok, answer.admissions["flavors"].tolist()) == (True, ["tas"])
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("objects", "change"),
     [

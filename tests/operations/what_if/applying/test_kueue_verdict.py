@@ -119,7 +119,7 @@ def roomy():
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("kind", POD_KINDS)
 @pytest.mark.usefixtures("one_order")
 def test_pods_beyond_the_quota_are_never_ok(kind, full, full_default_queue):
@@ -166,7 +166,7 @@ def test_job_enters_the_default_queue_of_its_namespace(full_default_queue):
     assert full_default_queue.apply(job, namespace="other").ok
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("settings", "labels"),
     [
@@ -249,7 +249,7 @@ def unmodeled_paths(schema, prefix=""):
 
 
 @pytest.mark.long
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("kind", CONFIG_KINDS)
 def test_setting_or_removing_a_field_that_is_not_modeled_is_unevaluated(kind):
     priority_class = {**kueue_object("WorkloadPriorityClass", "high"), "value": 1}
@@ -298,7 +298,7 @@ def test_change_to_kueue_is_unevaluated_without_its_queues_or_workloads():
     assert codes(ClusterWhatIf(dump()[:-1]).apply(drain)) == {"kueue-incomplete"}
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     "leftovers",
     [
@@ -325,6 +325,7 @@ def test_victim_whose_pods_cannot_be_found_is_unevaluated():
     assert (decisions(answer)[1], codes(answer)) == (["RayJob default/train", "preempted"], {"kueue-victim"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("reserving", "is_incomplete"), [(1, True), (0, False)])
 def test_queue_that_reserves_quota_needs_its_workloads_even_if_none_is_admitted(reserving, is_incomplete):
     flavor, queue, local_queue = queues()

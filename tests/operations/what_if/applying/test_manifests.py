@@ -195,7 +195,7 @@ def test_ray_job_has_a_submitter_by_default():
     assert not k8slab.ClusterWhatIf(NODES[:1]).apply(job).ok
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize("queue", ["default", "team", None])
 def test_volcano_job_is_not_evaluated_in_any_queue(queue):
     tasks = [{"name": "worker", "replicas": 1, "template": {"spec": pod_spec()}}]

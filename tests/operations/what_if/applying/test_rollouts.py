@@ -108,6 +108,7 @@ def test_workload_whose_pods_are_not_in_the_dump_is_rolled_out_too(live):
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("shrink", [copy.deepcopy, prune, redact, lambda item: prune(redact(item))])
 @pytest.mark.usefixtures("one_order")
 def test_changes_to_dropped_fields_are_detected_in_snapshots(shrink):

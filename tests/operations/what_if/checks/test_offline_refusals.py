@@ -228,6 +228,7 @@ def test_critical_pods_on_gke_are_safe_only_with_their_quota():
 
 
 @pytest.mark.long
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("namespace", "verdict"), [("lab", "not evaluated"), ("shop", "safe")])
 def test_elastic_quota_decides_on_the_new_pods_of_its_namespace(namespace, verdict):
     elastic = api_object("ElasticQuota", "team", metadata={"namespace": "lab"}, max={"cpu": 3}).content

@@ -107,6 +107,7 @@ def test_cluster_may_have_no_running_workload(pods):
     assert found.key == ("default/new", "other os")
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_change_has_findings_for_its_moved_and_new_pods():
     applied = [manifest("Deployment", "new"), manifest("Deployment", "iis", pod_spec(nodeSelector={OS: "windows"}))]

@@ -31,7 +31,7 @@ def application(existing=None, **pod_labels):
     return [merged(stored(web()), {"status": {"replicas": 1}}), pod, stored(existing or service())]
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "cause"),
     [
@@ -108,7 +108,7 @@ def probed(port, probe):
     return web(template=merged(spec(port), {"containers": [container]}))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("port", "probe", "verdict"),
     [
@@ -132,6 +132,7 @@ def test_service_that_omits_the_defaults_of_its_ports_is_unchanged(port, is_unch
     assert ("unchanged-object" in {notice.code for notice in answer.notices}) == is_unchanged
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("name", "number", "is_lost"), [("p1", 99, True), ("new", 81, True), ("new", 99, False)])
 def test_one_dead_port_is_a_loss_if_its_name_or_number_had_endpoints(name, number, is_lost):
     changed = service()
@@ -141,6 +142,7 @@ def test_one_dead_port_is_a_loss_if_its_name_or_number_had_endpoints(name, numbe
     assert bool(found(answer, "no endpoints")) == is_lost
 
 
+@pytest.mark.long
 def test_renamed_container_does_not_keep_its_old_port():
     template = spec("web")
     template["containers"][0]["name"] = "server"
@@ -149,6 +151,7 @@ def test_renamed_container_does_not_keep_its_old_port():
     assert "TCP port named http" in found(answer, "no endpoints")["Service default/web"]
 
 
+@pytest.mark.mostly_long
 @pytest.mark.parametrize(("policy", "never_ready"), [("Always", ["default/task"]), ("Never", []), ("OnFailure", [])])
 def test_pod_that_runs_to_completion_need_not_pass_its_readiness_probe(policy, never_ready):
     template = pod_spec(restartPolicy=policy)

@@ -42,7 +42,7 @@ def test_references_are_found_wherever_the_kubelet_reads_them():
         assert not list(required_keys(spec))
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("template", "applied", "is_missing"),
     [
@@ -99,13 +99,14 @@ def test_empty_data_keeps_the_keys_that_a_controller_has_written():
     assert cluster.apply(source("ConfigMap", data="")).verdict == "safe"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("label", "is_missing"), [("example.test/fill", False), ("app.kubernetes.io/name", True)])
 def test_new_pod_may_read_an_empty_object_that_is_marked_for_a_controller(label, is_missing):
     empty = merged(source(data=""), {"metadata": {"labels": {label: "true"}}})
     assert bool(found(cluster_of().apply([empty, web(env("ca"))]), "missing key")) == is_missing
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.compiled
 @pytest.mark.parametrize(
     ("keys", "before", "is_missing"),

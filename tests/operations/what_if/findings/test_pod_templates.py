@@ -72,6 +72,7 @@ def test_finished_job_and_earlier_revision_need_no_key():
     assert cluster_of(stored(job), stored(old)).apply(SECRET).verdict == "safe"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("probe", "completes"), [("readinessProbe", False), ("livenessProbe", True)])
 def test_rollout_of_pods_that_never_become_ready_is_not_called_complete(probe, completes):
     answer = cluster_of(*running("Deployment", "web", ["a"])).apply(manifest("Deployment", "web", probing(probe)))

@@ -38,6 +38,7 @@ def test_verdict_predicts_a_restart(rules, ok):
     assert ("default/db" in answer.headline, len(answer.findings)) == (not ok, int(not ok))
 
 
+@pytest.mark.long
 def test_every_template_and_container_is_checked_unless_it_was_rejected_before():
     limited = pod_spec(limits={"memory": "1Gi"})
     job = {"schedule": "0 * * * *", "jobTemplate": {"spec": {"template": {"spec": pod_spec()}}}}

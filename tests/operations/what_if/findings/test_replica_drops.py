@@ -24,7 +24,7 @@ def ask(last_applied, existing, change, prune=dict):
     return cluster_of(prune(stored(controller, last_applied)), *pods, *map(stored, existing)).apply(change)
 
 
-@pytest.mark.mostly_long
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("last_applied", "existing", "change", "stopped"),
     [
@@ -48,12 +48,14 @@ def test_apply_cuts_the_pods_of_an_autoscaled_workload(last_applied, existing, c
     assert answer.verdict == ("unsafe" if stopped else "safe")
 
 
+@pytest.mark.long
 def test_lowest_number_of_ready_pods_is_one_although_the_autoscaler_has_a_higher_minimum():
     answer = ask(web(replicas=4), [], [web(), autoscaler(minimum=3)], redact)
     assert "from 4 to 1" in found(answer, "replica drop")["default/web"]
     assert answer.workloads[["ready_before", "min_ready", "ready_after"]].to_numpy().tolist() == [[4, 1, 3]]
 
 
+@pytest.mark.long
 def test_harm_has_the_pods_that_stop_and_those_that_stay_and_the_cause():
     # By namespace: the last applied manifest, the existing autoscalers, and the change. Four pods run in each.
     cases = {

@@ -63,6 +63,7 @@ def losses(cases):
     return {harm.name.removeprefix("Service ").removesuffix("/web"): (harm.pods, harm.reason.text) for harm in harms}
 
 
+@pytest.mark.long
 def test_changed_service_must_select_and_reach_the_present_pods():
     bare = live_pod("bare", "a", spec("other"), labels=FRONT)
     found = losses(
@@ -90,6 +91,7 @@ def test_changed_service_must_select_and_reach_the_present_pods():
     assert found["port"][1].endswith("named web, the targetPort of its port 80")
 
 
+@pytest.mark.long
 def test_new_pods_must_match_the_service_and_have_its_ports():
     found = losses(
         {
@@ -108,6 +110,7 @@ def test_new_pods_must_match_the_service_and_have_its_ports():
     assert found["one-of-two-ports"][1].endswith("port 81")
 
 
+@pytest.mark.long
 def test_new_pods_get_what_admission_has_added_to_the_old_ones():
     primary = {"role": "primary"}
     label = {"metadata": {"labels": primary}}
@@ -123,6 +126,7 @@ def test_new_pods_get_what_admission_has_added_to_the_old_ones():
     assert list(found) == ["revision"]
 
 
+@pytest.mark.long
 def test_old_pods_of_a_held_rollout_and_new_pods_that_cannot_start_count_as_endpoints():
     found = losses(
         {
@@ -136,6 +140,7 @@ def test_old_pods_of_a_held_rollout_and_new_pods_that_cannot_start_count_as_endp
     assert found["paused-new-selector"][1].endswith("afterward")
 
 
+@pytest.mark.long
 def test_service_of_one_stateful_pod_loses_it_only_in_a_scale_down():
     first = {POD_NAME: "web-0", POD_INDEX: "0"}
     shrunk = web(kind="StatefulSet", replicas=1)
@@ -159,6 +164,7 @@ def test_drain_takes_the_endpoints_only_with_the_last_bare_pod():
     assert [harm.name for harm in find(simulated(objects, drain="a"))] == ["Service last/web"]
 
 
+@pytest.mark.long
 def test_service_that_a_dry_run_has_found_is_the_earlier_version():
     change = simulated([node("a"), *application()[:-1]], apply=[service(BACK)])
     assert list(find(change)) == []

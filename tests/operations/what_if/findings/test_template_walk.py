@@ -24,6 +24,7 @@ def cron_job(name, cpu="1"):
     return named("CronJob", name, "batch/v1", spec={"schedule": "@daily", "jobTemplate": job})
 
 
+@pytest.mark.long
 def test_walk_has_each_source_of_pods_once_with_its_earlier_object_and_its_manifest():
     existing = [
         node("a", cpu="16"),
