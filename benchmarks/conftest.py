@@ -13,6 +13,8 @@ import numba
 import numpy as np
 import pytest
 
+from tests.support.selection import select_named_tests
+
 # The hooks import the modules of this package, because those read the size that `pytest_configure` sets.
 
 # A warm-up round must compile the kernels, however small its input is.
@@ -69,7 +71,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Add markers, and run the benchmarks that measure wall time last. Only they need an idle machine."""
     items.sort(key=lambda item: item.path.stem.removeprefix("test_") in WALL_TIME)
     cases = Counter[str]()
@@ -79,6 +81,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         cases[function] += 1
         if cases[function] > CI_CASES and function.startswith("benchmarks/"):
             item.add_marker(pytest.mark.release)
+    select_named_tests(config, items)
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
-import runpy
 import shutil
 import subprocess
 import sys
@@ -91,78 +89,8 @@ def test_ci_rejects_an_unknown_stage(run_ci):
     assert "Unknown stage lnit" in done.stderr
 
 
-def test_quick_check_refuses_a_base_that_it_cannot_compare_with(run_ci):
-    done = run_ci("quick", "no-such-branch")
+@pytest.mark.parametrize("path", ["tests/missing", "README.md", "origin/main"])
+def test_quick_check_refuses_a_path_without_tests(run_ci, path):
+    done = run_ci("quick", path)
     assert done.returncode == 2
-    assert "Cannot compare with no-such-branch" in done.stderr
-
-
-@pytest.fixture(scope="module")
-def selection():
-    return runpy.run_path(str(ROOT / ".ci" / "select_tests.py"))
-
-
-def touch(root, *names):
-    for name in names:
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).touch()
-
-
-def test_changed_feature_selects_its_tests_in_every_layer(selection, tmp_path):
-    of_raft = {"tests/domain/raft/test_log.py", "tests/simulation/raft/lab/test_run.py"}
-    touch(tmp_path, *of_raft, "tests/domain/jobs/test_order.py", "tests/domain/test_models.py", "notebooks/01-a.ipynb")
-
-    def select(*changed):
-        return selection["affected_tests"](changed, tmp_path)
-
-    assert select("k8slab/kernels/raft/elections.py") == of_raft
-    assert select("k8slab/domain/models.py") == {"tests/domain/test_models.py"}
-    assert select("tests/domain/jobs/test_order.py") == {"tests/domain/jobs/test_order.py"}
-    assert select("notebooks/01-a.ipynb") == {f"{selection['NOTEBOOK_TEST']}[01-a]"}
-    assert select("README.md", "tests/test_deleted.py", "notebooks/02-deleted.ipynb") == set()
-
-
-@pytest.mark.parametrize(
-    ("changed", "test"),
-    [
-        ("kernels/scheduling/group_forest.py", "policies/engine/test_groups.py"),
-        ("policies/plugins/node_ports.py", "conformance/test_kube_scheduler.py"),
-        ("kernels/utilization.py", "analysis/test_utilization.py"),
-        ("coordination/history.py", "integration/test_orchestrator_frames.py"),
-        ("domain/raft/core.py", "conformance/test_raft.py"),
-    ],
-)
-def test_change_of_the_core_selects_its_tests_in_other_folders(selection, changed, test):
-    seconds = selection["total_seconds"](json.loads(selection["SECONDS_FILE"].read_bytes()))
-    affected = selection["affected_tests"]([f"k8slab/{changed}"], ROOT)
-    chosen, _ = selection["cheapest"](affected, seconds, selection["BUDGET_S"])
-    assert f"tests/{test}" in chosen
-
-
-@pytest.mark.long
-def test_every_package_selects_tests(selection):
-    packages = {file.parent.relative_to(ROOT).as_posix() for file in ROOT.glob("k8slab/**/*.py")}
-    assert {package for package in packages if not selection["affected_tests"]([f"{package}/a.py"], ROOT)} == set()
-
-
-@pytest.mark.long
-def test_every_pattern_of_the_selection_matches_a_file(selection):
-    for source, tests in selection["ALSO"].items():
-        for pattern in (f"k8slab/{source}", *(f"tests/{test}" for test in tests)):
-            assert any(ROOT.glob(pattern)), pattern
-
-
-def test_selection_that_is_too_long_keeps_its_cheapest_files(selection):
-    seconds = {"a": 90, "b": 10, "c": 30}
-    assert selection["cheapest"](["a", "b", "c", "new"], seconds, 60) == (["b", "c", "new"], ["a"])
-
-
-def test_report_updates_the_times_of_the_slow_tests(selection, tmp_path):
-    touch(tmp_path, "tests/test_a.py")
-    times = {"slow": 1.5, "now_quick": 0.01}
-    cases = "".join(f'<testcase classname="tests.test_a" name="{name}" time="{time}"/>' for name, time in times.items())
-    (tmp_path / "report.xml").write_text(f"<testsuites>{cases}</testsuites>")
-    earlier = {"tests/test_a.py": {"now_quick": 9, "not_run": 2.5}, "tests/test_deleted.py": {"slow": 1}}
-    seconds = selection["recorded_seconds"](tmp_path / "report.xml", tmp_path, earlier)
-    assert seconds == {"tests/test_a.py": {"slow": 1.5, "not_run": 2.5}}
-    assert selection["total_seconds"](seconds)["tests/test_a.py"] == 4
+    assert f"{path} is no file or folder of tests" in done.stderr
