@@ -33,6 +33,7 @@ from k8slab.experiments.jobs.comparison import QueueComparison as QueueCompariso
 from k8slab.experiments.jobs.replay import replay as replay
 from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
 from k8slab.experiments.node_autoscaling.backtest import backtest as backtest
+from k8slab.experiments.runtime.run import Run as Run
 from k8slab.experiments.runtime.simulation import Simulation as Simulation
 from k8slab.experiments.saved.loading import load as load
 from k8slab.experiments.scheduling.compare import compare as compare

@@ -24,7 +24,7 @@ def find_effects(
     baselines: Ints | None = None,
 ) -> list[Effect]:
     """Apply `choose_outcomes` to the metrics that are not `omitted`. By default, `test` is `certainty_of`."""
-    references = np.zeros(len(trials.keys), dtype=np.int64) if baselines is None else baselines
+    references = np.zeros(len(trials.built_keys), dtype=np.int64) if baselines is None else baselines
     certainty = cache(test or partial(certainty_of, trials, references))
     means = {name: values for name, values in outcome_means(trials, user_metrics).items() if name not in omitted}
 
@@ -43,7 +43,7 @@ def find_effects(
 def outcome_means(trials: Trials, user_metrics: Sequence[str]) -> dict[str, Floats]:
     """Return the means that `choose_outcomes` reads, of the variants that have runs."""
     # Of the two mean waits, only the one that tables show is a candidate. The tails also end at the first start.
-    other_waits = FIRST_WAITS if waits_again(trials.runs) else (TOTAL_WAIT,)
+    other_waits = FIRST_WAITS if waits_again(trials.built_runs) else (TOTAL_WAIT,)
     needed = {*user_metrics, SCALING_EVENTS, *(count for count, _ in PER_EVENT.values())}
     metrics = [name for name in trials.metrics if name in needed or (outcome_of(name) and name not in other_waits)]
     has_runs = trials.finished.any(axis=1)

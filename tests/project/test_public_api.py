@@ -31,7 +31,7 @@ PUBLIC = [
     "Cluster", "ClusterState", "ClusterWhatIf", "Comparison", "ConsensusRole",
     "DefaultPreemption", "KubernetesOrchestrator", "Kueue",
     "Node", "NodeState", "Packing", "Placement", "Pod", "PodPhase",
-    "Policy", "QueueComparison", "QueuePolicy", "RaftLab", "RaftState", "Reporter", "ResourceSchema",
+    "Policy", "QueueComparison", "QueuePolicy", "RaftLab", "RaftState", "Reporter", "ResourceSchema", "Run",
     "ScalingDirection", "Section", "SelfHealingEvent", "Simulation", "SuiteBacktest", "SuiteComparison", "Sweep",
     "Topology", "WhatIf", "Workload",
     "__version__",

@@ -258,8 +258,8 @@ def _note(curves: pd.DataFrame) -> str:
 
 def render(result: Reproduction) -> str:
     """Return the report as self-contained HTML with embedded plots."""
-    results = result.results
-    drawn = figures(results, result.curves, result.failures)
+    results = result.built_results
+    drawn = figures(results, result.built_curves, result.built_failures)
     images = {figure.name: embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn}
     # The lead figure shows unallocated GPUs. Figure 9(a) needs the default trace; without it, the first figure leads.
     lead = images.pop("fig9a" if "fig9a" in images else next(iter(images), ""), None)
@@ -273,7 +273,7 @@ def render(result: Reproduction) -> str:
         rows=[_row(results, trace, policies) for trace in results["trace"].unique()],
         lead=lead,
         figures=list(images.values()),
-        differences=_differences(result.differences),
+        differences=_differences(result.built_differences),
         verdict=result.verdict(),
         methods=_methods(manifest),
         manifest=manifest,
@@ -294,7 +294,7 @@ def _methods(manifest: dict[str, Any]) -> str:
 
 
 def _facts(result: Reproduction) -> list[tuple[str, str]]:
-    results = result.results
+    results = result.built_results
     facts = [
         ("runs", len(results)),
         ("traces", results["trace"].nunique()),

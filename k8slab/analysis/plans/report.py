@@ -29,7 +29,7 @@ def render(plan: Plan) -> str:
         facts=[],
         figures=[memory],
         inputs=plan.inputs,
-        is_replayed=plan.replay is not None,
+        is_replayed=plan.built_replay is not None,
         **_overview(plan),
         **page_content(plan),
     )

@@ -175,7 +175,7 @@ class SweepPlots(TrialPlots):
         if not sweep.metrics:
             raise InputError(f"nothing to plot: {sweep.failure_summary()}")
         self._free_parameters(where)
-        numbers = np.arange(len(sweep.trials.keys)).reshape([len(labels) for labels in sweep.grid.values()])
+        numbers = np.arange(len(sweep.trials.built_keys)).reshape([len(labels) for labels in sweep.grid.values()])
         fixed = {name: sweep.position(name, value) for name, value in (where or {}).items()}
         chosen = np.ravel(numbers[tuple(fixed.get(name, slice(None)) for name in sweep.grid)]).tolist()
         if len(chosen) > _MAX_LINES:
@@ -201,9 +201,11 @@ class SweepPlots(TrialPlots):
         x, by, *rest = dict.fromkeys(names)
         where = {}
         if rest:
-            means = sweep.intervals(metric)["mean"].groupby([sweep.trials.keys[name] for name in rest], sort=False)
+            means = sweep.intervals(metric)["mean"].groupby(
+                [sweep.trials.built_keys[name] for name in rest], sort=False
+            )
             widest = (means.transform("max") - means.transform("min")).idxmax()
-            where = {name: sweep.trials.keys.loc[widest, name] for name in rest}
+            where = {name: sweep.trials.built_keys.loc[widest, name] for name in rest}
         # An effect along a numeric parameter is easier to read on the x axis, and so are many values.
         if len(sweep.grid[by]) > _MAX_LINES or (
             _is_numeric(sweep.grid[by]) and len(sweep.grid[by]) > len(sweep.grid[x])
@@ -212,7 +214,7 @@ class SweepPlots(TrialPlots):
         return self.line(metric, x, by if len(sweep.grid[by]) <= _MAX_LINES else None, where=where, ax=ax)
 
     def _variant_names(self) -> list[str]:
-        return [self._sweep.describe(number) for number in range(len(self._sweep.trials.keys))]
+        return [self._sweep.describe(number) for number in range(len(self._sweep.trials.built_keys))]
 
     def _free_parameters(self, where: Where, *chosen: str | None) -> list[str]:
         """Check the named parameters, and return the others."""
@@ -374,7 +376,7 @@ def _draw_tradeoff(sweep: Sweep, x: str, y: str, ax: Axes | None) -> Axes:
     names = pd.Series([sweep.describe(number) or sweep.name for number in across.index])
     if len(names) > _MAX_LINES:  # The legend then tells apart only the values of one parameter.
         fewest = min(sweep.grid, key=lambda name: (len(sweep.grid[name]) == 1, len(sweep.grid[name])))
-        names = sweep.trials.keys[fewest].map(lambda label: describe_combination({fewest: label}))
+        names = sweep.trials.built_keys[fewest].map(lambda label: describe_combination({fewest: label}))
     for position, name in enumerate(names.unique()):
         xs = across[names == name]
         ys = up[names == name]

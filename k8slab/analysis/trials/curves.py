@@ -227,4 +227,4 @@ def _opening(contrast: Contrast, curve: Ints) -> str:
 
 
 def _value(contrast: Contrast, variant: int) -> str:
-    return label_text(contrast.trials.keys[contrast.pairing.compared[0]].tolist()[variant])
+    return label_text(contrast.trials.built_keys[contrast.pairing.compared[0]].tolist()[variant])

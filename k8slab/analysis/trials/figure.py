@@ -300,8 +300,8 @@ def _add_note(figure: Figure, contrasts: Sequence[Contrast], layout: Layout, wid
         parts.append("unfinished outages count until the run's end")
     if any(contrast.pairing.unreliable for contrast in contrasts):
         parts.append("some intervals are unreliable")
-    if len(layout.shown) < len(trials.keys):
-        parts.append(f"{len(layout.shown):,} of {len(trials.keys):,} variants, with the largest differences")
+    if len(layout.shown) < len(trials.built_keys):
+        parts.append(f"{len(layout.shown):,} of {len(trials.built_keys):,} variants, with the largest differences")
     lines = textwrap.wrap("; ".join(parts), style.characters(width, style.PANEL_FONT))
     figure.supxlabel("\n".join(lines), fontsize=style.PANEL_FONT, color=style.theme().faint)
     return len(lines)

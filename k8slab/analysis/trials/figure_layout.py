@@ -44,7 +44,7 @@ class Layout(NamedTuple):
 def layout_of(contrast: Contrast) -> Layout:
     """Put a numeric parameter on the x axis if there is one. Otherwise, the names or the conditions are rows."""
     pairing = contrast.pairing
-    keys = contrast.trials.keys
+    keys = contrast.trials.built_keys
     counts = {name: keys[name].nunique() for name in (*pairing.compared, *pairing.given)}
     numeric = [name for name, count in counts.items() if count > 1 and pairing.scale(name) is not None]
     if not numeric:

@@ -141,7 +141,7 @@ def _legend(contrasts: Sequence[Contrast]) -> str:
 
 def _key_columns(contrast: Contrast) -> Columns:
     """Return the columns that name a variant. In a grid, the conditions come first, and constants are left out."""
-    keys = contrast.trials.keys
+    keys = contrast.trials.built_keys
     names = [*contrast.pairing.given, *contrast.pairing.compared] or list(keys)
     cells = key_cells(keys[names])
     return {("", name): [row[number] for row in cells] for number, name in enumerate(names)}

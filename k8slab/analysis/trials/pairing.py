@@ -50,7 +50,7 @@ class Pairing(NamedTuple):
     @classmethod
     def by_name(cls, trials: Trials, baseline: str | None) -> Pairing:
         """Compare all variants with the one of this name, by default the first."""
-        names = trials.keys.iloc[:, 0].tolist()
+        names = trials.built_keys.iloc[:, 0].tolist()
         return cls(trials, trials.baselines_named(baseline), names, [""] * len(names))
 
     def by_condition(self) -> Ints:
@@ -62,7 +62,7 @@ class Pairing(NamedTuple):
 
     def short_names(self) -> Sequence[str]:
         """Return `names` without the name of the parameter, if its values are names themselves, such as of policies."""
-        values = list(map(str, self.trials.keys[self.compared[0]])) if len(self.compared) == 1 else [""]
+        values = list(map(str, self.trials.built_keys[self.compared[0]])) if len(self.compared) == 1 else [""]
         return values if all(map(_NAME.fullmatch, values)) else self.names
 
     def scale(self, parameter: str) -> Floats | None:
@@ -70,7 +70,7 @@ class Pairing(NamedTuple):
 
         Durations are in seconds.
         """
-        values = self.trials.keys[parameter].tolist()
+        values = self.trials.built_keys[parameter].tolist()
         if all(isinstance(value, int | float) and not isinstance(value, bool) for value in values):
             return np.array(values, dtype=np.float64) if np.isfinite(values).all() else None
         if not all(isinstance(value, str) and value[-1:].isalpha() for value in values):

@@ -61,7 +61,7 @@ class TrialPlots(PlotNamespace):
         trials = result._trials_with(metric)
         intervals = trials.intervals(metric)
         values = trials.values(metric)
-        rows = np.arange(len(trials.keys))
+        rows = np.arange(len(trials.built_keys))
         ax = style.new_axes(ax, 7.6, min(1.5 + 0.35 * len(rows), 20))
         if values.shape[1] > 1:
             # The points of the runs go just below the interval of their row.
@@ -141,7 +141,7 @@ class TrialPlots(PlotNamespace):
         return draw_question(plt.figure(layout="constrained", FigureClass=style.PaperFigure), contrasts)
 
     def _variant_names(self) -> list[str]:
-        return [", ".join(cells) for cells in key_cells(self._result.trials.keys)]
+        return [", ".join(cells) for cells in key_cells(self._result.trials.built_keys)]
 
     def _annotate(self, ax: Axes, metric: str) -> str:
         """Draw what one kind of experiment adds to `means`, and return a note to replace the usual note, if any."""

@@ -103,7 +103,7 @@ def means_figures(result: TrialResult, metrics: Sequence[str]) -> list[dict[str,
     """Return one plot of the means per metric, unless the figure of a question has the means."""
     if compares_variants(result):
         return []
-    height = 1.4 + 0.3 * len(result.trials.keys)
+    height = 1.4 + 0.3 * len(result.trials.built_keys)
     return [embed_plot(partial(result.plot.means, name), height, result.heading(name)) for name in metrics]
 
 
@@ -117,13 +117,13 @@ def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Se
     contrasts = [contrast_of(result, metric) for metric in metrics]
     rows = []
     for contrast in contrasts:
-        names = key_cells(contrast.trials.keys)
+        names = key_cells(contrast.trials.built_keys)
         for variant, test in sorted(contrast.tests.items()):
             p_value = "" if math.isnan(test.p_value) else f"{test.p_value:.3g}"
             cells = [contrast.heading, contrast.difference(variant), p_value, contrast.verdict(variant)]
             rows.append([*names[variant], *cells])
     if not rows:
         return []
-    table = pd.DataFrame(rows, columns=[*result.trials.keys, "metric", "difference", "p-value", "verdict"])
+    table = pd.DataFrame(rows, columns=[*result.trials.built_keys, "metric", "difference", "p-value", "verdict"])
     sections = [section("Differences", pairing_note(contrasts[0]), table=table)]
     return folded(sections) if question_of(result) else sections

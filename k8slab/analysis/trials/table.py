@@ -22,7 +22,7 @@ def focused_table(
     means : gives the cells of a metric's means
     """
     contrasts = asked_contrasts(result)
-    keys = contrasts[0].trials.keys
+    keys = contrasts[0].trials.built_keys
     columns = []
     for metric in metrics:
         contrast = contrast_of(result, metric)

@@ -116,7 +116,7 @@ def _elapsed_sentence(counts: Ints, nouns: tuple[str, str], describe: Callable[[
 
 def omission_cautions(result: TrialResult, metrics: Iterable[str]) -> list[str]:
     """Return the `omission_sentences` for the note of a table with these metrics."""
-    keys = result.trials.keys
+    keys = result.trials.built_keys
     names = [", ".join(cells) for cells in key_cells(keys)]
     if result.trials.pairwise:  # The values of a grid need the names of their parameters.
         names = list(map(describe_combination, keys.astype(object).to_dict("records")))
@@ -182,8 +182,8 @@ def key_cells(keys: pd.DataFrame) -> list[list[str]]:
 
 def table(result: TrialResult, metrics: Iterable[str]) -> TextTable:
     """Return one row of text per variant."""
-    rows = key_cells(result.trials.keys)
-    headings = list(result.trials.keys)
+    rows = key_cells(result.trials.built_keys)
+    headings = list(result.trials.built_keys)
     names = list(metrics)
     result.trials.warn(names)
     for metric in names:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import hashlib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -14,6 +13,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab._aliases import TextFromAnswer
+from k8slab._results import built, cached_frame, users_copies
 from k8slab.errors import InputError
 from k8slab.experiments.fgd.run import POLICIES
 from k8slab.experiments.manifest import versions
@@ -34,6 +34,7 @@ _EMBEDDED_NOTE: Final = (
 )
 
 
+@users_copies("results", "curves", "failures", "published")
 @dataclass(frozen=True, eq=False)
 class Reproduction(TextFromAnswer):
     """The results of `reproduce_fgd`.
@@ -58,6 +59,12 @@ class Reproduction(TextFromAnswer):
     published: pd.DataFrame | None
     sources: Mapping[str, str]
 
+    built_results = built("results")
+    built_curves = built("curves")
+    built_failures = built("failures")
+    built_published = built("published")
+    built_differences = built("differences")
+
     @classmethod
     def reading(cls, published: Path | None, sources: Mapping[str, str]) -> Reproduction:
         """Return a result without runs, loading the published values. Raises InputError if they are unreadable."""
@@ -66,7 +73,7 @@ class Reproduction(TextFromAnswer):
 
     def to_frame(self) -> pd.DataFrame:
         """Return a copy of `results`: one row per trace, policy and seed."""
-        return self.results.copy()
+        return self.built_results.copy()
 
     def of(self, runs: Sequence[Mapping[str, Any]]) -> Reproduction:
         """Return a copy that holds these runs."""
@@ -79,14 +86,14 @@ class Reproduction(TextFromAnswer):
             curves[name] = np.concatenate([np.array(run[name], dtype=np.float64) for run in runs])
         failed = [[*(run["row"][key] for key in _KEY), *shape] for run in runs for shape in run["failed"]]
         failures = pd.DataFrame(failed, columns=[*_KEY, *_FAILURE_COLUMNS])
-        return Reproduction(results, curves, failures, self.published, self.sources)
+        return Reproduction(results, curves, failures, self.built_published, self.sources)
 
     @property
     def embedded(self) -> bool:
         """Whether the runs used the embedded data instead of the published trace."""
         return any("embedded" in source for source in self.sources.values())
 
-    @functools.cached_property
+    @cached_frame
     def differences(self) -> pd.DataFrame:
         """The differences from the published values, with one row per policy and curve.
 
@@ -94,9 +101,9 @@ class Reproduction(TextFromAnswer):
         and `spread` is its standard error. The frame is empty without published values.
         """
         columns = ["policy", "curve", "runs", "compared", "equal", "largest", "gap", "spread"]
-        if self.published is None or self.embedded:
+        if self.built_published is None or self.embedded:
             return pd.DataFrame(columns=columns)
-        merged = self.curves.merge(self.published, on=[*_KEY, "load"], suffixes=("", "_published"))
+        merged = self.built_curves.merge(self.built_published, on=[*_KEY, "load"], suffixes=("", "_published"))
         rows = []
         for policy, part in merged.groupby("policy", sort=False):
             for name in CURVES:
@@ -112,9 +119,9 @@ class Reproduction(TextFromAnswer):
 
     def answer(self) -> str:
         """Return a short text with the unallocated GPUs per policy and the `verdict`."""
-        names = self.results["trace"].tolist()
+        names = self.built_results["trace"].tolist()
         trace = "default" if "default" in names else names[0]
-        at_100 = self.results[self.results["trace"] == trace].groupby("policy")["alloc_100"].mean()
+        at_100 = self.built_results[self.built_results["trace"] == trace].groupby("policy")["alloc_100"].mean()
         if at_100.isna().all():
             reason = "no pod arrives near 100 % load, where the policies are compared"
             return f"In trace {trace}, {reason}. {self.verdict()}"
@@ -126,7 +133,7 @@ class Reproduction(TextFromAnswer):
         """Return a sentence on the agreement with the published values."""
         if self.embedded:
             return _EMBEDDED_NOTE
-        exact = self.differences[self.differences["policy"] != RANDOM]
+        exact = self.built_differences[self.built_differences["policy"] != RANDOM]
         if len(exact) == 0:
             return "No published values were available for comparison."
         compared = int(exact["compared"].sum())
@@ -141,9 +148,12 @@ class Reproduction(TextFromAnswer):
             "study": "fgd",
             "versions": versions(),
             "traces": dict(self.sources),
-            "policies": self.results["policy"].unique().tolist(),
-            "seeds": self.results["seed"].unique().tolist(),
-            "result": {"runs": len(self.results), "sha256": hashlib.sha256(csv_bytes(self.results)).hexdigest()},
+            "policies": self.built_results["policy"].unique().tolist(),
+            "seeds": self.built_results["seed"].unique().tolist(),
+            "result": {
+                "runs": len(self.built_results),
+                "sha256": hashlib.sha256(csv_bytes(self.built_results)).hexdigest(),
+            },
         }
 
     def save(self, folder: Path) -> list[Path]:
@@ -175,11 +185,11 @@ class Reproduction(TextFromAnswer):
         """Add the files of `save` to `output`, an open OutputFolder, and return their paths."""
         tables = ("results", "curves", "failures", "differences")
         writer = ResultWriter(output, "reproduction")
-        written = [writer.add_frame(name, getattr(self, name)) for name in tables]
+        written = [writer.add_frame(name, getattr(self, f"built_{name}")) for name in tables]
         written.append(writer.add_manifest(self.manifest()))
         writer.finish()
         with suppress(ImportError), output.file("results.parquet") as temporary:  # pyarrow is optional
-            self.results.to_parquet(temporary, index=False)
+            self.built_results.to_parquet(temporary, index=False)
             written.append(output.folder / "results.parquet")
         return written
 
@@ -201,11 +211,11 @@ class Reproduction(TextFromAnswer):
 
         return [
             output.write_text(f"{prefix}{figure.name}.svg", svg(figure.draw, figure.height).decode())
-            for figure in figures(self.results, self.curves, self.failures)
+            for figure in figures(self.built_results, self.built_curves, self.built_failures)
         ]
 
     def __repr__(self) -> str:
-        return f"Reproduction of {len(self.results):,} runs. {self.answer()}"
+        return f"Reproduction of {len(self.built_results):,} runs. {self.answer()}"
 
 
 def short_name(policy: str) -> str:

@@ -219,7 +219,7 @@ def _measure_variants(result: TrialResult) -> Outcome:
     """Take the means of a replay, a comparison or the like. With several variants, each name is VARIANT.METRIC."""
     trials = result.trials
     outcome = Outcome(input_sentences=result.__k8slab_input_sentences__())
-    variants = [",".join(map(str, key)) for key in trials.keys.itertuples(index=False)]
+    variants = [",".join(map(str, key)) for key in trials.built_keys.itertuples(index=False)]
     prefixes = [f"{variant}." for variant in variants] if len(variants) > 1 else [""]
     for metric in trials.metrics:
         with collected_warnings():  # the sweep warns of the missing values itself

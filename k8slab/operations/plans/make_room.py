@@ -204,11 +204,11 @@ def _applied(
     evaluation = Evaluation(baseline, change)
     answer = evaluation.change_answer()
     cluster = Settled(evaluation.as_baseline(), move_local_data=move_local_data, allow=allow)
-    changed = answer.pods[answer.pods["outcome"] != ALREADY_PENDING]
+    changed = answer.built_pods[answer.built_pods["outcome"] != ALREADY_PENDING]
     names = {*changed["pod"], *changed["replacement"]}
     rows = np.array([row for row in _not_running(cluster).tolist() if cluster.pods[row].name in names], dtype=np.int64)
     unevaluated = [notice for notice in answer.unevaluated if notice.code != "depends-on-order"]
-    for reason in answer.pods.loc[answer.pods["outcome"] == NOT_CREATED, "reason"].unique():
+    for reason in answer.built_pods.loc[answer.built_pods["outcome"] == NOT_CREATED, "reason"].unique():
         unevaluated.append(Notice("not-created", f"The plan leaves out pods that are not created yet: {reason}."))
     if len(answer.stuck):
         unevaluated.append(

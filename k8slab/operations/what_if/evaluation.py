@@ -321,11 +321,11 @@ class Evaluation:
             beyond = self._beyond_maximum(answer.untested_findings)
             answer = replace(answer, unevaluated=(*answer.unevaluated, *beyond))
         # Further orders can differ only if at least two pods compete for nodes.
-        placed = answer.pods["outcome"].isin((MOVED, SCHEDULED, ALREADY_PENDING)).sum()
-        competitors = placed + len(answer.rollouts)  # A surge pod competes with the pod that it replaces.
+        placed = answer.built_pods["outcome"].isin((MOVED, SCHEDULED, ALREADY_PENDING)).sum()
+        competitors = placed + len(answer.built_rollouts)  # A surge pod competes with the pod that it replaces.
         if not answer.ok or competitors < 2:
             return answer
-        orders = self._baseline.order_count(len(answer.pods))
+        orders = self._baseline.order_count(len(answer.built_pods))
         if orders == 1:
             return replace(answer, notices=(*answer.notices, caveats.ONE_ORDER))
         interrupted: set[str] = set()
@@ -536,11 +536,11 @@ class Evaluation:
 
     def _with_autoscaling(self, answer: ChangeAnswer, name: str, after: SteadyState) -> ChangeAnswer:
         since_ns = after.start_ns if self._change.takes_nodes_away else 0
-        zones = dict(zip(answer.nodes["node"], answer.nodes["zone"], strict=True))
+        zones = dict(zip(answer.built_nodes["node"], answer.built_nodes["zone"], strict=True))
         is_estimated = any(notice.code in _ESTIMATED_PRICES for notice in answer.notices)
         autoscaling = autoscaling_of(name, after, self._unchanged_with_autoscaler(), since_ns, zones)
         autoscaling = replace(autoscaling, is_estimated=is_estimated)
-        unevaluated = (*answer.unevaluated, *autoscaling.own_outage(answer.pods, answer.outages))
+        unevaluated = (*answer.unevaluated, *autoscaling.own_outage(answer.built_pods, answer.outages))
         edits_pools = self._dump.of("NodePool") != self._baseline.dump.of("NodePool")
         if edits_pools and autoscaling.still_drifted:
             message = (

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
+from k8slab._results import built, users_copies
 from k8slab.domain.notices import Notice
 from k8slab.operations.what_if.answers import NOT_EVALUATED, SAFE, UNSAFE, Answer, ChangeAnswer
 from k8slab.operations.what_if.findings.table import Finding, as_frame
@@ -27,6 +28,7 @@ class LossRow(NamedTuple):
     outages: int
 
 
+@users_copies("losses", "findings")
 @dataclass(frozen=True, eq=False, repr=False)
 class LossAnswer(Answer):
     """Which nodes or zones cannot be lost. See `Answer` for the first three parameters.
@@ -46,10 +48,13 @@ class LossAnswer(Answer):
     losses: pd.DataFrame
     findings: pd.DataFrame
 
+    built_losses = built("losses")
+    built_findings = built("findings")
+
     @property
     def unsafe(self) -> list[str]:
         """The nodes or zones that cannot be lost."""
-        return list(self.losses.loc[self.losses["verdict"] == UNSAFE, "lost"])
+        return list(self.built_losses.loc[self.built_losses["verdict"] == UNSAFE, "lost"])
 
     @property
     def verdict(self) -> str:
@@ -57,16 +62,16 @@ class LossAnswer(Answer):
 
     @property
     def summary(self) -> dict[str, Any]:
-        verdicts = self.losses["verdict"].value_counts()
+        verdicts = self.built_losses["verdict"].value_counts()
         return {name.replace(" ", "_"): int(verdicts.get(name, 0)) for name in (UNSAFE, NOT_EVALUATED, SAFE)}
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        return {"losses": self.losses, "findings": self.findings}
+        return {"losses": self.built_losses, "findings": self.built_findings}
 
     @property
     def headline(self) -> str:
-        total = counted(len(self.losses), self.unit)
+        total = counted(len(self.built_losses), self.unit)
         if unsafe := self.unsafe:
             names = f": {joined(unsafe)}" if len(unsafe) <= _MAX_NAMED else ""
             sentences = [f"Unsafe. {len(unsafe):,} of {total} cannot be lost{names}."]
@@ -76,14 +81,14 @@ class LossAnswer(Answer):
             sentences = [f"Not evaluated. The loss of {self.summary['not_evaluated']:,} of {total} is not confirmed."]
         else:
             sentences = [f"Safe. Any one of {total} can be lost."]
-        if outages := int(np.count_nonzero(self.losses["outages"])):
+        if outages := int(np.count_nonzero(self.built_losses["outages"])):
             of_all = f"the {total}" if unsafe else "them"
             sentences.append(f"The loss of {outages:,} of {of_all} causes an outage.")
         return " ".join([*sentences, *self._describe_unready_nodes()])
 
     @property
     def notes(self) -> list[str]:
-        hint = [f"For remedies, ask about the loss of one {self.unit}."] if len(self.findings) else []
+        hint = [f"For remedies, ask about the loss of one {self.unit}."] if len(self.built_findings) else []
         return [*super().notes, *hint]
 
     @property

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import pandas as pd
 
 from k8slab._aliases import FrameResult
+from k8slab._results import separate_copy
 from k8slab._suggestions import suggestion
 from k8slab.errors import InputError
 from k8slab.experiments.explain.remedies import text
@@ -72,7 +73,7 @@ class Remedies(pd.DataFrame, FrameResult):
     @property
     def frame(self) -> pd.DataFrame:
         """The rows as a plain frame."""
-        return pd.DataFrame(self)
+        return separate_copy(pd.DataFrame(self))
 
     def __getattr__(self, name: str) -> Any:
         try:

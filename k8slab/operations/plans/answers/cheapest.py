@@ -13,6 +13,7 @@ from typing import Any, Final, Self
 
 import pandas as pd
 
+from k8slab._results import built, users_copies
 from k8slab.operations.plans.answers.consolidation import ConsolidationPlan, drain_steps
 from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan, money, some
@@ -41,6 +42,7 @@ def migration_steps(nodes: Sequence[str], by_hand: Mapping[str, str]) -> list[St
     return [Cordon(nodes), MoveByHand(by_hand), Drain(nodes)] if by_hand else [Drain(nodes)]
 
 
+@users_copies("nodes", "unplaced", "spare", "drained_usage", "left_out")
 @dataclass(frozen=True, eq=False, repr=False)
 class CheapestNodesPlan(Plan):
     """New nodes for all pods. See `Plan` for the first seven parameters.
@@ -128,6 +130,12 @@ class CheapestNodesPlan(Plan):
     remaining: Mapping[str, float] | None = field(default=None, kw_only=True)
     consolidation_shortfall: str = field(default="", kw_only=True)
 
+    built_nodes = built("nodes")
+    built_unplaced = built("unplaced")
+    built_spare = built("spare")
+    built_drained_usage = built("drained_usage")
+    built_left_out = built("left_out")
+
     @property
     def creates_nodes(self) -> bool:
         """Whether the answer is new nodes, and not to keep all or some of the current ones."""
@@ -147,14 +155,14 @@ class CheapestNodesPlan(Plan):
 
         prices = self._new_nodes.set_index("node")["price_per_hour"]
         staying = {name: float(prices[new]) for new, name in substitutes.items()}
-        unmoved = set(self.moves.loc[self.moves["from_node"].isin(staying), "pod"])
+        unmoved = set(self.built_moves.loc[self.built_moves["from_node"].isin(staying), "pod"])
         return replace(
             self,
-            nodes=renamed(self.nodes),
-            spare=None if self.spare is None else renamed(self.spare),
-            usage=renamed(self.usage),
-            moves=renamed(self.moves, "to_node"),
-            limits=renamed(self.limits, "example_node"),
+            nodes=renamed(self.built_nodes),
+            spare=None if self.built_spare is None else renamed(self.built_spare),
+            usage=renamed(self.built_usage),
+            moves=renamed(self.built_moves, "to_node"),
+            limits=renamed(self.built_limits, "example_node"),
             remaining={**(self.remaining or {}), **staying},
             replaced=[name for name in self.replaced if name not in staying],
             drain_order=[name for name in self.drain_order if name not in staying],
@@ -169,7 +177,9 @@ class CheapestNodesPlan(Plan):
             actions = ["keep" if name in (self.remaining or ()) else "create" for name in frame["node"]]
             return frame.assign(action=actions if self._has_commands and self._uses_packing else "none")
 
-        return replace(self, nodes=labeled(self.nodes), spare=None if self.spare is None else labeled(self.spare))
+        return replace(
+            self, nodes=labeled(self.built_nodes), spare=None if self.built_spare is None else labeled(self.built_spare)
+        )
 
     @property
     def verdict(self) -> str:
@@ -178,14 +188,14 @@ class CheapestNodesPlan(Plan):
     @property
     def summary(self) -> dict[str, Any]:
         return {
-            "nodes": len(self.nodes),
+            "nodes": len(self.built_nodes),
             "nodes_to_create": int(self.to_create["nodes"].sum()),
             "cost_per_hour": self.cost_per_hour,
             "bound": self.bound,
             "current_nodes": len(self.replaced) + len(self.remaining or ()),
             "current_cost_per_hour": self.current_cost_per_hour,
-            "moves": len(self.moves),
-            "unplaced": len(self.unplaced),
+            "moves": len(self.built_moves),
+            "unplaced": len(self.built_unplaced),
             "spare_nodes": self._spare_count,
             "drain_cost_per_hour": self.drain_cost_per_hour,
             "keeps_current": self.keeps_current,
@@ -195,9 +205,9 @@ class CheapestNodesPlan(Plan):
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        spare = {} if self.spare is None else {"spare": self.spare}
-        left_out = {} if self.left_out is None else {"left_out": self.left_out}
-        tables = {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables, **left_out}
+        spare = {} if self.built_spare is None else {"spare": self.built_spare}
+        left_out = {} if self.built_left_out is None else {"left_out": self.built_left_out}
+        tables = {"nodes": self.built_nodes, **spare, "unplaced": self.built_unplaced, **super().tables, **left_out}
         return tables | {"to_create": self.to_create}
 
     @property
@@ -218,7 +228,9 @@ class CheapestNodesPlan(Plan):
             return float(sum(self.remaining.values()))
         if self.keeps_current and self.current_cost_per_hour is not None:
             return self.current_cost_per_hour
-        return self.cost_per_hour + (0.0 if self.spare is None else float(self.spare["price_per_hour"].sum()))
+        return self.cost_per_hour + (
+            0.0 if self.built_spare is None else float(self.built_spare["price_per_hour"].sum())
+        )
 
     def _steps(self) -> list[Step]:
         if self.keeps_current:
@@ -239,12 +251,16 @@ class CheapestNodesPlan(Plan):
     @property
     def nodes_of_manual_moves(self) -> dict[str, str]:
         """The present node of each pod in `by_hand`."""
-        nodes = dict(zip(self.moves["pod"], self.moves["from_node"], strict=True))
+        nodes = dict(zip(self.built_moves["pod"], self.built_moves["from_node"], strict=True))
         return {pod: nodes[pod] for pod in self.by_hand}
 
     @property
     def _new_nodes(self) -> pd.DataFrame:
-        nodes = pd.concat([self.nodes, self.spare], ignore_index=True) if self._spare_count else self.nodes
+        nodes = (
+            pd.concat([self.built_nodes, self.built_spare], ignore_index=True)
+            if self._spare_count
+            else self.built_nodes
+        )
         return nodes[~nodes["node"].isin(list(self.remaining))] if self.remaining else nodes
 
     def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
@@ -258,7 +274,7 @@ class CheapestNodesPlan(Plan):
         facts = [*(Fact(line, is_optional=True) for line in self._costs()), *super()._changes()]
         if self.consolidation_shortfall:
             facts.append(Fact(f"Keeping current nodes costs no more, but they {self.consolidation_shortfall}."))
-        elif pending := int((self.moves["from_node"] == "").sum()):
+        elif pending := int((self.built_moves["from_node"] == "").sum()):
             facts.append(Fact(f"The new nodes also hold {counted(pending, 'Pending pod')}."))
         if not self.group_names:  # The groups are then the instance types.
             return facts
@@ -271,19 +287,19 @@ class CheapestNodesPlan(Plan):
     def _plotted_usage(self) -> pd.DataFrame:
         if self.consolidation is not None:
             return self.consolidation._plotted_usage()
-        before = self.usage[self.usage["when"] == "before"]
-        if self.drained_usage is None or self.keeps_current or not self._has_commands:
+        before = self.built_usage[self.built_usage["when"] == "before"]
+        if self.built_drained_usage is None or self.keeps_current or not self._has_commands:
             return before
-        return pd.concat([before, self.drained_usage])
+        return pd.concat([before, self.built_drained_usage])
 
     @property
     def _spare_count(self) -> int:
-        return 0 if self.spare is None else len(self.spare)
+        return 0 if self.built_spare is None else len(self.built_spare)
 
     @property
     def _left_behind(self) -> list[str]:
         """The pods that run now but get no new node. A pod that is pending now has "" as its `from_node`."""
-        return list(self.unplaced.loc[self.unplaced["from_node"] != "", "pod"])
+        return list(self.built_unplaced.loc[self.built_unplaced["from_node"] != "", "pod"])
 
     def _result(self) -> str:
         if self.consolidation is not None:
@@ -317,7 +333,7 @@ class CheapestNodesPlan(Plan):
         return self._stranded_failure(self.stranded, self.survive)
 
     def _explanations(self) -> list[str]:
-        left = self.unplaced[self.unplaced["from_node"] != ""].drop_duplicates("reason")[:_MAX_REASONS]
+        left = self.built_unplaced[self.built_unplaced["from_node"] != ""].drop_duplicates("reason")[:_MAX_REASONS]
         reasons = [f"{pod}: {reason}" for pod, reason in zip(left["pod"], left["reason"], strict=True)]
         return [*reasons, *self._stranded_pods(self.stranded)]
 
@@ -339,7 +355,7 @@ class CheapestNodesPlan(Plan):
         return sentences
 
     def _details(self) -> list[str]:
-        scope = "" if self.left_out is None else "with the allowed types "
+        scope = "" if self.built_left_out is None else "with the allowed types "
         if not self._uses_packing:
             bound = [f"No new nodes {scope}cost less than {self.bound:,.3f} per hour."] if self.bound else []
             reserves = [] if self.consolidation is None else self.consolidation._reserves()
@@ -348,7 +364,7 @@ class CheapestNodesPlan(Plan):
         if self._spare_count or self.harm:
             sentences.insert(
                 0,
-                f"With chosen destinations, {counted(len(self.nodes), 'node')} for {money(self.cost_per_hour)} "
+                f"With chosen destinations, {counted(len(self.built_nodes), 'node')} for {money(self.cost_per_hour)} "
                 "would hold them, but there are no commands for that.",
             )
         if self.unpriced:
@@ -372,7 +388,7 @@ class CheapestNodesPlan(Plan):
             sentences.append("That holds for the chosen destinations; in the drain, single nodes can get more pods.")
         if self.not_recreated:
             sentences.append(f"No controller would recreate {some(self.not_recreated)}.")
-        if pending := len(self.unplaced) - len(self._left_behind):
+        if pending := len(self.built_unplaced) - len(self._left_behind):
             sentences.append(
                 f"No new node was found for {counted(pending, 'pod')} that cannot be scheduled now either."
             )
@@ -386,7 +402,7 @@ class CheapestNodesPlan(Plan):
 
     def _describe_left_out(self) -> list[str]:
         sentences = []
-        for row in () if self.left_out is None else self.left_out.to_dict("records"):
+        for row in () if self.built_left_out is None else self.built_left_out.to_dict("records"):
             sentence = f"--allow {row['allow']} adds {counted(row['types'], 'type')} that the plan leaves out"
             if row["saving_per_hour"] > _TOLERANCE:
                 sentence += f", which would save about {money(row['saving_per_hour'])} with chosen destinations"

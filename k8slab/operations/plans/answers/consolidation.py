@@ -78,7 +78,7 @@ class ConsolidationPlan(Plan):
             "drainable": len(self.drainable),
             "removed": len(self.removed),
         }
-        summary |= {"bound": self.bound, "moves": len(self.moves)}
+        summary |= {"bound": self.bound, "moves": len(self.built_moves)}
         if self.saving_per_hour is not None or self.unpriced:
             summary |= {"drain_saving_per_hour": self.drain_saving_per_hour, "saving_per_hour": self.saving_per_hour}
         return summary | self._replay_summary
@@ -88,7 +88,7 @@ class ConsolidationPlan(Plan):
 
     @property
     def _node_count(self) -> int:
-        return int((self.usage["when"] == "before").sum())
+        return int((self.built_usage["when"] == "before").sum())
 
     @property
     def _removes_more(self) -> bool:
@@ -151,7 +151,7 @@ class ConsolidationPlan(Plan):
         saving = "" if self.saving_per_hour is None else f" and save {money(self.saving_per_hour)}"
         if self._removes_more:
             sentences.append(
-                f"With chosen destinations for {counted(len(self.moves), 'pod')}, "
+                f"With chosen destinations for {counted(len(self.built_moves), 'pod')}, "
                 f"{counted(len(self.removed), 'node')} could go{saving}, but there are no commands for that."
             )
             if self.rejected_harm:
@@ -171,7 +171,7 @@ class ConsolidationPlan(Plan):
         return sentences
 
     def _plotted_usage(self) -> pd.DataFrame:
-        before = self.usage[self.usage["when"] == "before"]
+        before = self.built_usage[self.built_usage["when"] == "before"]
         if self.drain is None or not self._has_commands:
             return before
         nodes = self.drain.nodes[~self.drain.nodes["node"].isin(self.drainable)]

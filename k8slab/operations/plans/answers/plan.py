@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 import pandas as pd
 
+from k8slab._results import built, users_copies, users_copy
 from k8slab.domain.notices import Notice
 from k8slab.files.output import write_text
 from k8slab.operations.plans.answers.disruptions import Disruptions
@@ -62,6 +63,7 @@ def some(names: Sequence[str]) -> str:
     return shortened(names, _MAX_NAMED)
 
 
+@users_copies("moves", "usage", "limits", "resized", "left_alone")
 @dataclass(frozen=True, eq=False, repr=False)
 class Plan(Answer):
     """What all plans have in common. See `Answer` for the first three parameters.
@@ -128,6 +130,12 @@ class Plan(Answer):
     left_alone: pd.DataFrame | None = field(default=None, kw_only=True)
     timeout_minutes: int = field(default=LEAST_MINUTES, kw_only=True)
 
+    built_moves = built("moves")
+    built_usage = built("usage")
+    built_limits = built("limits")
+    built_resized = built("resized")
+    built_left_alone = built("left_alone")
+
     @property
     def outages(self) -> list[str]:
         """The workloads that have no ready pod at some time, in any simulation of the commands or in a rollout."""
@@ -158,7 +166,7 @@ class Plan(Answer):
         A node without the label of a node group counts under its instance type. A new node counts for the group of
         the node that it is `like`.
         """
-        before = self.usage[self.usage["when"] == "before"].rename(columns={"node": "like"})
+        before = self.built_usage[self.built_usage["when"] == "before"].rename(columns={"node": "like"})
         after = self._nodes_after(before) if self._has_commands else before
         counts = {"nodes_before": self._count_by_group(before), "nodes_after": self._count_by_group(after)}
         frame = pd.DataFrame(counts).fillna(0).astype("int64").sort_index().rename_axis("group").reset_index()
@@ -200,6 +208,11 @@ class Plan(Answer):
         a quota), longest_wait_s, cpu_shortage_percent (the most that a full node withheld from one pod) and the HPA's
         max_replicas. Those that begin with `old_` are from the same replay with the current requests and all nodes.
         """
+        return users_copy(self, "replay", self.built_replay)
+
+    @property
+    def built_replay(self) -> pd.DataFrame | None:
+        """`replay` without the user's edits. It is internal."""
         return None if self.replayed is None else self.replayed.frame
 
     @property
@@ -247,7 +260,7 @@ class Plan(Answer):
             sentences.append(f"Accepted as stranded with or without the plan: {some(self.accepted)}.")
         if self.interrupted:
             sentences.append("The search was interrupted, so a better plan may exist.")
-        if not self.unevaluated and len(self.moves):
+        if not self.unevaluated and len(self.built_moves):
             sentences.append("Every move passes the scheduler's filters.")
         shown = {*self.overview, *self.explanations}
         return [sentence for sentence in sentences if sentence not in shown]
@@ -258,11 +271,11 @@ class Plan(Answer):
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        tables = {"limits": self.limits, "moves": self.moves, "usage": self.usage}
-        optional = {"resized": self.resized, "replay": self.replay}
+        tables = {"limits": self.built_limits, "moves": self.built_moves, "usage": self.built_usage}
+        optional = {"resized": self.built_resized, "replay": self.built_replay}
         tables |= {name: frame for name, frame in optional.items() if frame is not None}
         tables["node_groups"] = self.node_groups
-        return tables if self.left_alone is None else tables | {"left_alone": self.left_alone}
+        return tables if self.built_left_alone is None else tables | {"left_alone": self.built_left_alone}
 
     def to_dict(self) -> dict[str, Any]:
         """Return the plan as `k8slab what-if --json` prints it.
@@ -285,7 +298,7 @@ class Plan(Answer):
             "lost_local_data": self.lost_local_data,
             "given_up": [notice.message for notice in self.given_up],
         }
-        if self.resized is not None:
+        if self.built_resized is not None:
             document["patches"] = self.patches
         if self.with_current_requests is not None:
             document["with_current_requests"] = self.with_current_requests.summary
@@ -361,7 +374,7 @@ class Plan(Answer):
         else:
             lines = [
                 self._result()
-                if self.resized is None or self.resized.empty
+                if self.built_resized is None or self.built_resized.empty
                 else f"With the new requests: {self._result()}"
             ]
         lines += self._failures()
@@ -376,8 +389,8 @@ class Plan(Answer):
         facts = [Fact(line) for line in self.headline_lines]
         if self.interrupted:
             facts.append(Fact("The search was interrupted, so a better plan may exist.", is_optional=True))
-        if self.left_alone is not None and len(self.left_alone):
-            reasons = self.left_alone.groupby("workload", sort=False)["reason"].unique()
+        if self.built_left_alone is not None and len(self.built_left_alone):
+            reasons = self.built_left_alone.groupby("workload", sort=False)["reason"].unique()
             facts.append(Fact("Some requests left alone", [f"{name} ({joined(own)})" for name, own in reasons.items()]))
         facts += [Fact(notice.message) for notice in self.notices if notice.code in ("gpu-prices", "type-prices")]
         if not self._has_commands:
@@ -402,9 +415,9 @@ class Plan(Answer):
 
     def _new_requests(self) -> list[Fact]:
         """Return the facts about the workloads that get other requests, if there are any."""
-        if self.resized is None or self.resized.empty:
+        if self.built_resized is None or self.built_resized.empty:
             return []
-        count = self.resized["workload"].nunique()
+        count = self.built_resized["workload"].nunique()
         doubts = [notice.message for notice in self.notices if notice.code == "single-sample"]
         facts = [Fact(" ".join([f"The requests of {counted(count, 'workload')} change.", *doubts]))]
         facts += [Fact(notice.message, is_optional=True) for notice in self.notices if notice.code == "partial-usage"]
@@ -483,9 +496,9 @@ class Plan(Answer):
 
     def _main_limit(self) -> list[str]:
         """Return the sentence on the first row of `limits`, which is the cause that affects the most nodes."""
-        if not len(self.limits):
+        if not len(self.built_limits):
             return []
-        first = self.limits.iloc[0]
+        first = self.built_limits.iloc[0]
         subject = f" is {first['workload']}" if first["workload"] else ""
         return [f"The main limit for {counted(first['nodes'], 'node')}{subject}: {first['reason']}."]
 
@@ -503,7 +516,7 @@ class Plan(Answer):
 
     def _plotted_usage(self) -> pd.DataFrame:
         """Return `usage`, with the label of each row of the picture in the column when."""
-        return self.usage
+        return self.built_usage
 
     def _lists(self) -> dict[str, list[str]]:
         """Return the lists of names that this kind of plan adds to `to_dict`."""

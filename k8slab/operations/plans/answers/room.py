@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import pandas as pd
 
+from k8slab._results import built, users_copies
 from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan
 from k8slab.operations.plans.commands.steps import PLAN_TAINT as PLAN_TAINT
@@ -21,6 +22,7 @@ _WITHOUT_COMMANDS: Final = ("tolerates-all-taints", "job-retries", "gang-topolog
 RULED_OUT: Final = "the selectors, tolerations or volumes of the new pods rule out the node"
 
 
+@users_copies("placements")
 @dataclass(frozen=True, eq=False, repr=False)
 class RoomPlan(Plan):
     """The moves after which some pods fit. See `Plan` for the first seven parameters.
@@ -51,49 +53,51 @@ class RoomPlan(Plan):
     is_manifest: bool = field(default=False, kw_only=True)
     evictions: tuple[Evict, ...] = field(default=(), kw_only=True)
 
+    built_placements = built("placements")
+
     @property
     def verdict(self) -> str:
-        return super().verdict if len(self.placements) else UNSAFE
+        return super().verdict if len(self.built_placements) else UNSAFE
 
     @property
     def summary(self) -> dict[str, Any]:
-        fits = bool(len(self.placements))
+        fits = bool(len(self.built_placements))
         return {
             "workload": self.workload,
             "pods": self.pods,
             "fits": fits,
-            "moves": len(self.moves),
+            "moves": len(self.built_moves),
             "bound": self.bound,
         }
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        return {"placements": self.placements, **super().tables}
+        return {"placements": self.built_placements, **super().tables}
 
     def _steps(self) -> list[Step]:
         if any(notice.code in _WITHOUT_COMMANDS for notice in self.unevaluated):
             return []
-        steps = move_steps(self.evictions or list(map(Evict, self.moves["pod"], self.moves["to_node"])))
+        steps = move_steps(self.evictions or list(map(Evict, self.built_moves["pod"], self.built_moves["to_node"])))
         if steps and self.is_manifest:
             steps.append(Comment(f"Only now apply {self.workload}."))
         return steps
 
     def _result(self) -> str:
         subject = f"{self.workload} ({counted(self.pods, 'pod')})" if self.pods > 1 else self.workload
-        if not len(self.placements):
+        if not len(self.built_placements):
             return f"No moves {'can make' if self.bound is None else 'were found that make'} room for {subject}."
         if any(notice.code == "gang-topology" for notice in self.unevaluated):
             return f"Whether there is room for {subject} in one topology domain is unknown."
-        moves = f"after {counted(len(self.moves), 'move')}" if len(self.moves) else "without any move"
+        moves = f"after {counted(len(self.built_moves), 'move')}" if len(self.built_moves) else "without any move"
         return f"There is room for {subject} {moves}."
 
     def _changes(self) -> list[Fact]:
-        counts = self.moves["workload"].value_counts(sort=False)
+        counts = self.built_moves["workload"].value_counts(sort=False)
         moved = [f"{counted(count, 'pod')} of {workload}" for workload, count in counts.items()]
         return [Fact("Moves", moved), Fact("No node is added or removed.", is_optional=True)]
 
     def _explanations(self) -> list[str]:
-        return [] if len(self.placements) else [*self._without_moves(), *self._main_limit()]
+        return [] if len(self.built_placements) else [*self._without_moves(), *self._main_limit()]
 
     def _details(self) -> list[str]:
         bound = [f"No plan has fewer than {counted(self.bound, 'move')}."] if self.bound else []
@@ -103,8 +107,8 @@ class RoomPlan(Plan):
         return [f"Without moves: {self.reason.rstrip('.')}."] if self.reason else []
 
     def _main_limit(self) -> list[str]:
-        if len(self.limits) and self.limits["reason"].iloc[0] == RULED_OUT:
-            nodes = counted(self.limits["nodes"].iloc[0], "node")
+        if len(self.built_limits) and self.built_limits["reason"].iloc[0] == RULED_OUT:
+            nodes = counted(self.built_limits["nodes"].iloc[0], "node")
             return [f"The selectors, tolerations or volumes of the new pods rule out {nodes}."]
         return super()._main_limit()
 

@@ -88,8 +88,8 @@ def outcomes_of(answer: ChangeAnswer) -> Sequence[Outcome]:
     """Return the rows of `pods` and of `later_blockers`, with their reasons as values."""
     if answer.pod_outcomes is not None:
         return answer.pod_outcomes
-    later = [] if answer.later_blockers is None else outcomes.released_outcomes(answer.later_blockers)
-    return [*outcomes.released_outcomes(answer.pods), *later]
+    later = [] if answer.built_later_blockers is None else outcomes.released_outcomes(answer.built_later_blockers)
+    return [*outcomes.released_outcomes(answer.built_pods), *later]
 
 
 def findings_of(answer: ChangeAnswer) -> dict[Finding, Reason]:
@@ -100,7 +100,7 @@ def findings_of(answer: ChangeAnswer) -> dict[Finding, Reason]:
         by_workload[row.workload or row.pod].append(row)
     reasons = dict(_of_pods(by_workload))
     reasons.update((item, Reason(item.cause)) for item in _of_controllers(answer))
-    reasons.update(_outages(answer.workloads, by_workload))
+    reasons.update(_outages(answer.built_workloads, by_workload))
     reasons.update(answer.other_findings)
     # If the dump lacks a workload's volumes, it is unknown whether its pods are really Pending or down.
     undecided = set(lacking_volumes(rows))
@@ -153,7 +153,7 @@ def _of_pods(by_workload: dict[str, list[Outcome]]) -> Iterator[tuple[Finding, R
 def _of_controllers(answer: ChangeAnswer) -> Iterator[Finding]:
     for row in _records(answer.stuck):
         yield Finding(row["workload"], STUCK_ROLLOUT, row["running_old"], "", row["reason"], row["remedy"])
-    last_decisions = {row["workload"]: row for row in _records(answer.admissions)}
+    last_decisions = {row["workload"]: row for row in _records(answer.built_admissions)}
     for workload, row in last_decisions.items():
         if row["decision"] != ADMITTED:
             yield Finding(workload, NOT_ADMITTED, 0, "", row["reason"])
