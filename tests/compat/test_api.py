@@ -17,6 +17,7 @@ FILES = {
     "21f6301c": surface.FILE.with_name("21f6301c") / "surface.json",
     "db4cbea2": surface.FILE.with_name("db4cbea2") / "surface.json",
     "c1176f4a": surface.FILE.with_name("c1176f4a") / "surface.json",
+    "a3c3f870": surface.FILE.with_name("a3c3f870") / "surface.json",
 }
 
 
