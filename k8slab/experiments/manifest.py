@@ -9,15 +9,12 @@ and recorded like a custom plugin, and is recognized by its hashes.
 from __future__ import annotations
 
 import json
-import platform
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from functools import cache
-from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from k8slab import __version__
+from k8slab._versions import versions as versions
 from k8slab.datasets.json_values import from_json
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_json
@@ -37,7 +34,6 @@ if TYPE_CHECKING:
 # Makes a replacement from the manifest entry of a custom plugin.
 Substitute = Callable[[Mapping[str, Any]], Any] | None
 
-_PACKAGES: Final = ("numpy", "numba", "pandas", "scipy")
 _REQUIRED_KEYS: Final = {"versions", "cluster", "workload", "policies", "seeds", "order", "baseline", "result"}
 _SUITE_KEYS: Final = {"versions", "suite", "policies", "built_in", "seeds", "baseline", "result"}
 
@@ -73,18 +69,6 @@ _REPETITIONS: Final = {
 # A manifest that names no kind is identified by the first of these keys that it has.
 _KIND_BY_KEY: Final = {"study": "reproduction", "variants": "variants", "ties": "placement", "policy": "run"}
 _NOT_SETTINGS: Final = ("kind", "format", "versions", "notices", "result")
-
-
-def versions() -> dict[str, str]:
-    """Return the versions of Python and of the packages that can affect a result."""
-    # k8slab may run from a source tree without package metadata, so use __version__.
-    packages = {name: _installed_version(name) for name in _PACKAGES}
-    return {"k8slab": __version__, "python": platform.python_version(), **packages}
-
-
-@cache
-def _installed_version(package: str) -> str:
-    return metadata.version(package)
 
 
 def inputs(cluster: Cluster, workload: Workload) -> dict[str, Any]:

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import pickle
+from contextlib import suppress
+from functools import cached_property
+
 import numpy as np
 import pandas as pd
 import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.analysis.runtime.record import RunFrames
+from tests.support.result_kinds import KINDS, outputs, plotted
 
 CLUSTER = k8slab.Cluster.from_frame({"node": list("abcd"), "cpu": 8, "memory": "32Gi"})
 WORKLOAD = k8slab.Workload.from_frame({"pod": list("wxyz"), "cpu": 1, "memory": "1Gi"})
@@ -69,3 +75,93 @@ def test_result_ignores_edits_of_its_frame(make):
     assert len(result.frame.columns) == len(untouched.frame.columns) - 1
     assert result.text == untouched.text
     pd.testing.assert_frame_equal(result.to_frame(), untouched.frame)
+
+
+def public_frames(result):
+    for name in dir(result):
+        if not name.startswith(("_", "built_")) and name not in ("T", "style"):
+            value = None
+            with suppress(AttributeError, k8slab.errors.InputError):  # A loaded run lacks the simulation.
+                value = getattr(result, name)
+            if isinstance(value, pd.DataFrame):
+                yield value
+            elif isinstance(value, RunFrames):
+                yield from value.values()
+            elif name in ("trials", "base", "other"):
+                yield from public_frames(value)
+            elif name == "runs" and type(result) is k8slab.QueueComparison:
+                for run in value.values():
+                    yield from run.frames.values()
+
+
+@pytest.fixture
+def plots_as_data(monkeypatch):
+    """Put the data of each plot into the reports, because rendering it takes seconds."""
+    monkeypatch.setattr(
+        "k8slab.analysis.page._save_svg", lambda figure, font_type: f"<svg>{plotted(figure)}</svg>".encode()
+    )
+
+
+WITHOUT_FRAMES = {
+    "placement",
+    "loaded placement",
+    "bound",
+    "past cluster",
+    "raft run",
+    "verdict",
+    "elections",
+    "replication",
+    "soak",
+}
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning", "ignore:The inplace keyword")
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in WITHOUT_FRAMES])
+def test_empty_frames_change_no_text_plot_or_file(kind, plots_as_data, monkeypatch):
+    monkeypatch.setenv("K8SLAB_INTERPRET", "always")
+    result = KINDS[kind]()
+    unread = set(vars(result))
+    expected = outputs(result)
+    frames = list(public_frames(result))
+    assert frames
+    for frame in frames:
+        frame.drop(index=frame.index, columns=frame.columns, inplace=True)  # noqa: PD002
+    # What has been computed from the frames must be computed again.
+    for name in set(vars(result)) - unread - {"frames", "built_frames", "trials", "_metrics"}:
+        if type(getattr(type(result), name, None)) is cached_property:
+            del vars(result)[name]
+    assert outputs(result) == expected
+
+
+@pytest.mark.long
+def test_stepped_run_keeps_an_added_column_until_it_advances():
+    stepped = incident().simulation.start("20m").advance("15m")
+    stepped.frames.pods["cores"] = 1
+    assert "cores" in stepped.frames.pods
+    assert "cores" not in stepped.finish().frames.pods
+
+
+@pytest.mark.long
+def test_recoveries_are_one_frame_by_every_name():
+    run = incident()
+    assert run.recoveries is run.frames.recoveries is run.frames["recoveries"]
+
+
+@pytest.mark.long
+def test_frames_of_a_run_can_be_pickled_with_their_edits():
+    run = incident()
+    run.frames.pods["cores"] = 1
+    back = pickle.loads(pickle.dumps(run.frames))
+    assert list(back) == list(run.frames)
+    assert back.pods["cores"].sum() == 10
+    assert all(name in back and back[name].equals(run.frames[name]) for name in [*back, "jobs"])
+
+
+@pytest.mark.long
+def test_assignment_replaces_the_statistics_of_a_displayed_replay():
+    result = KINDS["replay"]()
+    assert result.text
+    assert result.summary["wait_mean"].tolist() != [7, 9]
+    result.frame = result.frame.assign(wait_mean=[7, 9], site="north")
+    assert result.means()["wait_mean"].tolist() == result.summary["wait_mean"].tolist() == [7, 9]

@@ -18,6 +18,7 @@ from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
 from k8slab.analysis.trials.contrast import compares_variants
 from k8slab.analysis.trials.figure_layout import is_geometric
+from k8slab.analysis.trials.named_metrics import names_metrics
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
@@ -50,6 +51,7 @@ class SweepPlots(TrialPlots):
     def __init__(self, sweep: Sweep) -> None:
         self._result = self._sweep = sweep
 
+    @names_metrics
     @shares_axes
     def line(
         self,
@@ -91,6 +93,7 @@ class SweepPlots(TrialPlots):
             by = next((name for name in free if name != x and 1 < len(grid[name]) <= _MAX_LINES), None)
         return _draw_lines(_Section.of(self._sweep, metric, x, by, where), ax)
 
+    @names_metrics
     def heatmap(
         self,
         metric: str | None = None,
@@ -125,6 +128,7 @@ class SweepPlots(TrialPlots):
             raise InputError("a heatmap needs two parameters that `where` does not fix. Use plot.line() for one")
         return _draw_heatmap(_Section.of(self._sweep, metric, x, y, where), ax)
 
+    @names_metrics
     def tradeoff(self, x: str | None = None, y: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot the means of two metrics against each other, with a point per combination and 95 % intervals.
 
@@ -153,6 +157,7 @@ class SweepPlots(TrialPlots):
             raise InputError("a trade-off needs two metrics. Use plot.line() for one")
         return _draw_tradeoff(sweep, x, y, ax)
 
+    @names_metrics
     @shares_axes
     def cdf(self, metric: str | None = None, *, where: Where = None, ax: Axes | None = None) -> Axes:
         """Plot the distribution of a metric over the seeds, with one cumulative curve per combination.
@@ -182,6 +187,7 @@ class SweepPlots(TrialPlots):
             raise InputError(f"{len(chosen):,} curves are too many; choose at most {_MAX_LINES} with `where`")
         return _draw_cdf(sweep, metric or sweep._plot_metrics()[0], chosen, ax)
 
+    @names_metrics
     def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
         """Draw the picture with which the report opens, or `means` of a given metric."""
         sweep = self._sweep

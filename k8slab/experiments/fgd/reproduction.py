@@ -14,9 +14,9 @@ import pandas as pd
 
 from k8slab._aliases import TextFromAnswer
 from k8slab._results import built, cached_frame, users_copies
+from k8slab._versions import versions_field
 from k8slab.errors import InputError
 from k8slab.experiments.fgd.run import POLICIES
-from k8slab.experiments.manifest import versions
 from k8slab.experiments.saved.folder import ResultWriter
 from k8slab.experiments.saved.replacing import saving
 from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
@@ -58,6 +58,7 @@ class Reproduction(TextFromAnswer):
     failures: pd.DataFrame
     published: pd.DataFrame | None
     sources: Mapping[str, str]
+    _versions: Mapping[str, str] = versions_field()
 
     built_results = built("results")
     built_curves = built("curves")
@@ -146,7 +147,7 @@ class Reproduction(TextFromAnswer):
         """Return the versions, the inputs and the hash of the results."""
         return {
             "study": "fgd",
-            "versions": versions(),
+            "versions": self._versions,
             "traces": dict(self.sources),
             "policies": self.built_results["policy"].unique().tolist(),
             "seeds": self.built_results["seed"].unique().tolist(),

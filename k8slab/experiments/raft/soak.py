@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from html import escape
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab._aliases import alias_of
 from k8slab._html import plain_table, without_math
 from k8slab._suggestions import SuggestsNames
+from k8slab._versions import versions_field
 from k8slab.domain.notices import collected_warnings
 from k8slab.domain.raft import Raft
 from k8slab.errors import InputError, Interrupted
@@ -79,6 +81,7 @@ class Soak(Reported, SuggestsNames):
     helped: int
     broken: tuple[BrokenRule, ...]
     protocol: str = "Raft"
+    _versions: Mapping[str, str] = versions_field()
 
     # The fields keep their released names. These aliases are the documented names.
     operator_repairs = alias_of("helped")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from html import escape
@@ -15,6 +15,7 @@ from k8slab._aliases import alias_of
 from k8slab._html import plain_table, without_math
 from k8slab._lazy import lazy_getattr
 from k8slab._user_code.run_code import code_of
+from k8slab._versions import versions_field
 from k8slab.analysis.scheduling.replay import PlacementReplay, advance_snapshot
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
@@ -122,6 +123,7 @@ class Placement(PlacementOutput):
     # Placements that were pickled without this field used the pooled model.
     gpu_model: GpuModel = "pooled"
     path_reason: str = ""
+    _versions: Mapping[str, str] = versions_field()
 
     lost_nominations = alias_of("given_up")
     initial_node_rows = alias_of("first_rows")
@@ -647,7 +649,7 @@ class Placement(PlacementOutput):
 
         code_of(self).warn_of_edits()
         return {
-            "versions": dict(vars(self).get("_versions") or manifest.versions()),  # set by `load`
+            "versions": self._versions,
             **manifest.inputs(self.cluster, self.workload),
             "policy": self.policy.arguments(),
             "seed": self.seed,

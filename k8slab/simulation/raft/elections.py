@@ -6,6 +6,7 @@ Three presets reproduce published results: `after_crash` for figure 16 of the ex
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from math import comb
 from time import perf_counter
@@ -16,6 +17,7 @@ import numpy.typing as npt
 
 from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
+from k8slab._versions import versions_field
 from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError, Interrupted
 from k8slab.kernels.raft import elections as kernels
@@ -181,6 +183,7 @@ class Elections(Reported, SuggestsNames):
     served_share: Floats
     candidacies: Integers
     leaders: Integers
+    _versions: Mapping[str, str] = versions_field()
 
     def quantile(self, share: float) -> float:
         """Return a quantile of the election time.

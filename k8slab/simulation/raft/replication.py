@@ -6,6 +6,7 @@ this model. Use `RaftLab` to study replication under failures.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -13,6 +14,7 @@ import numpy as np
 
 from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
+from k8slab._versions import versions_field
 from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
 from k8slab.kernels.raft import replication as kernels
@@ -144,6 +146,7 @@ class Replication(Reported, SuggestsNames):
     latency: Floats
     answered_at: Floats
     messages: int
+    _versions: Mapping[str, str] = versions_field()
 
     @property
     def throughput(self) -> float:
