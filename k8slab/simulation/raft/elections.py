@@ -7,7 +7,7 @@ Three presets reproduce published results: `after_crash` for figure 16 of the ex
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from math import comb
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
@@ -183,6 +183,7 @@ class Elections(Reported, SuggestsNames):
     served_share: Floats
     candidacies: Integers
     leaders: Integers
+    _: KW_ONLY
     _versions: Mapping[str, str] = versions_field()
 
     def quantile(self, share: float) -> float:

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 import k8slab
 from k8slab.cli import app
 from k8slab.errors import InputError, InputWarning
-from tests.compat.pickled_results import SERIAL, comparison, file_of, loaded, nodes, pods
+from tests.compat.pickled_results import SERIAL, comparison, file_of, loaded, nodes, placement, pods
 from tests.support.result_kinds import KINDS, statements
 
 pytestmark = [
@@ -124,3 +124,9 @@ def test_rerun_says_that_a_manifest_has_no_added_column():
     with pytest.warns(InputWarning, match="Add bill to `frame` again"):
         again = k8slab.rerun(result.focus("bill").manifest(), nodes(), pods(), **SERIAL)
     assert again.text == result.text
+
+
+@pytest.mark.parametrize("pod", ["p", "r"], ids=["placed", "pending"])
+def test_pickled_explanation_keeps_its_smallest_change(pod):
+    explanation = placement().explain(pod)
+    assert pickle.loads(pickle.dumps(explanation)).smallest_change().text == explanation.smallest_change().text
