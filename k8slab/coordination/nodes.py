@@ -12,6 +12,7 @@ import numpy as np
 from k8slab.coordination.requirements import OWN_REPOSITORIES, check_pods, refuse_arrays, warn_of_ignored
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NOT_STARTED
+from k8slab.domain.default_spread import without_default_selectors
 from k8slab.domain.devices import SLICING_LABEL
 from k8slab.domain.entity_columns import UNLIMITED_PODS, pod_arguments
 from k8slab.domain.instants import from_ns
@@ -67,6 +68,7 @@ def checked_start(cluster: Cluster, services: Services) -> Cluster:
             ignored += check_pods(running, services)
         except InputError as error:
             raise InputError(f"cluster: {error}. To start with its nodes alone, pass cluster.without_pods()") from None
+        running = replace(running, specs=without_default_selectors(running.specs))
         start = replace(start, bound=running, bound_node=cluster.bound_node[is_running])
     warn_of_ignored(ignored, "cluster")
     return start

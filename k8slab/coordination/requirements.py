@@ -36,13 +36,16 @@ def check_pods(pods: Workload, services: Services) -> list[str]:
         raise InputError(f"two pods are named {name!r}; an orchestrator needs names that are unique across namespaces")
     in_gang = np.zeros(len(pods), dtype=np.bool_) if GANG not in pods.labels else pods.labels[GANG].codes >= 0
     ignored: dict[str, None] = {}
+    spreads = any(score.name == "PodTopologySpread" for score, _ in services.scheduler.policy.profiles[0].scores)
     _, samples = np.unique(2 * pods.specs.codes + in_gang, return_index=True)
     for row in sorted(samples.tolist()):
         spec, subject = pods.specs[row] or PLAIN, f"pod {pods.names[row]!r} has"
-        if services.columns is None and has_constraints(replace(spec, adjustments=(), owner=None)):
+        if services.columns is None and has_constraints(replace(spec, adjustments=(), owner=None, default_selector=())):
             raise InputError(f"{subject} scheduling constraints, {OWN_REPOSITORIES}")
         plugins = check_requirements(subject, spec, bool(in_gang[row]), services.scheduler.policy)
         ignored |= dict.fromkeys(f"{plugin} preferences (see policy=)" for plugin in plugins)
+        if spec.default_selector and spreads:
+            ignored["the default spread of Services and controllers (see apply)"] = None
     return list(ignored)
 
 

@@ -12,6 +12,7 @@ from k8slab.application.runtime.ledger import lock_of, unchanged_on_error, updat
 from k8slab.coordination.requirements import OWN_REPOSITORIES, check_pods, warn_of_ignored
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NOT_STARTED, Codes, PodColumns
+from k8slab.domain.default_spread import without_default_selectors
 from k8slab.domain.entity_columns import pod_arguments, request_of, tolerations_of, tracked_vector
 from k8slab.domain.models import Pod, PodPhase
 from k8slab.domain.notices import warn_of_input
@@ -85,7 +86,8 @@ def _workload_columns(workload: object, services: Services) -> PodColumns:
     requests[:, schema.index(PODS)] = 1
     count = len(pods)
     fresh: dict[str, Any] = {"leaving": np.zeros(count, dtype=np.int8), "started_ns": np.full(count, NOT_STARTED)}
-    return replace(pods, schema=schema, requests=requests, duration_ns=None, **fresh)
+    specs = without_default_selectors(pods.specs)
+    return replace(pods, schema=schema, requests=requests, specs=specs, duration_ns=None, **fresh)
 
 
 def _schedule_in_turn(pods: PodColumns, services: Services) -> Mask:

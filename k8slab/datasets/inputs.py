@@ -28,6 +28,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, PodReader, is_finished, node_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.separate_pods import with_default_selectors
 from k8slab.datasets.kubernetes.sources import (
     STREAM_BYTES,
     Source,
@@ -284,6 +285,8 @@ class _Inputs:
             unfinished = (pod for pod in pods if pod.in_workload and not is_finished(pod))
             self.other_schedulers = set(map(scheduler_of, unfinished)).difference(schedulers)
             return replace(cluster, notices=cluster.notices + dump.report.notices()), None
+        if chosen:
+            parts[0] = replace(parts[0], specs=with_default_selectors(vars(parts[0]), cluster.objects))
         workload = join_workloads(parts)
         _report_gpu_names(cluster, workload, dump.report)
         return cluster, replace(workload, notices=dump.report.notices() + workload.notices)

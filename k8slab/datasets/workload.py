@@ -25,6 +25,7 @@ from k8slab.datasets.taints import tolerations_text
 from k8slab.domain.array_inputs import as_integers
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, NEVER, NOT_STARTED, Codes, Codes32, Names, PodColumns, Tolerations
+from k8slab.domain.default_spread import without_default_selectors
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import PODS, ResourceSchema
@@ -394,7 +395,8 @@ class Workload(SuggestsNames):
         """Read the pods of manifests or of a dump, oldest first. Controllers are expanded into pods.
 
         Only the objects in `source` are considered. If the nodes, running pods, LimitRanges or
-        PriorityClasses are in another input, use `k8slab.read_inputs`.
+        PriorityClasses are in another input, use `k8slab.read_inputs`. The pods keep the default spread of their
+        controllers and Services on any cluster. Volumes, devices, budgets and namespace labels belong to the cluster.
 
         Parameters
         ----------
@@ -719,7 +721,8 @@ class Workload(SuggestsNames):
         Returns
         -------
         str
-            The SHA-256 digest in hexadecimal. It omits `source`, `notices`, `current_nodes` and `imputed_resources`.
+            The SHA-256 digest in hexadecimal. It omits `source`, `notices`, `current_nodes`, `imputed_resources` and
+            the selectors of the pods' Services and controllers.
         """
         return self._hash
 
@@ -742,7 +745,8 @@ class Workload(SuggestsNames):
         """Return the parts that are hashed only if they are present."""
         parts: dict[str, Iterable[bytes]] = {}
         # The repr of a spec leaves out its claims, so they are appended.
-        specs = _parts.format_values(self.specs, lambda spec: "" if spec == PLAIN else f"{spec!r}{spec.claims or ''}")
+        hashed = without_default_selectors(self.specs)
+        specs = _parts.format_values(hashed, lambda spec: "" if spec == PLAIN else f"{spec!r}{spec.claims or ''}")
         if (specs.codes >= 0).any():
             parts["specs"] = _parts.codes_bytes(specs)
         if self.leaving.any():

@@ -277,6 +277,7 @@ class PodSpec:
     claims         : persistent volumes and resource claims; None if it has none
     volume_images  : the references of its image volumes
     node_features  : the features that a node must declare
+    default_selector : the selector of the default spread in the pod's input, for a cluster that lacks its owner
 
     >>> PodSpec() == PodSpec(ports=())
     True
@@ -303,6 +304,8 @@ class PodSpec:
     claims: PodClaims | None = field(default=None, repr=False)
     volume_images: tuple[str, ...] = field(default=(), repr=False)
     node_features: tuple[str, ...] = field(default=(), repr=False)
+    # An orchestrator does not keep it, so the format of Raft logs lacks it.
+    default_selector: Selector = field(default=(), repr=False, metadata={"replicated": False})
     _hash = 0  # not a field, so that it is never stored
 
     def __post_init__(self) -> None:
@@ -325,6 +328,7 @@ class PodSpec:
             self.nominated_to,
             self.adjustments,
             self.limits,
+            self.default_selector,
         )
         object.__setattr__(self, "_hash", hash(parts if self.claims is None else (parts, self.claims)))
 

@@ -15,18 +15,20 @@ from typing import Any, Final, NamedTuple, TypeVar
 import numpy as np
 
 from k8slab.datasets.cluster import Cluster
+from k8slab.datasets.kubernetes.separate_pods import with_default_selectors
 from k8slab.datasets.workload import Workload
 from k8slab.domain.claims.objects import NO_CLAIM_OBJECTS
-from k8slab.domain.columns import Codes
+from k8slab.domain.default_spread import changed_specs, without_default_selectors
 from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, MIN_COUNT_LABEL, TENANT, TOPOLOGY_KEY
 from k8slab.domain.notices import warn_of_input
-from k8slab.domain.pod_spec import PLAIN, PodSpec
+from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import GPU, ResourceSchema
 from k8slab.units import joined
 
 Input = TypeVar("Input", Cluster, Workload)
 
 _FIRST_RELEASE_SKIPPED: Final = "volumes, resource claims, job columns or jobs without run time"
+_DEFAULT_SPREAD: Final = "default spread constraints of pod owners"
 _NEWER_COLUMNS: Final = (GANG, TOPOLOGY_KEY, TENANT, MIN_COUNT_LABEL, MIN_COUNT, ESTIMATE_S)
 
 
@@ -66,7 +68,7 @@ def _without_derived_controllers(data: Cluster | Workload) -> Cluster | Workload
 ADDED_PARTS: Final = (
     AddedPart((0, 4), "limits", _without_limits),
     AddedPart((0, 4), "accelerator counts", _without_gpus),
-    AddedPart((0, 10), "default spread constraints of pod owners", _without_derived_controllers),
+    AddedPart((0, 10), _DEFAULT_SPREAD, _without_derived_controllers),
 )
 
 
@@ -76,6 +78,11 @@ def recorded_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Wor
     parts = [part for part in ADDED_PARTS if release < part.release]
     cluster, removed_from_cluster = _recorded_form(cluster, manifest["cluster"]["sha256"], parts)
     workload, removed_from_workload = _recorded_form(workload, manifest["workload"]["sha256"], parts)
+    if release < (0, 11):  # The pods had no selectors of their own, which the hash does not show.
+        spread = with_default_selectors(vars(workload), cluster.objects)
+        workload = replace(workload, specs=without_default_selectors(workload.specs))
+        if set(spread.values) != set(with_default_selectors(vars(workload), cluster.objects).values):
+            removed_from_workload.append(_DEFAULT_SPREAD)
     if removed := list(dict.fromkeys([*removed_from_cluster, *removed_from_workload])):
         warn_of_input(
             f"The manifest was made without the {joined(removed)} that the input contains, so the comparison is "
@@ -116,10 +123,7 @@ def _with_pods(cluster: Cluster, change: Callable[[Workload], Any], **fields: An
 
 
 def _with_specs(pods: Workload, change: Callable[[PodSpec], PodSpec]) -> Workload:
-    distinct = Codes.of(None if spec == PLAIN else spec for spec in map(change, pods.specs.values))
-    # The appended entry keeps code -1 (no spec) at -1.
-    new_code_of_old = np.append(distinct.codes, np.int32(-1))
-    return replace(pods, specs=Codes(new_code_of_old[pods.specs.codes], distinct.values))
+    return replace(pods, specs=changed_specs(pods.specs, change))
 
 
 def _released_cluster(cluster: Cluster) -> Cluster:

@@ -39,7 +39,10 @@ from k8slab.datasets.kubernetes.pods import (
     scheduler_of,
 )
 from k8slab.datasets.kubernetes.selection import in_arrival_order, is_scheduled_by, pending_pods, report_unmodeled
+from k8slab.datasets.kubernetes.separate_pods import left_out_notices, with_default_selectors
 from k8slab.datasets.kubernetes.sources import Source
+from k8slab.domain.api_objects import NOTHING, ApiObjects
+from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import counted
 
@@ -160,11 +163,18 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     description = f"{dump.origin}: {counted(count_pods(pods), noun)}{skipped}"
     columns = pod_columns(pods, PodReader(keep_node=which == "given"), description)
     report_unmodeled(pods, nodes, dump.report)
-    if any(spec.claims for spec in columns["specs"].values):
-        objects = claim_objects(dump)
-        report_missing_objects(pods, objects, dump.report)
-        columns["specs"] = with_definitions(columns["specs"], columns["namespaces"], objects)
-    return {**columns, "notices": dump.report.notices()}
+    notices = []
+    try:
+        objects = api_objects(dump)
+    except InputError as error:  # The pods remain readable, unless they need the invalid object for a claim.
+        objects = ApiObjects(claims=claim_objects(dump)) if _with_claims(pods) else NOTHING
+        problem = "The pods are not spread by default, because read_inputs would refuse an object"
+        notices.append(Notice("invalid-object", f"{problem}. {error}"))
+    report_missing_objects(pods, objects.claims, dump.report)
+    columns["specs"] = with_definitions(columns["specs"], columns["namespaces"], objects.claims)
+    columns["specs"] = with_default_selectors(columns, objects)
+    notices += left_out_notices(dump, pods, columns, objects)
+    return {**columns, "notices": (*dump.report.notices(), *notices)}
 
 
 def count_pods(pods: Iterable[ApiObject]) -> int:

@@ -65,6 +65,10 @@ def mismatch_notices(policies: Iterable[Policy], cluster: Cluster, workload: Wor
     )
     is_reported = any(notice.code == "gpu-name" for notice in workload.notices)  # by `read_inputs`
     notices = [] if is_reported else request_notices(resources)
+    if any(spec.claims for spec in workload.specs.values):
+        from k8slab.datasets.kubernetes.separate_pods import unchecked_claim_notices
+
+        notices += unchecked_claim_notices(vars(workload), cluster.objects)
     counts = count_schedulers(workload)
     for policy in policies:
         notices += [*missing_profile_notices(policy, counts), *policy_notices(policy, resources)]

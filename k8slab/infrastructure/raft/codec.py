@@ -147,7 +147,8 @@ def _field_names(kind: Any) -> tuple[str, ...]:
     """Return the fields to store. A frozen dataclass computes its others, such as a hash, when it is built."""
     if issubclass(kind, tuple):
         return tuple(vars(kind)["_fields"])
-    return tuple(field.name for field in fields(kind) if field.init or not _is_frozen(kind))
+    stored = [field for field in fields(kind) if field.metadata.get("replicated", True)]
+    return tuple(field.name for field in stored if field.init or not _is_frozen(kind))
 
 
 @cache

@@ -16,7 +16,8 @@ import numpy as np
 
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, Owner, PodSpec, Requirement, Selector, SpreadConstraint
+from k8slab.domain.default_spread import default_selector
+from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec, Selector, SpreadConstraint
 from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
 from k8slab.policies.plugins.base import Decision, Rejection, RejectionKind
@@ -101,8 +102,9 @@ class PodTopologySpread:
     def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no pod to schedule can have constraints."""
         objects = snapshot.nodes.objects
-        by_default = bool(objects.services or objects.controllers) and self.defaults != ()
-        return not by_default and not any(spec.spread for spec in snapshot.pods.specs.values)
+        specs = snapshot.pods.specs.values
+        has_owners = objects.services or objects.controllers or any(spec.default_selector for spec in specs)
+        return not (has_owners and self.defaults != ()) and not any(spec.spread for spec in specs)
 
     def label_keys(self, snapshot: SchedulingSnapshot) -> set[str]:
         """Return the label keys that the constraints' selectors may use."""
@@ -130,7 +132,7 @@ class PodTopologySpread:
         constraints = spec.spread
         if not constraints:
             # The pods of a DaemonSet have a class each, but the same labels and owner.
-            key = "default constraints", id(self), id(labels), spec.owner
+            key = "default constraints", id(self), id(labels), spec.owner, spec.default_selector
             constraints = snapshot.cached(key, lambda: self.constraints_of(spec, labels, objects))
         if not constraints:
             return _NO_SPREADS
@@ -153,7 +155,7 @@ class PodTopologySpread:
         defaults = SYSTEM_DEFAULTS if self.defaults is None else self.defaults
         if spec.spread or not defaults:
             return spec.spread
-        return _with_selector(defaults, _owner_selector(objects, labels, spec.owner))
+        return _with_selector(defaults, default_selector(objects, service_index(objects.services), labels, spec))
 
     def soft_scope(self, spec: PodSpec, soft: Sequence[SpreadConstraint]) -> Scope:
         """Return the label keys that a node needs for a pod's soft constraints. The system defaults need none."""
@@ -164,7 +166,8 @@ class PodTopologySpread:
         hard = [constraint for constraint in self.defaults or () if constraint.hard]
         if not hard:
             return ()
-        return _with_selector(hard, _owner_selector(objects, {**pod.labels, NAMESPACE: pod.namespace}, pod.spec.owner))
+        labels = {**pod.labels, NAMESPACE: pod.namespace}
+        return _with_selector(hard, default_selector(objects, service_index(objects.services), labels, pod.spec))
 
     def _state_for(self, decision: Decision) -> SpreadState:
         snapshot = decision.snapshot
@@ -319,18 +322,3 @@ def _domain_layouts(
 
     layouts: tuple[Layout, Layout] = snapshot.cached(("domain layouts", key, scope, affinity, tolerations), build)
     return layouts
-
-
-def _owner_selector(objects: ApiObjects, labels: Mapping[str, str], owner: Owner | None) -> Selector:
-    """Merge the selectors of a pod's services and controller. The labels include NAMESPACE."""
-    # The requirements from plain maps of labels, by key, so that a later one replaces an earlier one.
-    equal: dict[str, Requirement] = {}
-    for number in service_index(objects.services).matching(labels):
-        equal |= {rule.key: rule for rule in objects.services[number].selector or ()}
-    others: Selector = ()
-    if controller := objects.controllers_by_owner.get((labels.get(NAMESPACE), owner)):
-        if controller.owner.kind == "ReplicationController":  # its selector is a plain map, like a service's
-            equal |= {rule.key: rule for rule in controller.selector or ()}
-        else:
-            others = controller.selector or ()
-    return (*equal.values(), *others)

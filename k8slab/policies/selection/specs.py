@@ -14,6 +14,7 @@ import numpy as np
 
 from k8slab.domain.api_objects import ApiObjects, Controller, Service
 from k8slab.domain.arrays import Ints
+from k8slab.domain.default_spread import index_services
 from k8slab.domain.pod_spec import HostPort, PodSpec, PodTerm
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.domain.selectors import SelectorIndex, in_namespaces
@@ -96,7 +97,8 @@ class SpecTable:
     @cached_property
     def spread_keys(self) -> set[str]:
         """The label keys in the selectors of spread constraints."""
-        return {rule.key for spec in self._specs for item in spec.spread for rule in item.selector or ()}
+        explicit = {rule.key for spec in self._specs for item in spec.spread for rule in item.selector or ()}
+        return explicit | {rule.key for spec in self._specs for rule in spec.default_selector}
 
     @cached_property
     def terms(self) -> list[tuple[ListedTerm, Counter[int]]]:
@@ -123,12 +125,7 @@ class SpecTable:
 
 
 spec_table: Final = cached_by_identity(SpecTable)
-
-
-@cached_by_identity
-def service_index(services: tuple[Service, ...]) -> SelectorIndex:
-    """Return the index of the services' selectors."""
-    return SelectorIndex([in_namespaces((service.namespace,), service.selector) for service in services])
+service_index: Final = cached_by_identity(index_services)
 
 
 @cached_by_identity

@@ -125,7 +125,7 @@ def new_world(
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force = policy.may_overfill
     arrivals = bare_pods.arrivals()
-    capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
+    capacity_based = all(_is_capacity_based(profile, cluster.objects, parts) for profile in policy.profiles)
     jobs = JobSources(state, kubelets, workloads, bare_pods.sources)
     has_job_queue = needs_job_scheduler(queue.policy, parts)
     if has_job_queue:
@@ -211,7 +211,7 @@ def _admits_daemon(policy: Policy, state: ClusterState, spec: WorkloadSpec) -> M
     return FilterResult.compute(filters, Decision.on(snapshot, 0)).feasible
 
 
-def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
+def _is_capacity_based(policy: Policy, objects: ApiObjects, parts: Sequence[Part] = ()) -> bool:
     """Return whether a pod without constraints is rejected only for node-local reasons.
 
     Other pods' anti-affinity also counts as such a reason. Overcommitting policies, default hard spread constraints and
@@ -223,7 +223,10 @@ def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
         if isinstance(item, PodTopologySpread)
         for constraint in item.defaults or ()
     ]
-    spreads = any(constraint.hard for constraint in defaults) and bool(objects.services or objects.controllers)
+    listed = (part.pods if isinstance(part, PodStream) else part for part in parts)
+    selectors = (spec.default_selector for pods in listed if isinstance(pods, Workload) for spec in pods.specs.values)
+    has_owners = bool(objects.services or objects.controllers) or any(selectors)
+    spreads = any(constraint.hard for constraint in defaults) and has_owners
     has_node_filter = any(isinstance(item, NodeFilter) for item in policy.filters)
     return not (policy.may_overfill or spreads or has_node_filter or unsupported_field(policy))
 
