@@ -25,7 +25,6 @@ from k8slab.conformance.runner import (
     records,
 )
 from k8slab.domain.api_parsing import UNVALIDATED
-from k8slab.domain.default_spread import without_default_selectors
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError
 
@@ -168,8 +167,7 @@ def _dump(scenario: Mapping[str, Any]) -> Json:
 def _workload(pods: list[Json]) -> Workload:
     from k8slab.datasets import Workload
 
-    workload = Workload.from_kubernetes({"apiVersion": "v1", "kind": "PodList", "items": pods}, which="given")
-    return replace(workload, specs=without_default_selectors(workload.specs))  # A case lists all its controllers.
+    return Workload.from_kubernetes({"apiVersion": "v1", "kind": "PodList", "items": pods}, which="given")
 
 
 def _one_pod(cluster: Cluster, workload: Workload, policy: Policy, scenario: Mapping[str, Any]) -> Json:

@@ -404,7 +404,8 @@ class Workload(SuggestsNames):
             JSON or YAML, which may be compressed with gzip. A path can name a folder; "-" is standard input.
         which : {"pending", "all", "given"}, default "pending"
             "pending" selects the pods without a node. "all" selects every unfinished pod, as if none were
-            placed yet. "given" selects the same pods in input order, and keeps `nodeName` as a constraint.
+            placed yet. "given" selects the same pods in input order, keeps `nodeName` as a constraint, and assumes no
+            controller that the input lacks.
         scheduler : str or collection of str, optional
             Select only pods with such a `schedulerName`. By default, "pending" selects the pods of
             "default-scheduler", and the other modes select the pods of every scheduler.

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from k8slab.datasets import Workload
+from k8slab.datasets.kubernetes.separate_pods import unchecked_claim_notices
 from k8slab.domain.notices import Notice
 from k8slab.policies.absent_resources import Resources, nonzero_resources, policy_notices, request_notices
 
@@ -30,4 +32,8 @@ def resource_notices(run: RunRecord, others: Iterable[Notice]) -> list[Notice]:
     resources = Resources(names, list(dict.fromkeys(offered)), nonzero_resources(names, state.pod_request.T))
     known = [*others, *(notice for part in simulation.parts for notice in getattr(part, "notices", ()))]
     is_named = any(notice.code in _NAME_THE_REQUEST for notice in known)
-    return [*policy_notices(simulation.policy, resources), *([] if is_named else request_notices(resources))]
+    notices = [*policy_notices(simulation.policy, resources), *([] if is_named else request_notices(resources))]
+    for part in simulation.parts:
+        if isinstance(part, Workload):
+            notices += unchecked_claim_notices(vars(part), simulation.cluster.objects)
+    return notices

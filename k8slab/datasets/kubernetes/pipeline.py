@@ -155,7 +155,8 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
         problem = f"no {noun}s of scheduler {requested} in it, only of {other_schedulers}"
         raise InputError(f"{dump.origin}: {problem}. Choose with scheduler= of Workload.from_kubernetes.")
     if not pods:
-        raise_no_pods(dump, f"{noun}s")
+        needs_nodes = dump.of("DaemonSet") and not dump.of("Node")
+        raise_no_pods(dump, f"{noun}s", "Read it with the nodes, by k8slab.read_inputs." if needs_nodes else "")
     skipped = _describe_skipped(
         (count_pods(candidates) - count_pods(pods), noun, f" of other schedulers ({other_schedulers})"),
         (count_pods(all_pods) - count_pods(candidates), "other pod", ""),
@@ -172,6 +173,8 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
         notices.append(Notice("invalid-object", f"{problem}. {error}"))
     report_missing_objects(pods, objects.claims, dump.report)
     columns["specs"] = with_definitions(columns["specs"], columns["namespaces"], objects.claims)
+    if which == "given":
+        objects = objects.without_derived_controllers()
     columns["specs"] = with_default_selectors(columns, objects)
     notices += left_out_notices(dump, pods, columns, objects)
     return {**columns, "notices": (*dump.report.notices(), *notices)}

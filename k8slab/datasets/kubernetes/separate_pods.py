@@ -7,6 +7,7 @@ example, would tie a pod to nodes that the other cluster does not have.
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
@@ -27,7 +28,7 @@ from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.selectors import NAMESPACE, SelectorIndex, in_namespaces
 from k8slab.units import counted, shortened
 
-_CODE = "separate-objects"
+_CODE: Final = "separate-objects"
 
 
 def with_default_selectors(pods: Columns, objects: ApiObjects) -> Codes[PodSpec]:
@@ -53,6 +54,7 @@ def left_out_notices(dump: Dump, pods: list[ApiObject], columns: Columns, object
     if dump.of("Node"):  # Such an input is usually read as the cluster too. Otherwise, see `unchecked_claim_notices`.
         return []
     names = sorted(_missing(columns, NO_CLAIM_OBJECTS) - _missing(columns, objects.claims))
+    names += [daemons.title for daemons in dump.of("DaemonSet") if not daemons.is_live]
     if any(term.among for spec in columns["specs"].values for term in spec.pod_terms):
         names += [f"Namespace {name}" for name in objects.namespaces]
     budgets = SelectorIndex([in_namespaces((budget.namespace,), budget.selector) for budget in objects.budgets])
@@ -61,14 +63,14 @@ def left_out_notices(dump: Dump, pods: list[ApiObject], columns: Columns, object
     if not any(map(node_of, pods)):
         running = [pod for pod in dump.of("Pod") if node_of(pod) and not is_finished(pod)]
         names += [counted(len(running), "running pod")] if running else []
-    return _notices(f"{dump.origin}: a workload holds only its own pods, so it leaves out", names)
+    return _notices(f"{dump.origin}: the pods were read without their nodes, which leaves out", names)
 
 
 def unchecked_claim_notices(pods: Columns, cluster: ApiObjects) -> list[Notice]:
-    """Return a notice if pods have claims, their cluster has no objects for claims, and no reader has said so."""
-    if cluster.claims or any(notice.code in (_CODE, "volumes", "resource-claims") for notice in pods["notices"]):
+    """Return a notice of the objects for claims that the pods' cluster lacks, unless a reader has given one."""
+    if any(notice.code in (_CODE, "volumes", "resource-claims") for notice in pods["notices"]):
         return []
-    return _notices("The pods have claims, but the cluster lacks", sorted(_missing(pods, NO_CLAIM_OBJECTS)))
+    return _notices("The pods have claims, but the cluster lacks", sorted(_missing(pods, cluster.claims)))
 
 
 def _missing(pods: Columns, objects: ClaimObjects) -> set[str]:
