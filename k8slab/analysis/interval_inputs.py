@@ -11,23 +11,30 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab._suggestions import caller_level
+from k8slab.datasets.tables.column_mapping import ColumnMapping, find_column
 from k8slab.datasets.tables.frames import read_requests
+from k8slab.datasets.tables.headings import LABEL, PODS
 from k8slab.domain.array_inputs import as_integers, as_numbers, checked_codes
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.notices import warn_of_input
+from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import LARGEST_AMOUNT, ResourceSchema
 from k8slab.errors import InputError, InputWarning
 
 Numbers = npt.NDArray[Any]
 
 
-def checked_requests(requests: Any, schema: ResourceSchema | None) -> tuple[ResourceSchema, Numbers]:
+def checked_requests(
+    requests: Any, schema: ResourceSchema | None, mapping: ColumnMapping
+) -> tuple[ResourceSchema, Numbers]:
     """Return the resources and the requests, [P, R]. A frame's further resources follow those of `schema`."""
     schema = ResourceSchema() if schema is None else schema
     if not isinstance(schema, ResourceSchema):
         raise InputError(f"schema has type {type(schema).__name__}; expected a k8slab.ResourceSchema")
     if isinstance(requests, pd.DataFrame) and requests.columns.inferred_type != "integer":
-        return read_requests(requests, schema, "requests")
+        return read_requests(requests, schema, "requests", mapping)
+    mapping.refuse("requests")
     name = f"requests (one column for each of {', '.join(schema.columns)})"
     return schema, as_numbers(requests, name, (None, len(schema)), 0, LARGEST_AMOUNT)
 
@@ -66,6 +73,8 @@ def _nanoseconds(values: Any, name: str, count: int | None) -> tuple[Numbers, st
         raise InputError(f"{name} is not a sequence of times: {error}") from None
     if count is not None and len(times) != count:
         raise InputError(f"{name} has length {len(times):,}; expected a time for each of {count:,} rows of requests")
+    if times.dtype == np.int64:
+        return times.to_numpy(), "numbers"
     is_known = times.notna().to_numpy()
     result = np.full(len(times), NEVER)
     if not is_known.any():
@@ -78,10 +87,30 @@ def _nanoseconds(values: Any, name: str, count: int | None) -> tuple[Numbers, st
     if times.dtype.kind not in "mM":
         expected = "nanoseconds, datetimes or timedeltas. Convert text with pandas.to_datetime or pandas.to_timedelta"
         raise InputError(f"{name} has dtype {times.dtype}; expected {expected}")
-    result[is_known] = times[is_known].astype(np.int64)
+    np.copyto(result, times.to_numpy(dtype=f"{times.dtype.kind}8[ns]").view(np.int64), where=is_known)
     if times.dtype.kind == "m":
         return result, "timedeltas"
     return result, "datetimes without a time zone" if times.dt.tz is None else "datetimes with a time zone"
+
+
+def group_column(requests: Any, by: str, mapping: ColumnMapping) -> pd.Series[Any]:
+    """Return the column of a frame that `by` names by its heading, its field or its label key."""
+    remedy = "Pass the group of each pod as group=."
+    if not isinstance(requests, pd.DataFrame) or not isinstance(by, str):
+        raise InputError(f"by={by!r} is not one column of a frame of requests. {remedy}")
+    headings = [str(heading) for heading in requests.columns]
+    fields = {column.name: heading for heading in headings if (column := PODS.match(heading))}
+    known = {**fields, **{heading: heading for heading in headings}, **mapping.columns}
+    name = known.get(by, known.get(LABEL + (ZONE if by == "zone" else by), known.get(LABEL + by, by)))
+    try:
+        groups = requests.iloc[:, find_column(name, headings, "by")]
+    except InputError as error:
+        raise InputError(f"{error} {remedy}") from None
+    if by == "namespace" and (is_empty := groups.isna() | groups.isin([""])).any():
+        return groups.astype(object).mask(is_empty, "default")
+    if count := groups.isna().sum():
+        warn_of_input(f"{by} is missing in {count:,} of {len(groups):,} rows, which are not counted")
+    return groups
 
 
 def checked_groups(group: Any, pods: int) -> Codes[Any]:

@@ -15,15 +15,18 @@ from k8slab.analysis.interval_inputs import (
     checked_groups,
     checked_requests,
     checked_times,
+    group_column,
     warn_if_misaligned,
 )
 from k8slab.datasets import ZONE, Cluster, Workload
+from k8slab.datasets.tables.column_mapping import ColumnMapping, Columns, Units
 from k8slab.domain.array_inputs import as_integers, as_numbers
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import Codes, to_read
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.kernels import utilization as kernels
+from k8slab.limits import WINDOW_ROWS
 from k8slab.validation import check_number
 
 if TYPE_CHECKING:
@@ -197,8 +200,10 @@ def utilization_over_time(
     *,
     schema: ResourceSchema | None = None,
     group: Codes[str] | npt.ArrayLike | None = None,
-    by: str = "namespace",
+    by: str | None = None,
     allocatable: npt.ArrayLike | None = None,
+    columns: Columns = None,
+    units: Units = None,
 ) -> pd.DataFrame:
     """Return the time-weighted mean requests of arriving and departing pods in each time window.
 
@@ -206,7 +211,8 @@ def utilization_over_time(
     ----------
     requests : DataFrame or array-like of shape (P, R)
         The requests of each pod. A frame's resources are read by their headings, as by `Workload.from_frame`, and its
-        other columns are not used. The rows of all arguments are matched by position.
+        other columns are not used. A row stands for `count` pods, or for `pods` in `Trace.jobs`. The rows of all
+        arguments are matched by position.
     start_ns, end_ns : array-like of shape (P,)
         Each pod counts during [start_ns, end_ns). Times are datetimes, timedeltas, or numbers of nanoseconds. A pod
         with a missing end is still running, and one with a missing start has never started.
@@ -217,10 +223,13 @@ def utilization_over_time(
     group : Series, array-like or Codes, optional
         The group of each pod, such as its node, zone or namespace. Pods without one are ignored. The groups are
         sorted, unless they are categories or Codes. By default, all pods form one group.
-    by : str, default "namespace"
-        The name of the group column.
+    by : str, optional
+        The column or label of `requests` that holds the groups. With `group`, it only names the result's group
+        column, by default "namespace".
     allocatable : int64[R, G], optional
         The capacity of each group in that order, or int64[R, 1] without groups. If passed, utilization is included.
+    columns, units : mapping, optional
+        The heading and the unit of each field of a frame, as for `Workload.from_frame`.
 
     Returns
     -------
@@ -230,30 +239,35 @@ def utilization_over_time(
     Raises
     ------
     InputError
-        If an argument has the wrong shape or type, a request is missing or negative, or the edges do not increase.
+        If an argument has the wrong shape or type, a request is missing or negative, the edges do not increase, or
+        the result would have over 100 million rows.
     """
     warn_if_misaligned(requests=requests, start_ns=start_ns, end_ns=end_ns, group=group)
-    schema, amounts = checked_requests(requests, schema)
+    mapping = ColumnMapping.of(columns, units)
+    schema, amounts = checked_requests(requests, schema, mapping)
+    if group is None and by is not None:
+        group = group_column(requests, by, mapping)
     starts, ends, edges = checked_times(start_ns, end_ns, edges_ns, len(amounts))
     owner = Codes.constant("", len(amounts)) if group is None else checked_groups(group, len(amounts))
     groups = len(owner.values)
     windows = len(edges) - 1
+    WINDOW_ROWS.check(groups * windows, f"{groups:,} groups in {windows:,} windows")
     capacities = None if allocatable is None else checked_capacities(allocatable, len(schema), groups)
     whole, exponents = _as_fixed_point(amounts)
     means = np.empty((groups, windows, len(schema)))
     kernels.window_means(to_read(whole), to_read(owner.codes), to_read(starts), to_read(ends), to_read(edges), means)
     np.ldexp(means, -exponents, out=means)
-    columns: dict[str, Any] = {"start_ns": np.repeat(edges[:-1], groups), "end_ns": np.repeat(edges[1:], groups)}
+    result: dict[str, Any] = {"start_ns": np.repeat(edges[:-1], groups), "end_ns": np.repeat(edges[1:], groups)}
     if group is not None:
-        columns[by] = np.tile(np.fromiter(owner.values, dtype=object), windows)
+        result["namespace" if by is None else by] = np.tile(np.fromiter(owner.values, dtype=object), windows)
     for r, resource in enumerate(schema.names):
         used = means[:, :, r].T.ravel()
-        columns[resource_column(resource, "requested")] = used
+        result[resource_column(resource, "requested")] = used
         if capacities is not None:
             capacity = np.tile(capacities[r], windows)
-            columns[resource_column(resource, "allocatable")] = capacity
-            columns[percent_column(resource, "utilization")] = 100.0 * used / np.where(capacity > 0, capacity, np.nan)
-    return pd.DataFrame(columns)
+            result[resource_column(resource, "allocatable")] = capacity
+            result[percent_column(resource, "utilization")] = 100.0 * used / np.where(capacity > 0, capacity, np.nan)
+    return pd.DataFrame(result)
 
 
 def _as_fixed_point(amounts: npt.NDArray[Any]) -> tuple[Ints, npt.NDArray[np.int32]]:

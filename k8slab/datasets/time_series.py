@@ -106,7 +106,9 @@ def read_each_series(
     """
     columns = table.columns()
     if not columns:
-        raise InputError(f"{table.name}: it has no series. Add a column of values. {table.advice.found}")
+        raise InputError(
+            f"{table.name}: it has no series. Add a column of values. {table.advice.found}{table.log_advice}"
+        )
     try:
         found = table.series(columns, parse, expected)
     except InputError as error:
@@ -114,7 +116,7 @@ def read_each_series(
             raise
         advice = table.advice.for_missing(["series" if table.is_load else "pod", "value"])
         problem = str(error).partition(f". {table.advice.found}")[0]  # This advice replaces that for one cell.
-        raise InputError(f"{problem}. A column of text may name the series. {advice}") from None
+        raise InputError(f"{problem}. A column of text may name the series. {advice}{table.log_advice}") from None
     # In a wide table, the other series are no labels.
     is_label = [heading not in columns or is_identifier(cells) for heading, cells in table.labels.items()]
     table = table._replace(labels=table.labels.loc[:, is_label])
@@ -207,7 +209,7 @@ class SeriesTable(NamedTuple):
         time_unit = mapping.units.get("time", time_unit)
         if time_unit and time_unit not in INSTANT_UNITS:
             raise UnknownName("time unit", time_unit, INSTANT_UNITS, likely=same_time_unit(time_unit, INSTANT_UNITS))
-        frame, header, notices = read_series_frame(content, name, mapping)
+        frame, header, notices, name = read_series_frame(content, name, mapping)
         advice = TableAdvice(list(frame.columns), header.line if header else 0, given=mapping.columns)
         mapped = mapping.positions(list(frame.columns), name)
         timed = _time_columns(frame, name, mapping, advice, has_step=step is not None)
@@ -437,14 +439,21 @@ class SeriesTable(NamedTuple):
             return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column)
         return frame[column]
 
+    @property
+    def log_advice(self) -> str:
+        """The end of an error about a table without numbers."""
+        return ". To count the rows of a log, pass repeats='sum'" if self.is_load and self.repeats is None else ""
+
     def _unclear_series(self, choices: list[str]) -> InputError:
         """Return the error for a table with no series or several, of which the caller has chosen none."""
         if not choices:
-            return InputError(f"{self.name}: it has 0 series. Add a column of values. {self.advice.found}")
+            return InputError(
+                f"{self.name}: it has 0 series. Add a column of values. {self.advice.found}{self.log_advice}"
+            )
         shown = ", ".join(repr(series[:200]) for series in choices[:40]) + (", ..." if choices[40:] else "")
         likely = TableAdvice(choices).likely_heading(CPU)
         remedy = f"Choose one with column={likely!r}, or export their sum."
-        if self.repeats == "sum":
+        if self.is_load:
             remedy += f" To count the rows, pass {self.advice.call({'value': ''})}."
         if not _is_long(self.values) and self.values.columns.is_unique:
             labels = self.labels.loc[:, ~self.labels.columns.isin(choices)]
@@ -483,6 +492,8 @@ class SeriesTable(NamedTuple):
     def _cells(self, cells: pd.Series[Any], numbers: NumberFormat, field: str = "value") -> Cells:
         where = "line" if self.separator else "row"
         advice = self.advice.for_cell(field, is_optional=False)
+        if field == "value" and cells.dtype.kind == "O" and not _has_numbers(cells.head()):
+            advice += self.log_advice
         return Cells(
             cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers, advice=advice
         )

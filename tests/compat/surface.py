@@ -46,6 +46,7 @@ RETURNS = "->"
 # The parameters whose default became None, to mark an omitted argument. A new entry needs a test that omitting the
 # argument does what it did, or a row under Breaks in docs/upgrading.md.
 DEFAULT_BECAME_NONE = {
+    "k8slab.analysis:utilization_over_time": {"by"},
     "k8slab.infrastructure:PrometheusSource": {"timeout_s"},
     "k8slab:Backtest.pareto": {"x"},
     "k8slab:KubernetesOrchestrator.add_node": {"heartbeats"},

@@ -10,6 +10,7 @@ import numpy as np
 from k8slab.datasets.tables.added_cells import skip_unreadable
 from k8slab.datasets.tables.cells import NO_VALUE, cell_text
 from k8slab.datasets.tables.table import Table
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY, unit_of
@@ -22,18 +23,24 @@ _MAX_PLAUSIBLE_NODE_CORES: Final = 999
 MAX_PLAUSIBLE_POD_CORES: Final = 199
 
 
-def read_quantities(table: Table, column: str, resource: str, suffix: str | None) -> Codes[Quantity]:
+def read_quantities(
+    table: Table, column: str, resource: str, suffix: str | None, rows: Ints | None = None
+) -> Codes[Quantity]:
     """Return the valid quantity of each row; code -1 marks a cell without a value.
 
     `suffix` is the Kubernetes suffix of the unit that the heading states: "Gi" for "Memory (GiB)", and "" for
-    "Memory (bytes)". It is None if the heading states no unit.
+    "Memory (bytes)". It is None if the heading states no unit. With `rows`, the other cells count as empty.
 
     Raises QuantityError with the row of an unreadable cell, unless the column is in `Table.added`.
     """
     expected = 'a quantity of 0 or more, such as 2, "500m" or "1.5Gi"'
     skip_unreadable(table, column, lambda cell: _check_cell(table, column, cell, resource, suffix), expected)
     # Each distinct cell is read once. `codes` has the position in `cells` for each row, or -1 for an empty cell.
-    codes, cells = table.frame[column].factorize()
+    if rows is None:
+        codes, cells = table.frame[column].factorize()
+    else:
+        codes = np.full(len(table.frame), -1)
+        codes[rows], cells = table.frame[column].iloc[rows].factorize()
     heading = table.headings[column]
     # Every row needs CPU and memory, so a text such as "n/a" is an error there. Elsewhere it counts as an empty cell.
     is_optional = resource not in (CPU, MEMORY) or column in table.added
@@ -112,18 +119,27 @@ def _check_cell(table: Table, column: str, cell: Any, resource: str, suffix: str
         raise ValueError(cell)
 
 
+def is_implausible(table: Table, resource: str, value: float | Floats) -> Any:
+    """Return whether a value in cores or bytes, or each of an array, suggests a missing unit."""
+    if unit_of(resource) == "bytes":
+        return (value > 0) & (value < _MIN_PLAUSIBLE_BYTES)
+    max_cores = MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
+    return (value > max_cores) & (resource == CPU)
+
+
 def _unit_warning(table: Table, resource: str, quantity: str, value: float, median: float) -> str:
     """Return the meaning of an implausible quantity and the remedy, or "". The column's `median` suggests a unit."""
+    if not is_implausible(table, resource, value):
+        return ""
     is_bare = quantity.replace(".", "").isdigit()
-    if unit_of(resource) == "bytes" and 0 < value < _MIN_PLAUSIBLE_BYTES:
+    if unit_of(resource) == "bytes":
         if quantity.endswith("m"):
             return f"{value:,.10g} bytes, because the unit m is milli. Did you mean '{quantity[:-1]}Mi'?"
         if is_bare:
             unit = "Gi" if median < 100 else "Mi"
             argument = f", or pass units={{{resource!r}: {unit!r}}}" if table.layout.flag else ""
             return f"{value:,.10g} bytes. Add a unit to the cell or the heading, as in '{quantity}{unit}'{argument}."
-    max_cores = MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
-    if resource == CPU and value > max_cores and not quantity.endswith("m"):
+    if resource == CPU and not quantity.endswith("m"):
         remedy = "name the column 'cpu (cores)'" + (", or pass units={'cpu': UNIT}" if table.layout.flag else "")
         return f"{value:,.0f} cores. For millicores, use the unit m. Otherwise, {remedy}."
     return ""

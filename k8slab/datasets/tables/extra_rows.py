@@ -82,6 +82,14 @@ def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[
         table.report_skipped("total", totals)
 
 
+def report_total_row(table: Table, name: str) -> None:
+    """Add a notice if the last row of a frame, which has this name, seems to hold totals. A frame keeps all rows."""
+    if _TOTAL.fullmatch(name) and not table.layout.is_saved(table.written) and _last_row_holds_sums(table):
+        remedy = "If it is a row of totals, remove it, as load does for a CSV file."
+        message = f"{table.origin}, {table.locate(-1)}: {name!r} was read as data. {remedy}"
+        table.notices.append(Notice("possible-total", message))
+
+
 def is_total_label(text: str) -> bool:
     """Whether a cell says that its row holds totals. A valid Kubernetes name, such as "sum", does not."""
     return bool(_TOTAL.fullmatch(text)) and not _KUBERNETES_NAME.fullmatch(text)

@@ -57,12 +57,15 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
         if name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15"):
             return _parse_parquet(content, layout, name, what, mapping)
         titles = _SHEET_TITLES[layout.what]
-        text, skipped = table_text(content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles)
-        reject_kubectl_text(text, name, allow_usage=layout.what == "pod")
+        text, origin, skipped = table_text(
+            content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles, mapping
+        )
+        reject_kubectl_text(text, origin, allow_usage=layout.what == "pod")
         # The output of kubectl top is saved under any name.
         if isinstance(source, str | PathLike) and not (_TABLE_NAME.fullmatch(name) or layout.holds_usage or mapping):
             raise InputError(f"{name!r}: expected a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt, .xlsx)")
-        table = parse_table(text, layout, name, mapping)
+        table = parse_table(text, layout, origin, mapping)
+        table.source = name
         table.notices += [Notice("skipped-sheets", skipped)] if skipped else []
         return table
     except MemoryError:

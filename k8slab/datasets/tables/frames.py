@@ -18,6 +18,7 @@ from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.headings import (
     ARRAY,
+    COUNT,
     FOREIGN,
     LABEL,
     LIMIT_COLUMNS,
@@ -36,7 +37,7 @@ from k8slab.datasets.taints import (
     taints_text,
     tolerations_text,
 )
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names
 from k8slab.domain.manifest_taints import taints_as_text, tolerations_as_text
 from k8slab.domain.models import NODE_STATES
@@ -44,7 +45,7 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.domain.pod_spec import PLAIN, ZONE, Images, PodSpec
 from k8slab.domain.resources import GPU, PODS, ResourceSchema
 from k8slab.errors import InputError
-from k8slab.limits import MAX_INT32, MIN_INT32
+from k8slab.limits import MAX_INT32, MAX_INT64, MIN_INT32
 from k8slab.units import format_amount
 
 if TYPE_CHECKING:
@@ -59,27 +60,51 @@ SPEC_EXPECTED: Final = "a pod's spec as `Workload.to_frame` writes it"
 IMAGES_EXPECTED: Final = "a node's images as `Cluster.to_frame` writes them"
 
 
-def read_requests(frame: pd.DataFrame, schema: ResourceSchema, origin: str) -> tuple[ResourceSchema, Ints]:
-    """Read only the resources of a table of pods. Return `schema` with them added, and int64[rows, R] of requests."""
-    table = Table(frame.reset_index(drop=True), headings.PODS, origin, mapping=ColumnMapping.of({"pod": ""}, None))
-    table.advice = TableAdvice(table.written, 0, "", None)  # The caller has no argument that maps columns.
-    if missing := sorted({"cpu", "memory"} - set(map(headings.field_of, table.headings))):
+def read_requests(
+    frame: pd.DataFrame, schema: ResourceSchema, origin: str, mapping: ColumnMapping
+) -> tuple[ResourceSchema, Ints | Floats]:
+    """Read only the resources of a table of pods. Return `schema` with them added, and each row's total, [rows, R]."""
+    has_count = headings.Column(COUNT) in (headings.PODS.match(str(name)) for name in (*frame, *mapping.columns))
+    implied = {"pod": ""}
+    if not has_count and {"submit_s", PODS, "cpu_milli"}.issubset(frame):  # `Trace.jobs` has the requests of one pod.
+        implied[COUNT] = PODS
+    columns = ColumnMapping({**implied, **mapping.columns}, mapping.units)
+    table = Table(frame.reset_index(drop=True), headings.PODS, origin, mapping=columns)
+    table.advice = TableAdvice(table.written, given=mapping.columns)
+    if missing := sorted({"cpu", "memory"} - {*map(headings.field_of, table.headings), *table.omitted}):
         raise InputError(
             f"{origin} has no column {missing[0]!r}. {table.advice.found}. Rename one, or add one of zeros"
         )
-    found, by_pod = _requests(FrameReader(table))
+    reader = FrameReader(table, repeats=False)
+    found, by_pod = _requests(reader)
     emit_warnings(table.notices)
     schema = schema.union(found)
-    requests = np.zeros((len(frame), len(schema)), dtype=np.int64)
-    for resource, amounts in zip(found.names, by_pod.T, strict=True):
-        # A row with a count stands for several pods.
-        np.add.at(requests[:, schema.index(resource)], table.frame.index.to_numpy(), amounts)
+    totals: Ints | Floats = by_pod
+    if COUNT in reader:
+        counts = reader.amounts(COUNT, 1)[:, None]
+        may_overflow = int(by_pod.max()) * int(counts.max()) > MAX_INT64
+        totals = by_pod * (counts.astype(np.float64) if may_overflow else counts)
+    if schema == found and len(totals) == len(frame):
+        return schema, totals
+    requests = np.zeros_like(totals, shape=(len(frame), len(schema)))
+    requests[np.ix_(table.frame.index, found.rows_in(schema))] = totals
     return schema, requests
+
+
+def _report_pod_counts(table: Table) -> None:
+    """Report a skipped column that may count the pods of each row. The requests beside it could be their totals."""
+    for heading, cells in table.unknown_cells.items():
+        if squash(str(heading)) in (PODS, "workers") and not cells.isin([1, "1"]).all() and heading in table.unknown:
+            table.unknown.remove(heading)
+            call = table.advice.call({COUNT: heading})
+            table.report_columns([heading], f"Each row was read as one pod. To multiply its requests, pass {call}.")
 
 
 def _requests(reader: FrameReader) -> tuple[ResourceSchema, Ints]:
     """Return the resources, and the requests as int64[P, R]."""
     schema, amounts = reader.resources(max_pods=None)
+    if COUNT not in {*reader.columns, *reader.table.omitted}:
+        _report_pod_counts(reader.table)
     if reader.table.layout is OPENB_PODS:
         amounts[GPU] = openb_columns.read_gpu_requests(reader)
     requests = np.empty((len(reader.names), len(schema)), dtype=np.int64)
@@ -129,7 +154,7 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         specs=specs,
         leaving=leaving,
         started_ns=started,
-        source=reader.origin,
+        source=reader.table.source,
         arrival_ns=arrival,
         duration_ns=duration,
         notices=reader.finish(),
@@ -179,7 +204,7 @@ def _read_time(reader: FrameReader, name: str) -> Ints | None:
 def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
     """See `Cluster.from_frame`."""
     names = reader.names
-    source = spot_columns.complete_spot_table(reader) if spot_columns.is_spot_table(reader) else reader.origin
+    source = spot_columns.complete_spot_table(reader) if spot_columns.is_spot_table(reader) else reader.table.source
     is_openb = reader.table.layout is OPENB_NODES
     schema, amounts = reader.resources(max_pods=openb_columns.PODS_PER_NODE if is_openb else DEFAULT_PODS)
     foreign = {column: reader.amounts(column, 0) for column in reader.columns if column.startswith(FOREIGN)}

@@ -212,6 +212,10 @@ class Layout:
 
         added = self.added_headings(headings)
         for name, candidates in groups.items():
+            words = {candidate: squash(headings[candidate.position]) for candidate in candidates}
+            if self.what == "node" and _is_tie(candidates) and "allocatable" in "".join(words.values()):
+                # As in a Node object, the capacity includes what is reserved for the system.
+                candidates = [one for one, word in words.items() if "allocatable" in word or "capacity" not in word]
             if _is_tie(candidates):
                 candidates = [candidate for candidate in candidates if headings[candidate.position] not in added]
             if _is_tie(candidates):
@@ -241,6 +245,10 @@ class Layout:
         is_catalog = PRICE in self.fields
         return is_catalog or "memory_bytes" in headings
 
+    def is_node_request(self, heading: str, column: str) -> bool:
+        """Whether the heading of a node's resource names what its pods request, and not its size."""
+        return self.what == "node" and column in _RESOURCE_HEADINGS and "req" in squash(heading)
+
     def _rank(self, heading: str, column: Column) -> int:
         """Return the rank of a heading among the headings of the same column. The lowest rank is preferred.
 
@@ -253,6 +261,8 @@ class Layout:
             is_huge_page_quantity = heading.startswith("hugepages-") and not resource_of(heading)
             return 1 if heading == EPHEMERAL_STORAGE or is_huge_page_quantity else 0
         if self.holds_usage and "req" in word:  # "CPU request" yields to "CPU usage".
+            return 2
+        if self.is_node_request(heading, column.name):
             return 2
         if word == "cores" and PRICE in self.fields:  # A price list has the physical cores beside the vCPUs.
             return 2

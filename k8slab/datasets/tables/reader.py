@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Never
 
 import numpy as np
@@ -15,8 +15,10 @@ from k8slab.datasets.json_values import from_json
 from k8slab.datasets.tables.amounts import LIMIT, read_quantities, report_rounding
 from k8slab.datasets.tables.cells import NO_VALUE, NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells
+from k8slab.datasets.tables.extra_rows import report_total_row
 from k8slab.datasets.tables.headings import COUNT, LABEL, field_of, quantity_resource, resource_named_by
 from k8slab.datasets.tables.names import number_names, qualify_names
+from k8slab.datasets.tables.numeric_amounts import numeric_amounts
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, NOT_STARTED, Codes, Names
@@ -37,7 +39,8 @@ _OTHER_TABLE: Final = {"node": ("pod", "Workload"), "pod": ("node", "Cluster")}
 class FrameReader:
     """Converts the columns of a table, and records which of them were used.
 
-    Creating it checks the names and repeats each row of the table as often as its count column says.
+    Creating it checks the names and repeats each row of the table as often as its count column says. Without
+    `repeats`, it only drops the rows whose count is 0.
 
     Attributes
     ----------
@@ -45,21 +48,23 @@ class FrameReader:
         The unique name of each node or pod.
     """
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: Table, *, repeats: bool = True) -> None:
         self.table = table
         self.what = table.layout.what
         self.origin = table.origin
         self.columns = list(table.headings)
         # The columns that have been read or ignored. `finish` reports the others.
         self._used: set[str] = set()
-        # The names as a list. `_read_names` sets them, and `_repeat_rows` numbers the repeated ones.
-        self._names: list[str] = []
+        # `_read_names` sets the names, and `_repeat_rows` numbers the repeated ones.
+        self._names: Sequence[str] = []
         self._read_names()
+        if not table.separator and len(self._names) > 1:
+            report_total_row(table, self._names[-1])
         if COUNT in self:
-            self._repeat_rows()
+            self._repeat_rows(once=not repeats)
         if not self._names:
             raise InputError(f"{self.origin}: it has no rows; expected at least one {self.what}")
-        self.names = Names(self._names)
+        self.names = self._names if isinstance(self._names, Names) else Names(self._names)
 
     def __contains__(self, column: str) -> bool:
         return column in self.columns
@@ -71,7 +76,7 @@ class FrameReader:
             self._names = [self.what] * len(self.table.frame)
             return
         if key in self.table.omitted:
-            self._names = [f"{self.what}-{row}" for row in range(len(self.table.frame))]
+            self._names = Names(prefix=f"{self.what}-", count=len(self.table.frame))
             return
         cells = self._column(key).to_numpy(dtype=object).tolist()
         names = [cell if type(cell) is str else cell_text(cell) or "" for cell in cells]
@@ -98,13 +103,13 @@ class FrameReader:
                 )
             first_row[name] = row
 
-    def _repeat_rows(self) -> None:
+    def _repeat_rows(self, *, once: bool) -> None:
         table = self.table
         counts = self.amounts(COUNT, 1)
         limit = limits.NODES if self.what == "node" else limits.REPLICAS
         totals = np.cumsum(counts, dtype=np.float64)
         is_over_limit = totals > limit.maximum
-        if is_over_limit.any():
+        if is_over_limit.any() and not once:
             row = int(np.argmax(is_over_limit))
             limit.check(totals[row], f"{self.origin}, {table.locate(row)}, column {table.headings[COUNT]}")
         zeros = np.flatnonzero(counts == 0)
@@ -113,8 +118,12 @@ class FrameReader:
                 self.fail(0, COUNT, 0, "1 or more in at least one row")
             skipped = f"{counted(len(zeros), 'row')} with {table.headings[COUNT]} 0, first in {table.locate(zeros[0])}"
             table.notices.append(Notice("skipped-rows", f"{self.origin}: skipped {skipped}", len(zeros)))
+        if once:
+            table.frame = table.frame[counts > 0]
+            self._names = Names(prefix=f"{self.what}-", count=len(table.frame))
+            return
         table.frame = table.frame.take(np.repeat(np.arange(len(counts)), counts))
-        self._names = number_names(self._names, counts.tolist())
+        self._names = number_names(list(self._names), counts.tolist())
 
     def resources(self, *, max_pods: int | None) -> tuple[ResourceSchema, dict[str, Ints]]:
         """Return the schema and each resource's amounts, int64[rows]. An empty cell of an optional resource is 0.
@@ -148,9 +157,14 @@ class FrameReader:
         """Return int64[rows] of quantities of a resource, in its unit. By default the column is named after it."""
         column = column or resource
         cells = self._column(column)
-        found = read_quantities(self.table, column, resource, self.table.suffixes.get(column))
-        if default is None and (found.codes < 0).any():
-            self.fail(int(np.argmin(found.codes)), column, None, 'a quantity such as 2, "500m" or "1.5Gi"')
+        known = numeric_amounts(self.table, column, resource)
+        rows = None if known is None else np.flatnonzero(known < 0)
+        if known is not None and known.min() >= 0:
+            return known
+        found = read_quantities(self.table, column, resource, self.table.suffixes.get(column), rows)
+        is_empty = found.codes < 0 if known is None else (found.codes < 0) & (known < 0)
+        if default is None and is_empty.any():
+            self.fail(int(np.argmax(is_empty)), column, None, 'a quantity such as 2, "500m" or "1.5Gi"')
         exact = [amount(resource, quantity) for quantity in found.values]
         for code, value in enumerate(exact):
             if not 0 <= value < LIMIT:
@@ -159,7 +173,7 @@ class FrameReader:
         report_rounding(self.table, column, resource, found, exact)
         # An empty cell has the code -1, which selects the appended default.
         by_row: Ints = np.array([*exact, default or 0], dtype=np.int64)[found.codes]
-        return by_row
+        return by_row if known is None else np.where(known < 0, by_row, known)
 
     def texts(self, column: str) -> Codes[str]:
         """Return a dictionary-encoded column of strings, with code -1 for missing cells."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 _SECOND_US: Final = 10**6
 # The intervals of evenly spaced samples may differ from their median by this share.
 _JITTER: Final = 0.25
+_BELOW_A_SECOND_US: Final = (1 - _JITTER) * _SECOND_US
 _MAX_SUMS: Final = 5 * 10**7
 
 
@@ -57,16 +58,58 @@ def sums_by_step(
     }
 
 
+def warn_if_log(times_ns: Ints, values: Floats) -> None:
+    """Warn if samples, at distinct and ascending times, seem to be requests. This needs more evidence than a sum."""
+    is_valid = ~np.isnan(values)
+    intervals_us = np.diff(times_ns[is_valid] // 1000)
+    if len(intervals_us) < 2:
+        return
+    spacing_us, is_usual = _spacing(intervals_us)
+    is_even = is_usual.mean() > 0.5
+    if (values[is_valid] == 1).all():
+        # Samples of 1 are a second or more apart, or have no pauses. With many gaps, they still lie on a grid.
+        is_sampled = is_usual.all() or (is_even and spacing_us >= _BELOW_A_SECOND_US)
+        is_sampled |= np.gcd.reduce(intervals_us) > _SECOND_US
+    else:
+        # Some random arrivals come much closer together than the rest, unlike the readings of an imprecise timer.
+        is_sampled = is_even or intervals_us.min() >= min(spacing_us / 10, _BELOW_A_SECOND_US)
+    if not is_sampled:
+        warn_of_input(
+            "load: the rows are unevenly spaced, as in a log of requests, but each was read as the whole load at its "
+            "time. To add them up, pass repeats='sum' with a file, or use series.resample('1s').sum(). If the rows of "
+            "a file are samples, pass repeats='merge'."
+        )
+
+
+def _spacing(intervals_us: Ints) -> tuple[int, Mask]:
+    """Return the median interval, and which intervals are close to it."""
+    spacing_us = int(np.quantile(intervals_us, 0.5, method="lower"))
+    return spacing_us, np.isclose(intervals_us, spacing_us, rtol=_JITTER)
+
+
 def _is_log(times_us: Ints, *, are_ones: bool, has_step: bool) -> bool:
-    """Return whether rows at these times are events. `are_ones` says that every value is 1."""
+    """Return whether rows at these times are events. `are_ones` says that every value is 1.
+
+    The first case that applies decides. The examples are times in seconds.
+
+    1. All rows have one time (5, 5, 5): samples.
+    2. Ones, with a step or at uneven times (0, 3, 10, 40): a log.
+    3. Other ones: a log if two are closer than usual (0, 10, 20, 21, 31), or well within a second, as from a load
+       generator (0, 0.1, 0.2). Otherwise (0, 60, 120), samples.
+    4. Other values at even times, most with as many rows as the rest (0, 0, 60, 60): samples of several sources.
+    5. Other values: a log if there is a step, or two are well within a second (0, 0.2, 3, 9). Otherwise
+       (0, 20, 90, 300), samples.
+    """
     distinct_us, rows_per_time = np.unique(times_us, return_counts=True)
     intervals_us = np.diff(distinct_us)
     if not len(intervals_us):
         return False
-    spacing_us = np.quantile(intervals_us, 0.5, method="lower")
-    is_even = np.isclose(intervals_us, spacing_us, rtol=_JITTER).mean() > 0.5
-    if are_ones:  # A load generator spaces its requests evenly too.
-        return bool(has_step or not is_even or intervals_us.min() < (1 - _JITTER) * max(spacing_us, _SECOND_US))
-    if is_even and np.bincount(rows_per_time).max() >= len(distinct_us) / 2:  # Each time has a row for each source.
+    spacing_us, is_usual = _spacing(intervals_us)
+    is_even = is_usual.mean() > 0.5
+    if are_ones and (has_step or not is_even):
+        return True
+    if are_ones:
+        return bool(intervals_us.min() < (1 - _JITTER) * max(spacing_us, _SECOND_US))
+    if is_even and np.bincount(rows_per_time).max() >= len(distinct_us) / 2:
         return False
-    return bool(has_step or intervals_us.min() < (1 - _JITTER) * _SECOND_US)
+    return bool(has_step or intervals_us.min() < _BELOW_A_SECOND_US)

@@ -30,22 +30,22 @@ _SEARCHED_CELLS: Final = 200
 
 def read_series_frame(
     content: bytes | pd.DataFrame, name: str, mapping: ColumnMapping
-) -> tuple[pd.DataFrame, Header | None, list[Notice]]:
-    """Return the cells by heading and line, the header if the table is text, and notices of what was skipped."""
+) -> tuple[pd.DataFrame, Header | None, list[Notice], str]:
+    """Return the cells by heading and line, the header of a text, notices of what was skipped, and the origin."""
     import pandas as pd
 
     if isinstance(content, pd.DataFrame):
-        return content, None, []
+        return content, None, [], name
     if content.startswith(b"PAR1"):
         frame = parquet_frame(content, name, "a time series")
-        return frame.reset_index(drop=frame.index.name is None).rename(columns=str), None, []
+        return frame.reset_index(drop=frame.index.name is None).rename(columns=str), None, [], name
     if holds_records(content):
-        return records_frame(content, name), None, []
+        return records_frame(content, name), None, [], name
 
     def is_heading(heading: str) -> bool:
         return is_time_heading(heading) or mapping.names(heading)
 
-    text, skipped = table_text(content, name, is_heading, ("load", "series"))
+    text, name, skipped = table_text(content, name, is_heading, ("load", "series"), mapping)
     lines = re.split(r"\r\n?|\n", text, maxsplit=_SEARCHED_LINES)
     start = _header_position(lines[:_SEARCHED_LINES], is_heading)
     text = "\n" * start + "\n".join(lines[start:])  # Blank lines replace the titles, so that line numbers stay right.
@@ -69,7 +69,7 @@ def read_series_frame(
         notices.append(Notice("skipped-rows", f"{name}: skipped {counted(len(titles), 'title row')}", len(titles)))
     has_heading = frame.columns != ""
     has_content = frame.notna().any().to_numpy()
-    return frame.loc[:, has_heading | has_content], header, notices
+    return frame.loc[:, has_heading | has_content], header, notices, name
 
 
 def _header_position(lines: list[str], is_heading: Callable[[str], bool]) -> int:

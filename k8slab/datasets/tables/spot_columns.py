@@ -36,4 +36,4 @@ def complete_spot_table(reader: FrameReader) -> str:
             "To change that, add a memory column."
         )
         table.notices.append(Notice("imputed-rows", message, len(memory)))
-    return f"{table.origin}, Alibaba spot GPU 2026\nSource: {SPOT_SOURCE}\nPlease cite: {SPOT_CITATION}"
+    return f"{table.source}, Alibaba spot GPU 2026\nSource: {SPOT_SOURCE}\nPlease cite: {SPOT_CITATION}"

@@ -30,7 +30,9 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
+from k8slab.files.kubectl_text import DUMP_COMMAND, USAGE_HEADINGS
 from k8slab.files.loaders import loader_advice
+from k8slab.units import joined
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -84,6 +86,8 @@ class Table:
 
     Attributes
     ----------
+    source : str
+        The name of the input, without the sheet that `origin` may include.
     headings, suffixes : dict
         The original heading of each column, and the suffix of the unit in it, if any.
     scales, units : dict
@@ -137,6 +141,7 @@ class Table:
             data = data.assign(**{written[-1]: data.index})
         self.layout = detect_layout(layout, written)
         self.origin = origin
+        self.source = origin
         self.separator = separator
         self.written = written
         takes_columns = bool(layout.flag) or layout.what == "failure"
@@ -162,6 +167,7 @@ class Table:
         added = self.layout.added_headings(written)
         self.added = {column for column, heading in self.headings.items() if heading in added}
         self._report_competing(added)
+        self._report_doubtful_sizes(stated)
 
     def _find_columns(self, data: pd.DataFrame, mapping: ColumnMapping, stated: Container[str]) -> dict[Column, int]:
         """Return the position of each column: the user's, or else that of a known heading."""
@@ -253,6 +259,24 @@ class Table:
         competing = [heading for heading in self.unknown if heading in added and added[heading] not in chosen]
         self.unknown = [heading for heading in self.unknown if heading not in competing]
         self.report_columns(competing, "Several of them have the same meaning. Remove or rename all but one.")
+
+    def _report_doubtful_sizes(self, stated: Container[str]) -> None:
+        """Report the columns of node requests or of usage that serve as sizes, unless the user has chosen them."""
+        found = {column: heading for column, heading in self.headings.items() if field_of(column) not in stated}
+        if requests := {name: text for name, text in found.items() if self.layout.is_node_request(text, name)}:
+            message = (
+                f"{self.origin}: the sizes of the nodes were read from {joined(map(repr, requests.values()))}, but "
+                f"requests are what pods take. Add allocatable amounts, or confirm with {self.advice.call(requests)}."
+            )
+            self.notices.append(Notice("requests-as-sizes", message))
+        # Text files have this check before their rows are read, and refuse such nodes.
+        is_plain = self.layout.what in ("node", "pod") and not (self.layout.holds_usage or self.separator)
+        if is_plain and USAGE_HEADINGS.issubset(found.values()):
+            message = (
+                f"{self.origin}: CPU(cores) and MEMORY(bytes) are the current usage that `kubectl top` shows. They "
+                f"were read as the sizes of the {self.layout.what}s. For those, run: {DUMP_COMMAND}"
+            )
+            self.notices.append(Notice("usage-as-requests", message))
 
     @cached_property
     def numbers(self) -> NumberFormat:

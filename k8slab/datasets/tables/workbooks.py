@@ -15,6 +15,7 @@ from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.tables.cells import NumberFormat
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.text import MIN_EXPANSION_BYTES, decode
@@ -31,9 +32,10 @@ _MERGED: Final = re.compile(rb"""<(?:\w+:)?mergeCell\s+ref=["']([^"'<]+)""")
 
 
 class TableText(NamedTuple):
-    """The delimited text of a table, and a message if other sheets of its workbook were skipped."""
+    """The delimited text of a table, its file and sheet for messages, and a message if sheets were skipped."""
 
     text: str
+    origin: str
     skipped: str = ""
 
 
@@ -58,14 +60,20 @@ def is_workbook(content: bytes, name: str) -> bool:
     return is_packaged or content.startswith(_MAGIC[1]) or name.lower().endswith(_SUFFIXES)
 
 
-def table_text(content: bytes, name: str, is_heading: Callable[[str], bool], titles: Collection[str]) -> TableText:
+def table_text(
+    content: bytes,
+    name: str,
+    is_heading: Callable[[str], bool],
+    titles: Collection[str],
+    mapping: ColumnMapping = UNMAPPED,
+) -> TableText:
     """Decode a text file, or convert a sheet of an .xlsx workbook. Line numbers are the sheet's row numbers.
 
     Of several sheets, a sheet whose title contains one of the lowercase words `titles` is preferred, and then the sheet
-    with the most headings that `is_heading` knows. Raises InputError if several sheets tie.
+    with the most headings that `mapping` names, and that `is_heading` knows. Raises InputError if several sheets tie.
     """
     if not is_workbook(content, name) and not content.startswith(_MAGIC):
-        return TableText(decode(content, name))
+        return TableText(decode(content, name), name)
     if b"xl/workbook.xml" not in content:
         raise InputError(
             f"{name}: of workbooks and archives, only complete, unencrypted .xlsx files are read. Save the sheet as "
@@ -75,7 +83,11 @@ def table_text(content: bytes, name: str, is_heading: Callable[[str], bool], tit
     sheets = _visible_sheets(content, name)
     if not sheets:
         raise InputError(f"{name}: the workbook is empty; expected a sheet with a header row")
-    ranks = [_rank(sheet, is_heading, titles) for sheet in sheets]
+    ranks = []
+    for sheet in sheets:
+        is_preferred, known, has_title = _rank(sheet, is_heading, titles)
+        _, named, _ = _rank(sheet, mapping.names, titles)
+        ranks.append((is_preferred, named, known, has_title))
     sheet, *tied = [sheet for sheet, rank in zip(sheets, ranks, strict=True) if rank == max(ranks)]
     if tied:
         raise InputError(
@@ -84,8 +96,9 @@ def table_text(content: bytes, name: str, is_heading: Callable[[str], bool], tit
         )
     others = [repr(other.title) for other in sheets if other is not sheet]
     skipped = f"{name}: read the sheet {sheet.title!r}, and skipped {counted(len(others), 'sheet')}: "
-    text = _csv_text(_with_results(sheet, content, name), name)
-    return TableText(text, skipped + ", ".join(others) if others else "")
+    origin = f"{name}, sheet {sheet.title!r}"
+    text = _csv_text(_with_results(sheet, content, origin), name)
+    return TableText(text, origin, skipped + ", ".join(others) if others else "")
 
 
 @contextmanager

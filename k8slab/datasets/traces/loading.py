@@ -216,6 +216,7 @@ class _Reader:
         self.drop_negative_times = drop_negative_times
         self.file = "a frame"
         self.sha256 = ""
+        self.workbook = ""  # The name of the file, if `file` also names a sheet.
 
     def read(self, source: TextSource | pd.DataFrame) -> Trace:
         import pandas as pd
@@ -232,7 +233,8 @@ class _Reader:
         changes = [f"read {name} from {heading or 'no column'}" for name, heading in self.columns.items()]
         changes += [f"read {name} in the unit {unit}" for name, unit in self.units.items()]
         changes += changes_in(found.card.notices)
-        return replace(found, card=replace(found.card, sha256=self.sha256, changes=tuple(changes)))
+        file = self.workbook or found.card.file
+        return replace(found, card=replace(found.card, file=file, sha256=self.sha256, changes=tuple(changes)))
 
     def _from_frame(self, frame: pd.DataFrame) -> TraceTable | Trace:
         headings = [str(heading) for heading in frame.columns]
@@ -287,7 +289,8 @@ class _Reader:
             return self._from_frame(frame.reset_index() if frame.index.name else frame)
 
         # Everything else is delimited text, or a workbook that is converted to such text.
-        text, skipped = table_text(content, file, self._is_heading, ("job", "trace"))
+        text, self.file, skipped = table_text(content, file, self._is_heading, ("job", "trace"), self.mapping)
+        self.workbook = file if self.file != file else ""
         text = sacct_text.separate_columns(text)
         header = self._find_header(text)
         if self._choose_format(header.cells) == "workload":
@@ -304,7 +307,7 @@ class _Reader:
             # This format has no quoting, so the CSV reader must take its quotation marks as ordinary characters.
             lines = re.split(r"\r\n?|\n", text)
             text = "\n".join(quoted_line(line.split(header.separator), header.separator) for line in lines)
-        table = TraceTable.parse(text, file, header, partial(format.is_text, columns=self.columns))
+        table = TraceTable.parse(text, self.file, header, partial(format.is_text, columns=self.columns))
         table.rows.notices += notices
         return table
 
@@ -363,7 +366,7 @@ class _Reader:
             return False
         if len(cells) < width or any(cells[width:]):
             return False
-        if self.format == name or (format.file_name and re.search(format.file_name, self.file)):
+        if self.format == name or (format.file_name and re.search(format.file_name, self.workbook or self.file)):
             return True
         # `format.shape` is a pattern for a row with commas between the cells and points in the numbers.
         row = ",".join(cell.replace(",", ".") for cell in cells[:width])

@@ -157,6 +157,8 @@ class PrometheusSource:
             If the server rejects the credentials.
         """
         series: pd.Series[float] = self._evaluate(query, start, end, step, series_of)
+        if series.name is not None:  # A stored metric's name says whether it is a counter, and may state its unit.
+            series.attrs["prometheus"] = {"query": query, "metric": series.name, "sum": float(series.sum())}
         return series.rename(query)
 
     def query_workloads(

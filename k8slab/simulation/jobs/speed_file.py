@@ -19,7 +19,7 @@ def load_speed(text: str, folder: Path = Path()) -> Speed:
     if names_python_file(text):
         return as_speeds([load_object(text, "speed", folder)])[0]
     file = source_name(folder / text)
-    content, skipped = table_text(read_bytes(folder / text, "a speed table"), file, _is_standard, ("speed",))
+    content, file, skipped = table_text(read_bytes(folder / text, "a speed table"), file, _is_standard, ("speed",))
     header = find_header(content, file, lambda heading: _is_standard(heading) + (squash(heading) == "speed"))
     table = TraceTable.parse(content, file, header, _is_text)
     speeds = table.cells("speed")

@@ -48,6 +48,14 @@ def as_cores(name: str, times_ns: Ints, values: Floats, given_cores: float) -> F
     return cores
 
 
+def measured_name(series: pd.Series[Any]) -> str:
+    """Return the name of a series, or that of its stored metric if it is an unchanged result of `query_range`."""
+    origin = series.attrs.get("prometheus")
+    # pandas passes `attrs` on to derived series, such as a rate that the caller has computed from a counter.
+    is_unchanged = origin and origin["query"] == series.name and origin["sum"] == series.sum()
+    return str(origin["metric"] if origin and is_unchanged else series.name)
+
+
 def named_as_cores(series: pd.Series[Any]) -> pd.Series[Any]:
     """Return a series that is already in cores without its name, which may state another unit. A counter keeps it."""
     return series if _COUNTER_NAME.fullmatch(str(series.name)) else series.rename(None)

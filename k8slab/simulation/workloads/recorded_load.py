@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 import numpy as np
 
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Columns, Units, selected_rows
+from k8slab.datasets.tables.request_log import warn_if_log
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.notices import Notice, emit_warnings, warn_of_input
 from k8slab.errors import InputError, UnknownName
@@ -18,7 +19,7 @@ from k8slab.files.documents import parse_documents
 from k8slab.files.json_records import holds_records
 from k8slab.files.text import TextSource, read_bytes, read_text, source_name
 from k8slab.simulation.workloads.load_times import median_step, with_gaps_of_table, with_missing_samples
-from k8slab.simulation.workloads.load_units import as_cores, named_as_cores, warn_if_rounded
+from k8slab.simulation.workloads.load_units import as_cores, measured_name, named_as_cores, warn_if_rounded
 from k8slab.simulation.workloads.usage_tracks import Samples
 from k8slab.units import Quantity, counted, format_cpu, format_duration, parse_quantity
 
@@ -31,6 +32,8 @@ Gaps = Literal["hold", "interpolate", "zero", "error"]
 Repeats = Literal["merge", "sum"]
 
 _OPTIONS: Final = "columns, units, where, step, repeats"
+# The key in `Series.attrs` that marks the rows of a table for which the caller has given `repeats`.
+_HAS_RULE: Final = "k8slab.repeats"
 _NAMES_SHOWN: Final = 10
 _MAX_CORES: Final = 1e9
 # As seconds, larger numbers are beyond int64 nanoseconds. They are probably milliseconds.
@@ -74,7 +77,8 @@ class RecordedLoad:
     ends in ``_total``, or a column that ends in ``_seconds_total``. `by_workload` refuses counters.
 
     A warning is also given if the name of the series suggests memory or percentages, if another series almost only
-    rises, if equal samples of one time are merged, or if the run outlasts the samples.
+    rises, if equal samples of one time are merged, if the rows look like a log of requests, or if the run outlasts
+    the samples.
 
     Examples
     --------
@@ -94,7 +98,9 @@ class RecordedLoad:
         if merged := len(series) - len(times_ns):
             remedy = "To add them up, pass series.groupby(level=0).sum()."
             warn_of_input(f"load: merged {counted(merged, 'sample')} with an equal one of the same time. {remedy}")
-        values = as_cores(str(series.name), times_ns, values, cores_per_unit)
+        elif not series.attrs.get(_HAS_RULE):
+            warn_if_log(times_ns, values)
+        values = as_cores(measured_name(series), times_ns, values, cores_per_unit)
         step_ns = median_step(times_ns)
         times_ns, values = with_missing_samples(times_ns, values, step_ns)
         self.duration_ns = int(times_ns[-1]) + step_ns
@@ -222,8 +228,9 @@ class RecordedLoad:
             them up. The default is "merge" with a warning.
 
             In a log with one row per request, "sum" gives the total of each `step`, by default of each second.
-            A step without a row is 0, unless `gaps` fills it. ``columns={"value": ""}`` counts each row as 1. Evenly
-            spaced samples keep their values, unless all are 1 and either a step is given or several share a second.
+            A step without a row is 0, unless `gaps` fills it. ``columns={"value": ""}`` counts each row as 1, and
+            implies "sum". Evenly spaced samples keep their values, unless all are 1 and either a step is given or
+            several share a second.
 
         Returns
         -------
@@ -256,6 +263,7 @@ class RecordedLoad:
             table, options, metric = _query_table(_responses(content, name), name, time_unit, options, each=False)
             series = read_series(table, name, column, **options).rename(metric)
         series = named_as_cores(series) if "value" in (units or {}) else series
+        series.attrs[_HAS_RULE] = "repeats" in options
         load = cls(series, cpu_per_unit=cpu_per_unit, gaps=gaps)
         if cpu_per_unit == 1 and series.name is not None and cores_per_unit(str(series.name)) == 1:
             warn_if_rounded(series.to_numpy())
@@ -320,6 +328,8 @@ class RecordedLoad:
             # An explicit rule suppresses the warning of each series. One warning for all of them follows below.
             rule = "hold" if gaps is None and series.hasnans else gaps
             series = named_as_cores(series) if "value" in (units or {}) else series
+            if "repeats" in options:
+                series.attrs[_HAS_RULE] = True
             try:
                 load = loads[name] = cls(series, cpu_per_unit=cpu_per_unit, gaps=rule)
             except InputError as error:
@@ -397,6 +407,10 @@ def _table_options(
         raise InputError("load: units['value'] and cpu_per_unit both give the unit; expected one of them")
     if repeats is not None and repeats not in get_args(Repeats):
         raise UnknownName("rule for repeats", repeats, get_args(Repeats))
+    if mapping.columns.get("value") == "":
+        if repeats == "merge":
+            raise InputError("load: columns={'value': ''} counts the rows; expected repeats='sum', or a column")
+        repeats = "sum"
     options = {"mapping": mapping or None, "where": where, "step": step, "repeats": repeats}
     if repeats == "sum" and gaps in ("hold", "interpolate"):
         options["empty"] = np.nan
