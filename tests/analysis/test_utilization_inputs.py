@@ -91,3 +91,30 @@ def test_cluster_has_the_utilization_of_its_running_pods():
     pd.testing.assert_frame_equal(analysis.stranded(cluster), analysis.stranded(placement))
     with pytest.raises(InputError, match="expected a Placement or a Cluster"):
         analysis.utilization("dump.json")
+
+
+@pytest.mark.parametrize(("by", "heading"), [("node", "Node"), ("namespace", "ns"), ("team", "label:team")])
+def test_by_alone_groups_by_a_column(by, heading):
+    pods = pd.DataFrame({heading: ["b", "a"], "cpu": [1, 3], "memory": "1Gi"})
+    times = [0, 0], [1, 1], [0, 1]
+    frame = utilization_over_time(pods, *times, by=by)
+    assert frame[[by, "cpu_requested_milli"]].to_numpy().tolist() == [["a", 3000], ["b", 1000]]
+    assert utilization_over_time(pods, *times)["cpu_requested_milli"].tolist() == [4000]
+    assert utilization_over_time(pods, *times, group=["x", "x"])["namespace"].tolist() == ["x"]
+    for requests in (pods.drop(columns=heading), np.ones((2, 3))):
+        with pytest.raises(InputError, match="as group="):
+            utilization_over_time(requests, *times, by=by)
+
+
+def test_rows_without_a_group_are_reported_or_in_the_default_namespace():
+    pods = pd.DataFrame({"node": ["a", None], "namespace": ["a", None], "cpu": [1, 3], "memory": "1Gi"})
+    times = [0, 0], [1, 1], [0, 1]
+    assert utilization_over_time(pods, *times, by="namespace")["namespace"].tolist() == ["a", "default"]
+    with pytest.warns(InputWarning, match="node is missing in 1 of 2 rows"):
+        assert utilization_over_time(pods, *times, by="node")["cpu_requested_milli"].tolist() == [1000]
+
+
+def test_over_a_hundred_million_rows_are_refused():
+    rows = np.arange(5000)
+    with pytest.raises(InputError, match="100,005,000 rows exceed the limit of 100,000,000"):
+        utilization_over_time(np.ones((5000, 3)), rows, rows + 1, np.arange(20_002), group=rows)
