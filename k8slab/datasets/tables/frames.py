@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.datasets import _parts
 from k8slab.datasets.json_values import to_json
@@ -37,7 +38,7 @@ from k8slab.datasets.taints import (
     taints_text,
     tolerations_text,
 )
-from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names
 from k8slab.domain.manifest_taints import taints_as_text, tolerations_as_text
 from k8slab.domain.models import NODE_STATES
@@ -62,7 +63,7 @@ IMAGES_EXPECTED: Final = "a node's images as `Cluster.to_frame` writes them"
 
 def read_requests(
     frame: pd.DataFrame, schema: ResourceSchema, origin: str, mapping: ColumnMapping
-) -> tuple[ResourceSchema, Ints | Floats]:
+) -> tuple[ResourceSchema, npt.NDArray[Any]]:
     """Read only the resources of a table of pods. Return `schema` with them added, and each row's total, [rows, R]."""
     has_count = headings.Column(COUNT) in (headings.PODS.match(str(name)) for name in (*frame, *mapping.columns))
     implied = {"pod": ""}
@@ -79,7 +80,7 @@ def read_requests(
     found, by_pod = _requests(reader)
     emit_warnings(table.notices)
     schema = schema.union(found)
-    totals: Ints | Floats = by_pod
+    totals: npt.NDArray[Any] = by_pod
     if COUNT in reader:
         counts = reader.amounts(COUNT, 1)[:, None]
         may_overflow = int(by_pod.max()) * int(counts.max()) > MAX_INT64
