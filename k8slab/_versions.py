@@ -8,6 +8,8 @@ from dataclasses import field
 from functools import cache
 from typing import Any, Final
 
+import k8slab
+
 UNKNOWN: Final = "unknown"
 _PACKAGES: Final = ("numpy", "numba", "pandas", "scipy")
 
@@ -15,10 +17,8 @@ _PACKAGES: Final = ("numpy", "numba", "pandas", "scipy")
 def versions() -> dict[str, str]:
     """Return the versions of Python and of the packages that can affect a result."""
     # k8slab may run from a source tree without package metadata, so use __version__.
-    from k8slab import __version__
-
     packages = {name: _installed_version(name) for name in _PACKAGES}
-    return {"k8slab": __version__, "python": platform.python_version(), **packages}
+    return {"k8slab": k8slab.__version__, "python": platform.python_version(), **packages}
 
 
 @cache

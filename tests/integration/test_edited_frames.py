@@ -13,6 +13,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.runtime.record import RunFrames
+from tests.compat.pickled_results import loaded
 from tests.support.result_kinds import KINDS, outputs, plotted
 
 CLUSTER = k8slab.Cluster.from_frame({"node": list("abcd"), "cpu": 8, "memory": "32Gi"})
@@ -165,3 +166,16 @@ def test_assignment_replaces_the_statistics_of_a_displayed_replay():
     assert result.summary["wait_mean"].tolist() != [7, 9]
     result.frame = result.frame.assign(wait_mean=[7, 9], site="north")
     assert result.means()["wait_mean"].tolist() == result.summary["wait_mean"].tolist() == [7, 9]
+
+
+@pytest.mark.long
+def test_assigned_order_changes_no_text_of_a_replay(undrawn):
+    jobs = pd.DataFrame({"submit": [0, 1, 2], "duration": [100, 60, 30], "gpus": 4})
+    cluster, workload = k8slab.datasets.load_trace(jobs).pool(gpus=4)
+    result = k8slab.replay(workload, cluster, ["fcfs", "sjf"], workers=1)
+    text = result.text
+    result.frame = result.frame.sort_values("wait_mean")
+    result.frame["waited"] = 3 * result.frame["wait_mean"]
+    for one in result, loaded(result):
+        assert one.means("waited")["waited"].round().tolist() == [257, 227]
+        assert one.text == text

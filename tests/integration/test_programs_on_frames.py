@@ -90,3 +90,10 @@ def test_table_of_a_loaded_replay_keeps_a_note_in_a_pickle():
     result = loaded(k8slab.replay(pods(), nodes(), ["fcfs", "sjf"], workers=1))
     result.frames["differences"]["note"] = "checked"
     assert "note" in pickle.loads(pickle.dumps(result)).frames["differences"]
+
+
+def test_assigned_frame_is_completed_afterward():
+    result = k8slab.replay(pods(), nodes(), ["fcfs", "sjf"], workers=1)
+    result.frame = rows = result.to_frame()
+    rows["wait_mean"] = 5
+    assert result.means("wait_mean")["wait_mean"].tolist() == [5, 5]

@@ -27,7 +27,7 @@ LAYERS: dict[str, set[str]] = {
     "_lazy": {"_compat", "_public"},
     "_public": set(),
     "_results": set(),
-    "_versions": set(),
+    "_versions": {"__init__"},
     "_suggestions": set(),
     "_typography": set(),
     "_tracebacks": set(),
