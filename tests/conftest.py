@@ -20,6 +20,9 @@ from tests.support.servers.control_plane import ControlPlane
 from tests.support.servers.databases import Postgres, Redis
 from tests.support.servers.prometheus import Prometheus
 
+# These are not modules. `test_user_programs.py` runs them.
+collect_ignore = ["integration/user_programs"]
+
 # Use a headless backend. This must be set before matplotlib is imported.
 os.environ["MPLBACKEND"] = "Agg"
 # Other pytest workers use the remaining cores, so experiments run in one process by default.

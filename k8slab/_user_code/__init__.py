@@ -1,1 +1,26 @@
-"""Inspects and copies the functions of users."""
+"""Inspects and copies the user's functions. Apart from the compiler of kernels, no other package reads bytecode.
+
+In a notebook, a result outlives the cell that made it, and calls the user's functions again for explanations and
+counterfactuals. Python looks up a function's variables at each call, so a later cell would change an earlier result.
+
+copy  : a function with the same code as the user's, but with its own global and closure variables. Classes have none
+state : a variable that a run itself changes, such as a log or a counter. A copy shares it with the user's function
+edit  : any other change of a function, or of a value that it reads
+
+Take a score that reads `weight`, and appends to `log`:
+
+1. A run starts. `user_values` finds the score in the settings, and `source_code` finds the two variables in its
+   bytecode. `frozen_code` makes the copy, and `compiled_code` does that for Numba's functions. `run_code` keeps the
+   copy, and a hash of each variable from `fingerprint`.
+2. The run calls the copy. At its end, the hash of `log` has changed, so `log` is state. The copy gets its own `weight`.
+3. The user edits `weight`. The result's copy keeps the earlier value. If a class had read `weight`, the result would
+   notice the new hash, and warn.
+4. A counterfactual repeats the run. `repeated_code` connects the copy again to each value that was not edited, so that
+   the score shares it with the other callbacks, as in a direct run.
+
+A stepped run calls the user's own function in step 2, so that the user can change `weight` between steps. Only its
+result has the copy (`live_code`). Hashing is too slow for each step, so `places` notices the edits.
+
+The runs of an experiment must not share state. `copies` gives each run its own instances of the user's classes, and
+`separation` finds the callbacks that no longer share a value because of that. `closures` copies a fork's controllers.
+"""

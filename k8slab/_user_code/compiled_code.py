@@ -17,7 +17,7 @@ import numpy as np
 from k8slab._user_code.fingerprint import Fingerprinter
 from k8slab._user_code.frozen_code import FunctionCopier, copy_of_data
 from k8slab._user_code.source_code import is_helper_of, loaded_values, original_of, reloaded, values_read
-from k8slab._user_code.user_values import is_users, variables_of
+from k8slab._user_code.user_values import code_in, is_users, variables_of
 
 # Numba unrolls the code for a tuple, so a longer list becomes an array.
 _MAX_TUPLE_LENGTH: Final = 64
@@ -169,6 +169,12 @@ def refresh(value: Any) -> None:
                 has_reloaded |= _refresh_one(variable.value)
 
 
+def compiled_parts(setting: Any) -> list[Any]:
+    """Return the compiled plugins and the user's Numba functions that a setting depends on."""
+    values = (variable.value for variable in variables_of(code_in(setting)))
+    return [value for value in values if hasattr(type(value), "__k8slab_frozen__") or _is_users_dispatcher(value)]
+
+
 def needs_copy(value: Any) -> bool:
     """Return whether a value is a user's Numba function that compiles, or follows edits, only as a copy."""
     compiled = None if isinstance(value, CompiledCopy) else CompiledCopy.of(value)
@@ -197,7 +203,8 @@ def _refresh_one(value: Any) -> bool:
 def _import_reloaded_helpers(function: FunctionType) -> bool:
     """Bind the names of imported Numba functions to their reloaded definitions, and return whether any changed.
 
-    %autoreload updates only the plain functions that were imported by name.
+    %autoreload updates only the plain functions that were imported by name. This changes the user's namespace, and
+    not a copy, because classes and stepped runs call the user's own functions.
     """
     has_changed = False
     for name, helper in loaded_values(function).items():

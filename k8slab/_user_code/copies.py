@@ -16,17 +16,14 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
-from k8slab._user_code.fingerprint import is_same
 from k8slab._user_code.source_code import (
     assigned_names,
     is_user_module,
-    loaded_values,
     referenced_values,
     with_variables,
 )
-from k8slab._user_code.user_values import MAX_SEARCHED_ITEMS, may_hold_code, variables_of, with_parts
+from k8slab._user_code.user_values import MAX_SEARCHED_ITEMS, may_hold_code, with_parts
 from k8slab.domain.copying import deepcopy_replacing
-from k8slab.domain.notices import warn_of_input
 
 _T = TypeVar("_T")
 _IMMUTABLE: Final = (str, bytes, int, float, complex, np.generic, range, type, ModuleType, Enum, PurePath, np.ufunc)
@@ -35,23 +32,8 @@ _MUTABLE: Final = (list, dict, set)
 
 def copy_for_run(value: _T) -> _T:
     """Return `value` with copies of the user's objects in it, or `value` itself if it has none."""
-    copied: _T = _Copier().visit(value)
+    copied: _T = ObjectCopier().visit(value)
     return copied
-
-
-def warn_of_unshared_changes(function: Any, copied: Any) -> None:
-    """After a run, warn of each variable that differs between the copy of a function and the code that it calls."""
-    if copied is function or not isinstance(function, FunctionType):
-        return
-    originals, own = referenced_values(function), referenced_values(copied)
-    for reader in dict.fromkeys(item.value for item in variables_of(copied) if isinstance(item.value, FunctionType)):
-        for name, value in loaded_values(reader).items():
-            is_split = name in own and value is originals.get(name) and value is not own[name]
-            if is_split and not isinstance(value, FunctionType) and not is_same(copy_for_run(value), own[name]):
-                warn_of_input(
-                    f"In each run, {function.__name__} has its own copy of {name}, but {reader.__qualname__} uses the "
-                    f"original, so neither sees the other's changes. Pass {name} as an argument or an attribute."
-                )
 
 
 def thread_count(workers: int | None, values: Iterable[object]) -> int | None:
@@ -60,20 +42,21 @@ def thread_count(workers: int | None, values: Iterable[object]) -> int | None:
     That is a list, dict or library object that a function refers to, or an object that cannot be copied. A trained
     model is often both, and keeps intermediate results in its attributes during a call.
     """
-    copier = _Copier()
+    copier = ObjectCopier()
     copier.visit(list(values))
     return 1 if copier.shares_state else workers
 
 
-class _Copier:
+class ObjectCopier:
     """Copies one value. Objects that its parts share stay shared among the copies.
 
+    kept         : the objects not to copy
     shares_state : whether the copy and the original share something that can change
     """
 
-    def __init__(self) -> None:
+    def __init__(self, kept: Iterable[Any] = ()) -> None:
         self.shares_state = False
-        self._copies: dict[int, Any] = {}  # also the memo of `deepcopy`
+        self._copies: dict[int, Any] = {id(item): item for item in kept}  # also the memo of `deepcopy`
         self._visited: dict[int, Any] = {}  # holds the originals, so that their ids stay unique
 
     def visit(self, value: Any, *, is_owned: bool = False) -> Any:
@@ -100,6 +83,11 @@ class _Copier:
         if copied is not value:
             self._copies[id(value)] = copied
         return copied
+
+    def originals(self) -> dict[int, Any]:
+        """Return the objects that were copied, by the id of the copy."""
+        pairs = ((self._copies.get(key, original), original) for key, original in self._visited.items())
+        return {id(copied): original for copied, original in pairs if copied is not original}
 
     def _collection(self, value: Any, is_owned: bool) -> Any:
         if not is_owned and len(value) > MAX_SEARCHED_ITEMS:
@@ -153,6 +141,8 @@ class _Copier:
         result = with_variables(function, changed)
         result.__defaults__ = defaults or None
         result.__kwdefaults__ = keywords or None
+        if "__wrapped__" in vars(result):
+            vars(result)["__wrapped__"] = self.visit(vars(result)["__wrapped__"])
         return result
 
     def _referenced(self, value: Any) -> Any:

@@ -1,21 +1,17 @@
-"""Where a run calls the user's own functions, and not their copies: in steps, and when it repeats an unedited run."""
+"""The code of a stepped run, whose steps read the user's variables as they are now."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
-from types import FunctionType
 from typing import Any, Self, TypeVar
 
 import numpy as np
 
 from k8slab._user_code.compiled_code import needs_copy
-from k8slab._user_code.fingerprint import is_pandas, is_same
-from k8slab._user_code.frozen_code import is_copy
-from k8slab._user_code.places import Place, differ
-from k8slab._user_code.run_code import RunCode, is_state_value
-from k8slab._user_code.source_code import assigned_names, original_of, values_read
+from k8slab._user_code.fingerprint import is_pandas
+from k8slab._user_code.places import differ, differing
+from k8slab._user_code.run_code import RunCode
 from k8slab._user_code.user_values import code_in, replace_code, variables_of
 from k8slab.domain.notices import warn_of_input
 from k8slab.units import joined
@@ -33,7 +29,7 @@ class LiveCode(RunCode[_T]):
         super().__init__(value, beside)
         self.is_frozen = bool(self._code) and any(needs_copy(item.value) for item in variables_of(code_in(value)))
         # The places that still have their value of the start, and the labels of those that the user has changed.
-        self._unchanged = {place: place.read() for place in self._places}
+        self._unchanged = {place: place.latest for place in self._places}
         self._changed: frozenset[str] = frozenset()
         self._has_warned = False
 
@@ -46,13 +42,13 @@ class LiveCode(RunCode[_T]):
 
     def changes(self) -> list[str]:
         """Name what the user has changed since the start."""
-        return sorted(self._changed.union(*(self._places[place] for place in self._differing())))
+        return sorted(self._changed.union(*(self._places[place] for place in differing(self._unchanged))))
 
     @contextmanager
     def stepping(self) -> Iterator[None]:
         """Enclose a step. A new value is meant for this run, unless another run has begun with it first."""
         doubtful: set[str] = set()
-        for place in self._differing():
+        for place in differing(self._unchanged):
             self._changed |= self._places[place]
             if differ(self._unchanged.pop(place), place.latest) or self.is_frozen:
                 doubtful |= self._places[place]
@@ -69,7 +65,7 @@ class LiveCode(RunCode[_T]):
         try:
             yield
         finally:
-            if written := self._differing():  # at most once for each place
+            if written := differing(self._unchanged):  # at most once for each place
                 for place in written:
                     place.is_state = True
                 self._note_own_changes()
@@ -101,56 +97,3 @@ class LiveCode(RunCode[_T]):
                 self._changed |= {label}  # No step was seen to write this table, so the user probably did.
             else:
                 old.usage.is_state = new.usage.is_state = True
-
-    def _differing(self) -> list[Place]:
-        return [place for place, old in self._unchanged.items() if not place.is_state and differ(old, place.read())]
-
-
-def thawed(setting: _T) -> _T:
-    """Return a setting with the user's own functions in place of those copies that still equal them.
-
-    Warn if a copy that stays is cut off from a log, or from a variable that a class of the setting uses.
-    """
-
-    def thaw(function: Any) -> Any:
-        if not is_copy(function):
-            return function
-        if not (edits := dict(_edits(function, set()))):
-            return original_of(function)
-        members = [item.value for item in variables_of(setting) if isinstance(item.owner, type)]
-        methods = [item for item in members if isinstance(item, FunctionType)]
-        used = {name for method in methods for name in (*values_read(method), *assigned_names(method))}
-        if names := sorted(name for name, old in edits.items() if name in used or is_state_value(old)):
-            warn_of_input(
-                f"{function.__name__} comes from an earlier run, and uses that run's {joined(names)}, which your other "
-                "code no longer shares. To use the present values, make a new Simulation."
-            )
-        return function
-
-    result: _T = replace_code(setting, thaw)
-    return result
-
-
-def _edits(copied: FunctionType, seen: set[FunctionType]) -> Iterator[tuple[str, Any]]:
-    """Yield the name and the earlier value of each difference between a copy and the user's function."""
-    seen.add(copied)
-    earlier, present = (
-        {"<definition>": (item.__code__, item.__defaults__, item.__kwdefaults__), **values_read(item)}
-        for item in (copied, original_of(copied))
-    )
-    for name, old in earlier.items():
-        new = present.get(name)
-        if is_copy(old) and original_of(old) is new:
-            yield from () if old in seen else _edits(old, seen)
-        elif not _is_equal(old, new):
-            yield name, old
-
-
-def _is_equal(first: Any, second: Any, depth: int = 0) -> bool:
-    """Like `is_same`, without hashing the items that two collections share."""
-    if is_pandas(first) and first is not second:
-        return bool(first.equals(second))
-    if first is second or type(first) is not type(second) or type(first) not in (list, tuple, dict) or depth > 4:
-        return is_same(first, second)
-    ours, theirs = ([*item, *item.values()] if type(item) is dict else item for item in (first, second))
-    return len(ours) == len(theirs) and all(map(partial(_is_equal, depth=depth + 1), ours, theirs))

@@ -1,15 +1,15 @@
 """The places in which the user's code keeps its values, for a check that is cheap enough for each step of a run.
 
-Nothing is hashed. Numbers and texts are compared by value, other objects by identity, and lists and arrays by their
-first items.
+Nothing is hashed. Numbers and texts are compared by value, other objects by identity, and collections and arrays by
+their first items.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
-from operator import getitem
+from operator import getitem, is_
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 from weakref import WeakValueDictionary
@@ -18,7 +18,7 @@ import numpy as np
 
 from k8slab._user_code.fingerprint import SCALARS, is_pandas
 from k8slab._user_code.source_code import is_user_module, loaded_values
-from k8slab._user_code.user_values import Variable, is_users, label_of
+from k8slab._user_code.user_values import Variable, code_in, is_users, label_of, variables_of
 
 _MAX_PLACES: Final = 200
 _MAX_ITEMS: Final = 64
@@ -51,15 +51,33 @@ class Place:
 _PLACES: Final[WeakValueDictionary[tuple[int, Any], Place]] = WeakValueDictionary()
 
 
+class Watch:
+    """Notices the edits of the values that a setting's code reads."""
+
+    def __init__(self, setting: Any) -> None:
+        self._labels = _places_of(variables_of(code_in(setting)))
+        self._values = {place: place.read() for place in self._labels}
+
+    def take_changes(self) -> set[str]:
+        """Name what has changed since the last call."""
+        names: set[str] = set()
+        for place in differing(self._values):
+            self._values[place] = place.read()
+            names |= self._labels[place]
+        return names
+
+
 def note_start(variables: Iterable[Variable]) -> dict[Place, set[str]]:
-    """Note that a run begins with these variables. Return the places nearest to its code, with their labels."""
-    nearest = sorted(variables, key=lambda variable: len(variable.path))
-    places: dict[Place, set[str]] = {}
-    for label, get, holder, key in islice((item for variable in nearest for item in _places_in(variable)), _MAX_PLACES):
-        place = _PLACES.setdefault((id(holder), key), Place(get, holder, key))
+    """Note that a run begins with these variables. Return their places, with the labels of each."""
+    places = _places_of(variables)
+    for place in places:
         place.latest = place.read()
-        places.setdefault(place, set()).add(label)
     return places
+
+
+def differing(values: Mapping[Place, Any]) -> list[Place]:
+    """Return the places that no longer have these values, and are not state."""
+    return [place for place, old in values.items() if not place.is_state and differ(old, place.read())]
 
 
 def differ(first: Any, second: Any) -> bool:
@@ -67,14 +85,34 @@ def differ(first: Any, second: Any) -> bool:
     if first is second:
         return False
     if type(first) is type(second) is tuple:
-        return len(first) != len(second) or any(map(differ, first, second))
+        return len(first) != len(second) or (not all(map(is_, first, second)) and any(map(differ, first, second)))
     return type(first) is not type(second) or not isinstance(first, SCALARS) or bool(first != second)
+
+
+def _places_of(variables: Iterable[Variable]) -> dict[Place, set[str]]:
+    """Return the places nearest to the code, with their labels. The rows of a table have none."""
+    found: list[tuple[str, _Getter, Any, Any]] = []
+    in_tables: set[tuple[str, ...]] = set()
+    for variable in sorted(variables, key=lambda variable: len(variable.path)):
+        is_in_table = variable.path[:-1] in in_tables
+        if is_in_table or (variable.label and _is_table(variable.value)):
+            in_tables.add(variable.path)
+        if not is_in_table:
+            found += _places_in(variable)
+    places: dict[Place, set[str]] = {}
+    for label, get, holder, key in found[:_MAX_PLACES]:
+        places.setdefault(_PLACES.setdefault((id(holder), key), Place(get, holder, key)), set()).add(label)
+    return places
+
+
+def _is_table(value: Any) -> bool:
+    return isinstance(value, list | tuple | dict) and len(value) > _MAX_ITEMS
 
 
 def _places_in(variable: Variable) -> Iterator[tuple[str, _Getter, Any, Any]]:
     value = variable.value
     is_module = isinstance(value, ModuleType) and is_user_module(value.__name__)
-    if isinstance(value, dict | set) or is_pandas(value):
+    if variable.label and (isinstance(value, list | dict | set) or is_pandas(value)):
         yield variable.label, _length, value, len
     if isinstance(value, FunctionType) and is_users(value):
         yield f"the code of {value.__qualname__}", getattr, value, "__code__"
@@ -84,10 +122,12 @@ def _places_in(variable: Variable) -> Iterator[tuple[str, _Getter, Any, Any]]:
                 yield label_of(variable, name), getattr, cells[name], "cell_contents"
             else:
                 yield label_of(variable, name), getitem, value.__globals__, name
-    elif (type(value) is list and variable.label) or (type(value) is np.ndarray and value.dtype.kind in "biuf"):
-        yield variable.label, _first_items, value, _MAX_ITEMS if type(value) is list else _MAX_NUMBERS
-    elif isinstance(value, dict):
-        yield from ((variable.label, dict.get, value, key) for key in list(islice(value, _MAX_ITEMS)))
+    elif type(value) is np.ndarray and value.dtype.kind in "biuf":
+        yield variable.label, _first_numbers, value, _MAX_NUMBERS
+    elif isinstance(value, dict) and not _is_table(value):
+        yield from ((variable.label, dict.get, value, key) for key in list(value))
+    elif isinstance(value, list | dict | set) and variable.label:
+        yield variable.label, _first_items, value, iter
     elif is_module or is_users(value) or isinstance(value, SimpleNamespace):
         for name in [name for name in getattr(value, "__dict__", ()) if name[:2] != "__"][:_MAX_ITEMS]:
             yield f"{value.__name__}.{name}" if is_module else label_of(variable, name), _member, value, name
@@ -101,5 +141,9 @@ def _member(owner: Any, name: str) -> Any:
     return vars(owner)[name]
 
 
-def _first_items(items: Any, count: int) -> Any:
-    return (len(items), *items[:count]) if isinstance(items, list) else items.flat[:count].tobytes()
+def _first_items(items: Any, _key: Any) -> tuple[Any, ...]:
+    return tuple(islice(items.values() if isinstance(items, dict) else items, _MAX_ITEMS))
+
+
+def _first_numbers(array: Any, count: int) -> Any:
+    return (array.ravel() if array.flags.c_contiguous else array.flat)[:count].tobytes()

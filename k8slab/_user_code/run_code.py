@@ -1,9 +1,4 @@
-"""The user's code as one run used it: copies of the functions, and hashes of whatever cannot be copied.
-
-The copies share lists, dicts and arrays with the user's functions during the run, because the run may write to them. A
-value that any run changes is state, such as a log or a counter. It stays shared, and its changes are no edits. The
-copies get their own version of each other value when the run ends.
-"""
+"""The user's code as one run used it: copies of the functions, and hashes of whatever cannot be copied."""
 
 from __future__ import annotations
 
@@ -88,8 +83,8 @@ class RunCode(Generic[_T]):
         self._places = note_start(variables)
         values = [variable.value for variable in variables]
         functions = [item for item in values if isinstance(item, FunctionType) and is_users(item)]
-        keys = [key for item in values if is_record(item) for key in item if isinstance(key, FunctionType)]
-        self._freezer = Freezer({name for function in functions for name in assigned_names(function)}, kept=keys)
+        assigned = {name for function in functions for name in assigned_names(function)}
+        self._freezer = Freezer(assigned, kept=list(_listed_functions(variables)))
         self.value = replace_code(value, self._freezer.copy)
         copies = _settings(self.value)
         self._code = {name: code for name in found if (code := code_in(copies[name]))}
@@ -181,6 +176,13 @@ def is_state(owner: Any, name: str) -> bool:
 def is_state_value(value: Any) -> bool:
     """Return whether a run has changed a list, an array or the like in place."""
     return getattr(_USAGES.get((id(value), ())), "is_state", False)
+
+
+def _listed_functions(variables: Iterable[Variable]) -> Iterator[FunctionType]:
+    """Yield the functions that the user's code can look up in a collection, which would not contain a copy."""
+    for _, label, _, value in variables:
+        if label and isinstance(value, list | dict | set | frozenset) and len(value) <= MAX_SEARCHED_ITEMS:
+            yield from (item for item in list(value) if isinstance(item, FunctionType))
 
 
 def _read(code: Mapping[str, Any]) -> dict[_Path, _Reading]:

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab._user_code.source_code import code_objects, lambda_safe_hash, loaded_values
+from k8slab._user_code.attributes import attribute_names
+from k8slab._user_code.source_code import lambda_safe_hash, loaded_values
 from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QUEUES, QueuePolicy
 from k8slab.errors import InputError
@@ -223,7 +224,7 @@ def _is_plain(value: object) -> bool:
 
 def estimate_sentences(queue: QueuePolicy, jobs: pd.DataFrame | Mapping[str, Any]) -> list[str]:
     """Say what a queue knew of run times. `jobs` has the columns estimate_s and duration_s."""
-    names = {name for key in FUNCTIONS for name in _names_in(getattr(queue, key), set())}
+    names = {name for key in FUNCTIONS for name in attribute_names(getattr(queue, key), set())}
     sentences = []
     if not names.isdisjoint(("duration_s", "remaining_s")):
         sentences.append("The queue knew the true run times, which a real scheduler does not.")
@@ -239,26 +240,3 @@ def estimate_sentences(queue: QueuePolicy, jobs: pd.DataFrame | Mapping[str, Any
         else:
             sentences.append("The queue used the trace's run-time estimates.")
     return sentences
-
-
-def _names_in(value: Any, seen: set[int]) -> set[str]:
-    """Return the attribute names in the code of a callable, and of the functions that it refers to."""
-    if id(value) in seen or not callable(value):
-        return set()
-    seen.add(id(value))
-    if isinstance(value, partial):
-        return _names_in(value.func, seen)
-    if isinstance(value, FunctionType):
-        names = {name for code in code_objects(value.__code__) for name in code.co_names}
-        # Only the same module counts, because k8slab's own helpers read every attribute.
-        called = [item for item in loaded_values(value).values() if _is_helper(item, value.__module__)]
-    else:
-        # For a bound method or a callable object, all methods of its class count.
-        owner = type(getattr(value, "__self__", value))
-        names = set()
-        called = [item for base in owner.__mro__ for item in vars(base).values() if isinstance(item, FunctionType)]
-    return names.union(*(_names_in(item, seen) for item in called))
-
-
-def _is_helper(value: object, module: str) -> bool:
-    return isinstance(value, FunctionType) and value.__module__ == module

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property
-from types import CodeType
 from typing import Any, Final
 
+from k8slab._user_code.attributes import is_used_by_own_code
 from k8slab.domain.notices import Notice, emit_warnings
 
 _RUN: Final = ("run", "record", "result")
@@ -70,24 +70,6 @@ def _is_usual(parameter: inspect.Parameter, words: tuple[str, ...]) -> bool:
     name = parameter.name.strip("_")
     annotation = str(getattr(parameter.annotation, "__name__", parameter.annotation)).lower()
     return any(word.startswith(name) or annotation.endswith(word) for word in words)
-
-
-def is_used_by_own_code(kind: type, name: str) -> bool:
-    """Whether another method of a class refers to this name."""
-    for base in kind.__mro__:
-        for key, member in vars(base).items():
-            function = member.fget if isinstance(member, property) else member
-            if key != name and inspect.isfunction(function) and name in _names(inspect.unwrap(function).__code__):
-                return True
-    return False
-
-
-def _names(code: CodeType) -> Iterator[str]:
-    """Yield the global and attribute names that code uses, including in nested functions."""
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _names(constant)
 
 
 def uncover_own_members(subclass: type, base: type) -> None:

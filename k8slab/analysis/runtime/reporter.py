@@ -11,7 +11,8 @@ from numbers import Integral, Real
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.runtime.hooks import is_used_by_own_code, later_hook, uncover_own_members
+from k8slab._user_code.attributes import is_used_by_own_code
+from k8slab.analysis.runtime.hooks import later_hook, uncover_own_members
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, PluginError

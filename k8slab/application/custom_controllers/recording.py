@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import gc
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from dataclasses import dataclass
 from functools import wraps
-from types import BuiltinMethodType, CellType, FunctionType, ModuleType
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
+from k8slab._user_code.closures import copy_with_closures
 from k8slab.application.custom_controllers.actions import ClusterActions
 from k8slab.application.custom_controllers.context import Call
 from k8slab.application.custom_controllers.protocol import Controller, read_settings
 from k8slab.application.custom_controllers.view import ClusterView
-from k8slab.domain.copying import deepcopy_replacing
 from k8slab.domain.pod_autoscaling.targets import workloads_scaled_by
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -95,7 +91,7 @@ class RecordedController:
     def copies(originals: Sequence[RecordedController]) -> tuple[RecordedController, ...]:
         """Return independent controllers in the same state, for a run that starts again from time 0."""
         copies = tuple(map(copy, originals))
-        for new, attributes in zip(copies, _copy_with_closures([*map(vars, originals)]), strict=True):
+        for new, attributes in zip(copies, copy_with_closures([*map(vars, originals)]), strict=True):
             vars(new).update(attributes, _position=0)
         return copies
 
@@ -113,58 +109,3 @@ class RecordedController:
         cluster.rng = self._rng = self._rng or cluster.rng
         self._calls.append([])
         self.controller.reconcile(cluster, RecordingActions(actions._call, self._calls[-1].append))
-
-
-def _copy_with_closures(value: _T) -> _T:
-    """Return a deep copy that also has its own closure variables, and its own targets of built-in bound methods.
-
-    `deepcopy` shares both. Globals stay shared, as do closure variables that cannot be copied, such as open files.
-    """
-    memo: dict[int, Any] = {}
-    callables = list(_bound_callables(value))
-    functions = [item for item in callables if isinstance(item, FunctionType)]
-    cells = {id(cell): (cell, CellType()) for function in functions for cell in function.__closure__ or ()}
-    for function in functions:
-        closure = tuple(cells[id(cell)][1] for cell in function.__closure__ or ())
-        memo[id(function)] = FunctionType(function.__code__, function.__globals__, function.__name__, None, closure)
-    for method in callables:
-        if isinstance(method, BuiltinMethodType):
-            memo[id(method)] = getattr(_copy_or_share(method.__self__, memo), method.__name__)
-    copied = deepcopy_replacing(value, memo)
-    for cell, new_cell in cells.values():
-        for contents in gc.get_referents(cell):  # none if the cell is empty
-            new_cell.cell_contents = _copy_or_share(contents, memo)
-    for function in functions:
-        for name in ("__defaults__", "__kwdefaults__", "__dict__"):
-            setattr(memo[id(function)], name, _copy_or_share(getattr(function, name), memo))
-    return copied
-
-
-def _copy_or_share(value: Any, memo: dict[int, Any]) -> Any:
-    known = set(memo)
-    try:
-        return deepcopy_replacing(value, memo)
-    except (TypeError, RuntimeError):
-        for key in memo.keys() - known - {id(memo)}:  # incomplete copies
-            del memo[key]
-        return value
-
-
-def _bound_callables(value: object) -> Iterator[FunctionType | BuiltinMethodType]:
-    """Yield the local functions and the built-in bound methods that a value refers to, not via classes or globals."""
-    seen, stack = set(), [value]
-    while stack:
-        item = stack.pop()
-        if id(item) in seen or isinstance(item, type | ModuleType):
-            continue
-        seen.add(id(item))
-        if isinstance(item, FunctionType):
-            if "<" in item.__code__.co_qualname:  # a lambda, or defined in a function
-                yield item
-                stack += [item.__closure__, item.__defaults__, item.__kwdefaults__, vars(item)]
-        elif isinstance(item, BuiltinMethodType):
-            if not isinstance(item.__self__, type | ModuleType | None):
-                yield item
-                stack.append(item.__self__)
-        else:
-            stack += gc.get_referents(item)

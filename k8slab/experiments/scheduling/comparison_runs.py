@@ -10,7 +10,8 @@ from io import StringIO
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from k8slab._user_code.copies import copy_for_run, thread_count
+from k8slab._user_code.copies import thread_count
+from k8slab._user_code.separation import OwnObjects
 from k8slab.domain.arrays import Ints
 from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.execution.job import Job
@@ -117,8 +118,8 @@ class Runner:
     def run(self, settings: Settings) -> Measurement:
         """Make one run in the calling thread."""
         task = Task(*settings)
-        own_policy, metrics = copy_for_run((task.policy, self.metrics))
-        return measure(self._place(task._replace(policy=own_policy)), metrics)
+        with OwnObjects((task.policy, self.metrics)) as (own_policy, metrics):
+            return measure(self._place(task._replace(policy=own_policy)), metrics)
 
     def _place(self, task: Task) -> Placement:
         cluster = order_nodes(self.cluster, task.node_order, task.seed)

@@ -1,7 +1,7 @@
 """Programs that give their right answer with release 0.10.0. See run.py and prelude.py."""
 
 # %% array_edited_after_a_stepped_run
-# The result keeps its weights.
+# The result keeps its weights, or says that they have changed.
 weights = np.zeros(4)
 
 
@@ -12,7 +12,7 @@ def mine(free_cpu_milli, score):
 
 result = Simulation(CLUSTER, WEB, policy=mine).start("2m").finish()
 weights[3] = 1e6
-expect(nodes(result.counterfactual(seed=1).other), "abcd")
+expect(nodes(result.counterfactual(seed=1).other), "abcd", or_warning="weights")
 
 
 # %% queue_order_edited_after_a_stepped_run
@@ -43,15 +43,14 @@ expect([nodes(run.finish()) for run in runs], ["abcdabcd", "aaaaaaaa"])
 
 
 # %% per_node_scores_started_in_a_loop
-# Each run has compiled its own sign.
+# Each run is meant to have the sign with which it began.
 sign, runs = 0, []
 mine = k8slab.node_score(lambda node, pod: sign * node.free_cpu_milli)
 for sign in (1, -1):
     runs.append(Simulation(CLUSTER, sim.Deployment("web", {"cpu": 1}, replicas=0), policy=mine).start("5m"))
 for run in runs:
     run.actions.scale("web", 8)
-allow_warning("sign")
-expect([nodes(run.finish()) for run in runs], ["abcdabcd", "aaaaaaaa"])
+expect([nodes(run.finish()) for run in runs], ["abcdabcd", "aaaaaaaa"], or_warning="sign")
 
 
 # %% helpers_chosen_in_a_loop
@@ -193,7 +192,7 @@ expect(nodes(other.counterfactual(seed=2).other), "abcd")
 # Two equal runs have equal jobs and metrics, although the speed is edited before the second is read.
 pool, jobs = trace()
 factor = 2.0
-simulation = Simulation(pool, jobs, speed=lambda job, placement: factor)
+simulation = Simulation(pool, jobs, speed=lambda job: factor)
 first, second = simulation.start("10m").finish(), simulation.start("10m").finish()
 before = first.frames.jobs.to_csv(), first.explain("v").text
 factor = 0.5

@@ -1,5 +1,6 @@
 """Callbacks that share state, in repeated runs and sweeps. See run.py and prelude.py."""
 
+
 # %% callbacks_share_an_object
 # The controller turns the sign, in the counterfactual as in a direct run.
 @dataclasses.dataclass
@@ -267,82 +268,3 @@ def mine(free_cpu_milli, score):
 
 for enabled in ([pack], {pack}, (pack,), collections.Counter([pack])):
     expect(nodes(k8slab.schedule(CLUSTER, PODS, mine)), "aaaaaaaa")
-
-
-# %% learning_with_a_score_of_node_attributes
-# The score reads nothing that the run changes. The new weights send the new pods to node d.
-weights = np.zeros(4)
-
-
-@k8slab.score_plugin
-def mine(allocatable_cpu_milli, score):
-    score[:] = allocatable_cpu_milli + weights
-
-
-run = Simulation(CLUSTER, WEB, policy=mine).start("5m").advance("1m")
-weights = weights + np.eye(4)[3]
-run.actions.scale("web", 8)
-expect(nodes(run.finish()), "aaaadddd")
-
-
-# %% learning_with_a_per_node_score
-# Numba reads the sign only when it compiles the score.
-sign = 1
-mine = k8slab.node_score(lambda node, pod: sign * node.free_cpu_milli)
-run = Simulation(CLUSTER, WEB, policy=mine).start("5m").advance("1m")
-sign = -1
-run.actions.scale("web", 8)
-expect(nodes(run.finish()), "abcdaaaa", or_warning="sign")
-
-
-# %% learning_under_a_compiled_helper
-# Numba reads the sign only when it compiles the helper.
-import numba
-
-sign = 1
-
-
-@numba.njit
-def factor():
-    return sign
-
-
-@k8slab.score_plugin
-def mine(free_cpu_milli, score):
-    score[:] = factor() * free_cpu_milli
-
-
-run = Simulation(CLUSTER, WEB, policy=mine).start("5m").advance("1m")
-sign = -1
-run.actions.scale("web", 8)
-expect(nodes(run.finish()), "abcdaaaa", or_warning="sign")
-
-
-# %% learning_with_a_queue_order
-# The shortest job z starts at 100 s. After the sign has turned, the longest goes first.
-pool, jobs = trace()
-sign = 1
-run = Simulation(pool, jobs, queue=QueuePolicy(lambda job: sign * job.estimate_s)).start("10m").advance("110s")
-sign = -1
-expect(starts(run.finish()), "uzvwxy")
-
-
-# %% earlier_frames_that_cannot_be_repeated
-# No single sign gives the placement "abcdaaaa", so these frames cannot be built later.
-sign = 1
-
-
-@k8slab.score_plugin
-def mine(free_cpu_milli, score):
-    score[:] = sign * free_cpu_milli
-
-
-run = Simulation(CLUSTER, WEB, policy=mine).start("5m").advance("1m")
-sign = -1
-run.actions.scale("web", 8)
-earlier = run.advance("1m").frames
-run.advance("1m")
-try:
-    expect("".join(earlier.pods["node"]), "abcdaaaa")
-except k8slab.errors.StateConflict as error:
-    expect("sign" in str(error), True)

@@ -1,0 +1,102 @@
+"""Find the variables that two callbacks no longer share once a run has its own copies of the user's objects.
+
+A function can be given the copies, but a class cannot, so its methods still read the originals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from types import FunctionType
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from k8slab._user_code.copies import ObjectCopier, copy_for_run
+from k8slab._user_code.fingerprint import is_same
+from k8slab._user_code.source_code import assigned_names
+from k8slab._user_code.user_values import Variable, is_users, may_hold_code, variables_of
+from k8slab.domain.notices import warn_of_input
+
+_T = TypeVar("_T")
+
+
+class _Separation(NamedTuple):
+    """A variable that exists twice in a run.
+
+    name      : the name of the variable
+    value     : its value for one part of the code
+    other     : the variable that another part reads instead
+    originals : the objects that must not be copied, if the two are to be one variable
+    """
+
+    name: str
+    value: Any
+    other: Variable
+    originals: list[Any]
+
+
+class OwnObjects(Generic[_T]):
+    """Encloses one run of an experiment, and then warns of each change that only a part of its code could see.
+
+    value : the result of `copy_for_run`, which `with` also returns
+    """
+
+    def __init__(self, original: _T) -> None:
+        self._copier = ObjectCopier()
+        self.value: _T = self._copier.visit(original)
+        self._is_copy = self.value is not original
+
+    def __enter__(self) -> _T:
+        return self.value
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is not None or not self._is_copy:
+            return
+        reported = set()
+        for name, own, other, _originals in _separations(self.value, self._copier):
+            # Copying turns the lists of a class into attributes, so only two copies are comparable.
+            if name not in reported and not is_same(copy_for_run(own), copy_for_run(other.value)):
+                reported.add(name)
+                reader = getattr(other.owner, "__qualname__", other.label).rpartition("<locals>.")[2]
+                warn_of_input(
+                    f"Each run has its own copy of {name}, but {reader} does not share it with your other code, so "
+                    f"neither sees the other's changes. Pass it as an argument, as in "
+                    f"{reader.partition('.')[0]}({name}), and keep it in a class as self.{name}."
+                )
+
+
+def copy_without_separating(value: _T) -> _T:
+    """Like `copy_for_run`, but leave out each copy that would keep one callback from seeing the changes of another."""
+    kept: dict[int, Any] = {}
+    while True:
+        copier = ObjectCopier(kept.values())
+        copied: _T = copier.visit(value)
+        if copied is value:
+            return value
+        needed = {id(item): item for found in _separations(copied, copier) for item in found.originals}
+        if needed.keys() <= kept.keys():
+            return copied
+        kept |= needed
+
+
+def _separations(copied: Any, copier: ObjectCopier) -> Iterator[_Separation]:
+    variables = variables_of(copied)
+    originals = copier.originals()
+    # By the id of an object's original, a variable that holds the copy.
+    copies = {id(originals[id(item.value)]): item for item in variables if id(item.value) in originals}
+    functions = [item.value for item in variables if isinstance(item.value, FunctionType) and is_users(item.value)]
+    assigning = {(item.__module__, name): item for item in functions for name in assigned_names(item)}
+
+    for variable in variables:
+        path, _, owner, value = variable
+        is_read = isinstance(owner, FunctionType)
+        # A function or a setting is copied only for the sake of an object, which is a variable of its own.
+        is_holder = isinstance(value, FunctionType) or may_hold_code(value)
+        if id(value) in copies and not is_holder and (is_read or is_users(value)):
+            copy = copies[id(value)]
+            names = [item.path[-1].rpartition(".")[2] for item in (copy, variable) if item.path]
+            yield _Separation(next(filter(str.isidentifier, names), "value"), copy.value, variable, [value])
+        # The copy of a function has its own globals, so an assignment with `global` does not reach the other side.
+        writer = assigning.get((owner.__module__, path[-1])) if is_read else None
+        if writer and writer.__globals__ is not owner.__globals__ and path[-1] in writer.__globals__:
+            pair = [originals.get(id(function), function) for function in (writer, owner)]
+            if pair[0].__globals__ is pair[1].__globals__:
+                yield _Separation(path[-1], writer.__globals__[path[-1]], variable, pair)
