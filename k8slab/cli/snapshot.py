@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -70,7 +71,7 @@ def snapshot_command(
                 out,
                 annotations,
                 lambda kind: status.update(f"listing {kind} ..."),
-                lambda: finder.fetch(api.get),
+                lambda: finder.fetch(partial(api.get, retry=True)),
             )
     if summary.forbidden:
         warn(

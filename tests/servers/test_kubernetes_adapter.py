@@ -6,6 +6,7 @@ import logging
 import os
 import re
 import signal
+import subprocess
 import sys
 import threading
 from collections import Counter
@@ -18,7 +19,7 @@ import k8slab
 from k8slab.application.cluster_scheduler import feed, scheduler
 from k8slab.application.cluster_scheduler.election import LeaseElection
 from k8slab.cli import app
-from k8slab.domain.object_store import ObjectKey
+from k8slab.domain.object_store import ObjectKey, StoreUnavailable
 from k8slab.errors import InputWarning
 from k8slab.infrastructure import VirtualClock
 from k8slab.infrastructure.kubernetes import api as api_module
@@ -29,7 +30,7 @@ from tests.support.orchestrator.object_store_contract import CHECKS
 from tests.support.paths import ROOT
 from tests.support.servers.control_plane import ControlPlane
 from tests.support.servers.fault_proxy import FaultProxy
-from tests.support.servers.processes import Server, wait_until
+from tests.support.servers.processes import Server, program, wait_until
 from tests.support.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
 
 pytestmark = pytest.mark.servers
@@ -113,6 +114,30 @@ def test_snapshot_and_its_reader_name_the_forbidden_kinds(cluster, tmp_path):
         k8slab.Cluster.from_kubernetes(tmp_path / "cluster.json")
     assert "PodDisruptionBudget" in str(caught[0].message)
     assert "kube-system/cluster-autoscaler-status" in str(caught[1].message)
+
+
+def test_snapshot_retries_a_config_map_but_a_plain_get_is_sent_once(cluster, proxy, tmp_path):
+    kubeconfig = account(cluster, "k8slab-snapshot", proxy.url)
+    for status in (429, 503):
+        proxy.fail("/configmaps/", status)
+    result = invoke("snapshot", kubeconfig, "-o", tmp_path / "cluster.json")
+    assert (result.exit_code, proxy.faults) == (0, []), result.output
+    assert len(k8slab.Cluster.load(tmp_path / "cluster.json")) == 2
+    proxy.fail("/leases/", 429)
+    with KubernetesApi(kubeconfig) as api, pytest.raises(StoreUnavailable):
+        api.get(ObjectKey("Lease", "kube-system", SCHEDULER), 5)
+
+
+@pytest.mark.parametrize(("in_file", "is_accepted"), [("valid", True), ("expired", False), ("nothing", True)])
+def test_token_file_takes_precedence_as_for_kubectl(cluster, tmp_path, in_file, is_accepted):
+    config = json.loads(cluster.kubeconfig.read_text())
+    config["users"][0]["user"] = {"token": "expired" if in_file == "valid" else cluster.token, "tokenFile": "token"}
+    (tmp_path / "config").write_text(json.dumps(config))
+    if in_file != "nothing":
+        (tmp_path / "token").write_text(f"{cluster.token}\n" if in_file == "valid" else "expired")
+    command = [program("kubectl"), "--kubeconfig", tmp_path / "config", "--cache-dir", tmp_path, "get", "--raw", "/api"]
+    assert (subprocess.run(command, capture_output=True, check=False).returncode == 0) == is_accepted
+    assert (invoke("snapshot", tmp_path / "config", "-o", tmp_path / "cluster.json").exit_code == 0) == is_accepted
 
 
 def test_snapshot_gets_three_config_maps_by_name_and_configures_the_autoscaler(cluster, proxy, tmp_path):
@@ -279,6 +304,28 @@ def test_pending_pods_say_why_and_are_bound_when_that_changes(cluster):
         cluster.create(node_manifest("c", "8", **{"example.com/new-resource": "1"}))
         cluster.request("PATCH", path + "gated", {"spec": {"schedulingGates": None}})
         assert wait_for_binding(cluster, "large", "gated") == {"large": "c", "gated": "a"}
+
+
+@pytest.mark.parametrize("change", ["annotated", "bound", "replaced"])
+def test_condition_is_set_after_a_conflict_only_if_the_pod_is_still_pending(cluster, proxy, change):
+    path = "/api/v1/namespaces/default/pods/large"
+
+    def change_pod():
+        if change == "annotated":
+            cluster.request("PATCH", path, {"metadata": {"annotations": {"seen": str(len(proxy.requests))}}})
+        elif change == "bound":
+            cluster.request("POST", f"{path}/binding", {"metadata": {"name": "large"}, "target": {"name": "a"}})
+        else:
+            cluster.request("DELETE", path)
+            cluster.create(pod_manifest("large", schedulingGates=[{"name": "wait"}]))
+
+    cluster.create(pod_manifest("large", "8"))
+    proxy.fail(f"PATCH {path}/status", change_pod, times=2 if change == "annotated" else 1)
+    result = invoke("scheduler", account(cluster, url=proxy.url), "--scheduler-name", SCHEDULER, "--bind", "--once")
+    (condition,) = cluster.request("GET", path)["status"]["conditions"]
+    patches = sum(request.startswith(f"PATCH {path}/status") for request in proxy.requests)
+    expected = {"annotated": ("Unschedulable", 3), "bound": (None, 1), "replaced": ("SchedulingGated", 1)}
+    assert (condition.get("reason"), patches) == expected[change], result.output
 
 
 def test_pod_waits_for_its_claim_and_then_follows_the_volume(cluster):

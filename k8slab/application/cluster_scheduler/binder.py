@@ -7,10 +7,11 @@ import queue
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
-from k8slab.application.cluster_scheduler.ports import ApiServer
+from k8slab.application.cluster_scheduler.ports import ApiServer, PodEntry
 from k8slab.application.cluster_scheduler.timestamps import micro_time, second_time
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.object_store import (
@@ -34,6 +35,8 @@ _REPORT_THREADS: Final = 2
 _MAX_QUEUED_REPORTS: Final = 50_000
 _REPORT_ATTEMPTS: Final = 5
 _WARNING_INTERVAL_NS: Final = 10 * SECOND_NS
+# How long `is_reporting` waits for an update of a pod's status.
+_STATUS_TIMEOUT_NS: Final = 10 * SECOND_NS
 # Limits of the Events API.
 _MAX_NOTE_BYTES: Final = 1024
 _MAX_NAME_PREFIX: Final = 230
@@ -44,6 +47,17 @@ class Answer(NamedTuple):
 
     done: Done
     error: StoreError | None
+
+
+@dataclass
+class _StatusUpdate:
+    """Fields for the status of one version of a pod. The sending thread sets `has_conflict`, and then `has_ended`."""
+
+    pod: StoredObject
+    status: Body
+    since_ns: int
+    has_conflict: bool = False
+    has_ended: bool = False
 
 
 class Binder:
@@ -68,6 +82,8 @@ class Binder:
         self._reports: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._closed = threading.Event()
         self.in_flight = 0
+        # The latest update of each pod, until `retry_conflicts` has seen its outcome.
+        self._updates: dict[ObjectKey, _StatusUpdate] = {}
         self._throttled_until_ns = self._next_warning_ns = 0
         self._bind_threads = self._start(self._bindings, _BIND_THREADS)
         self._report_threads = self._start(self._reports, _REPORT_THREADS)
@@ -96,19 +112,40 @@ class Binder:
     def preempt(self, pod: StoredObject, node: str, message: str, victims: Sequence[StoredObject], done: Done) -> None:
         """Nominate a node for one version of a pod, and then delete the victims. It stops at the first failure."""
         self._record(pod, "Warning", "FailedScheduling", "Scheduling", message)
+        self._updates.pop(pod.key, None)
         status = {"nominatedNodeName": node, "conditions": [self._unscheduled(pod, "Unschedulable", message)]}
         evictions = (partial(self._evict, victim, pod, node) for victim in victims)
         self._submit(done, partial(self._patch, pod, {"status": status}), *evictions)
 
     def clear_nomination(self, pod: StoredObject) -> None:
-        """Remove the nominated node from one version of a pod."""
-        self._report(partial(self._patch, pod, NO_NOMINATION))
+        """Remove the nominated node from a pod."""
+        self._update_status(pod, NO_NOMINATION["status"])
 
     def report_failure(self, pod: StoredObject, reason: str, message: str, ends_nomination: bool) -> None:
         """Record a FailedScheduling Event, and set the pod's PodScheduled condition, on which node autoscalers act."""
         self._record(pod, "Warning", "FailedScheduling", "Scheduling", message)
         status, condition = NO_NOMINATION["status"] if ends_nomination else {}, self._unscheduled(pod, reason, message)
-        self._report(partial(self._patch, pod, {"status": {**status, "conditions": [condition]}}))
+        self._update_status(pod, {**status, "conditions": [condition]})
+
+    def retry_conflicts(self, pending: Callable[[ObjectKey], PodEntry | None]) -> None:
+        """Repeat each status update that had a conflict, once the cache has a later version that is still pending.
+
+        The version comes from the watch, because the scheduler's role does not let it get a pod.
+        """
+        for key, update in list(self._updates.items()):
+            if not update.has_ended:
+                continue
+            current = pending(key) if update.has_conflict else None
+            if current is None or _reference(current.stored) != _reference(update.pod):
+                del self._updates[key]
+            elif current.stored.version != update.pod.version:
+                self._update_status(current.stored, {})
+
+    @property
+    def is_reporting(self) -> bool:
+        """Whether a recent status update may still need `retry_conflicts`."""
+        oldest_ns = self._clock.now() - _STATUS_TIMEOUT_NS
+        return any(update.since_ns > oldest_ns for update in self._updates.values())
 
     def receive(self, answer: Answer) -> None:
         """Handle a delivered answer. Call this from the thread that submits requests."""
@@ -160,6 +197,20 @@ class Binder:
         metadata = {**patch.get("metadata", {}), "resourceVersion": stored.version}
         self._api.patch(stored.key, {**patch, "metadata": metadata})
 
+    def _update_status(self, pod: StoredObject, status: Body) -> None:
+        """Patch a pod's status, together with the fields of an earlier update that may not have arrived."""
+        update = _StatusUpdate(pod, status, self._clock.now())
+        earlier = self._updates.get(pod.key)
+        if earlier is not None and _reference(earlier.pod) == _reference(pod):
+            update = _StatusUpdate(pod, {**earlier.status, **status}, earlier.since_ns)
+        self._updates[pod.key] = update
+
+        def done(error: StoreError | None) -> None:
+            update.has_conflict = isinstance(error, VersionConflict)
+            update.has_ended = True
+
+        self._report(partial(self._patch, pod, {"status": update.status}), done)
+
     def _unscheduled(self, pod: StoredObject, reason: str, message: str) -> Body:
         condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": message}
         conditions = (pod.body.get("status") or {}).get("conditions") or ()
@@ -201,20 +252,22 @@ class Binder:
         }
         self._report(partial(self._api.write, [Create(ObjectKey("Event", namespace, name), event)]))
 
-    def _report(self, request: Callable[[], object]) -> None:
+    def _report(self, request: Callable[[], object], done: Done = lambda error: None) -> None:
         if self._reports.qsize() < _MAX_QUEUED_REPORTS:
-            self._reports.put(partial(self._send_report, request))
+            self._reports.put(lambda: done(self._send_report(request)))
         else:
             self._warn("too many are waiting")
+            done(StoreUnavailable("the report was dropped"))
 
-    def _send_report(self, request: Callable[[], object]) -> None:
+    def _send_report(self, request: Callable[[], object]) -> StoreError | None:
         for attempt in range(_REPORT_ATTEMPTS):
             error = self._send(request)
             if error is None or isinstance(error, VersionConflict) or not self._may_write():
-                return
+                return error
             if not isinstance(error, StoreUnavailable) or self._closed.wait(0.25 * 2**attempt):
                 break
         self._warn(str(error))
+        return error
 
     def _warn(self, cause: str) -> None:
         if self._clock.now() >= self._next_warning_ns:

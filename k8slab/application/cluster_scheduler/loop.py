@@ -122,7 +122,8 @@ class SchedulingLoop:
 
     def _is_waiting(self) -> bool:
         """Return whether a request, a binding or the first attempt of a gang is outstanding."""
-        return bool(self._in_flight or self._bindings.is_waiting or self._postponed_until_ns)
+        is_reporting = self._binder is not None and self._binder.is_reporting
+        return bool(self._in_flight or is_reporting or self._bindings.is_waiting or self._postponed_until_ns)
 
     def _finish_writes(self, timeout_s: float) -> None:
         if self._binder is not None:
@@ -141,6 +142,8 @@ class SchedulingLoop:
             self._bindings.advance(now_ns)
             self._sync(now_ns)
             self._queue.flush(now_ns)
+            if self._binder is not None:
+                self._binder.retry_conflicts(self._cache.pending)
             if self._postponed_until_ns <= now_ns:
                 self._postponed_until_ns = 0
         has_room = self._in_flight + _BATCH <= _MAX_IN_FLIGHT

@@ -170,8 +170,8 @@ class KubernetesApi:
             else:
                 raise self._connection.error_for(int(body.get("code") or 500), body)
 
-    def get(self, key: ObjectKey, timeout_s: float) -> StoredObject | None:
-        """Return one object without the transform, or None if it does not exist. The request is not retried.
+    def get(self, key: ObjectKey, timeout_s: float, *, retry: bool = False) -> StoredObject | None:
+        """Return one object without the transform, or None if it does not exist.
 
         Parameters
         ----------
@@ -179,9 +179,12 @@ class KubernetesApi:
             The object.
         timeout_s : float
             How long to wait for the answer.
+        retry : bool, default False
+            Whether to retry the request as for a list. Each attempt can then take `timeout_s`.
         """
         try:
-            body = self._connection.request("GET", self._resource(key.kind).object_path(key), timeout_s)
+            path = self._resource(key.kind).object_path(key)
+            body = self._read(path, timeout_s=timeout_s) if retry else self._connection.request("GET", path, timeout_s)
         except UnknownKind:
             return None
         return StoredObject(key, body["metadata"]["resourceVersion"], body)
@@ -217,15 +220,16 @@ class KubernetesApi:
                 return Listing(objects, paging.get("resourceVersion", ""))
             query["continue"] = paging["continue"]
 
-    def _read(self, path: str, query: dict[str, str] | None = None) -> dict[str, Any]:
+    def _read(self, path: str, query: dict[str, str] | None = None, timeout_s: float | None = None) -> dict[str, Any]:
         """Send a GET request, and retry it with growing delays while the server is unavailable, until `close`."""
+        timeout_s = timeout_s or self._timeout_s
         for attempt in range(_READ_ATTEMPTS - 1):
             try:
-                return self._connection.request("GET", path, self._timeout_s, query=query)
+                return self._connection.request("GET", path, timeout_s, query=query)
             except StoreUnavailable as error:
                 if self._closed.wait(max(error.retry_after_s, _FIRST_DELAY_S * 2**attempt)):
                     raise
-        return self._connection.request("GET", path, self._timeout_s, query=query)
+        return self._connection.request("GET", path, timeout_s, query=query)
 
     def _stored(self, kind: str, resource: Resource, item: Body) -> StoredObject:
         metadata = item["metadata"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from copy import deepcopy
 from functools import partial
 from pathlib import Path
@@ -60,12 +60,22 @@ def _log_in(merged: Any, context: str, paths: str) -> Login:
                 credentials, expires_ns = run_plugin(user["exec"], cluster)
                 user.value.update(credentials)
             del user.value["exec"]
+        if entry is not None:
+            _prefer_token_file(entry["user"])
         configuration = Configuration(host="")
         KubeConfigLoader(config, context, config_base_path=None).load_and_set(configuration)
         configuration.proxy = choose_proxy(configuration, cluster.safe_get("proxy-url") or "", paths)
     # The client's hook would restore its own choice of proxy.
     configuration.refresh_api_key_hook = None
     return Login(configuration, expires_ns, partial(_log_in, merged, context, paths))
+
+
+def _prefer_token_file(user: Any) -> None:
+    """Let `tokenFile` replace `token`, unless it is empty or unreadable. The Python client would prefer `token`."""
+    if name := user.safe_get("tokenFile"):
+        with suppress(OSError):
+            if token := (Path(user.path).parent / name).read_text(encoding="utf-8").strip():
+                user.value["token"] = token
 
 
 @contextmanager

@@ -60,6 +60,23 @@ def test_first_of_several_files_with_content_chooses_the_context(tmp_path, monke
     assert load_configuration(None, None).configuration.host == SERVER["server"]
 
 
+@pytest.mark.parametrize(
+    ("user", "token"),
+    [
+        ({"token": "old", "tokenFile": "rotated"}, "new"),
+        ({"token": "", "tokenFile": "rotated"}, "new"),
+        ({"tokenFile": "rotated"}, "new"),
+        ({"token": "old"}, "old"),
+        ({"token": "old", "tokenFile": "absent"}, "old"),
+        ({"token": "old", "tokenFile": "empty"}, "old"),
+    ],
+)
+def test_token_file_beside_the_kubeconfig_takes_precedence(user, token, tmp_path):
+    for name, text in {"config": kubeconfig(user=user), "rotated": " new\n", "empty": "\n"}.items():
+        (tmp_path / name).write_text(text)
+    assert list(load_configuration(tmp_path / "config", None).configuration.api_key.values()) == [f"Bearer {token}"]
+
+
 def test_plain_http_needs_loopback():
     check_transport("http://127.0.0.1:8001", True, "config")
     with pytest.raises(InputError, match="does not use TLS"):

@@ -23,6 +23,7 @@ class FaultProxy(ThreadingHTTPServer):
         """Apply a fault to the next requests that contain `text`.
 
         A fault is an HTTP status, "stall" (headers, then silence), "expire" (a watch error 410), or "lose-answer".
+        It can also be a function, which is called before the request is forwarded.
         """
         self.faults += [(text, fault)] * times
 
@@ -46,6 +47,9 @@ class _Handler(BaseHTTPRequestHandler):
     def respond(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         fault = self.server.take_fault(f"{self.command} {self.path}")
+        if callable(fault):
+            fault()
+            fault = None
         with suppress(OSError, http.client.HTTPException):
             if fault == "stall":
                 self.start_answer(200)
