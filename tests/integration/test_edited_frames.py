@@ -140,6 +140,7 @@ def test_stepped_run_keeps_an_added_column_until_it_advances():
     stepped = incident().simulation.start("20m").advance("15m")
     stepped.frames.pods["cores"] = 1
     assert "cores" in stepped.frames.pods
+    assert "cores" in pickle.loads(pickle.dumps(stepped.frames)).pods
     assert "cores" not in stepped.finish().frames.pods
 
 
