@@ -36,7 +36,7 @@ FORMULAS = {
     "fullest": lambda cpu, memory, pod, largest: -cpu,
     "aligned": lambda cpu, memory, pod, largest: cpu * 1e-6 * pod[0] + memory * 1e-19 * pod[1],
 }
-LABELS = {"fullest": "the README's score", "aligned": "a score that reads the pod"}
+LABELS = {"fullest": "a custom score of free CPU", "aligned": "a score that reads the pod"}
 HEADLINES = {(10_000, "best-fit"): Headline.DISTINCT_SIZES, (10_000, "fullest"): Headline.CUSTOM_SCORE}
 # The limit on the ratio to the single pass, by number of nodes.
 LIMITS = {
