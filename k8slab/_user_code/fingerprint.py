@@ -10,6 +10,7 @@ from __future__ import annotations
 import copyreg
 import dataclasses
 import functools
+import gc
 import hashlib
 import re
 import sys
@@ -145,10 +146,12 @@ def _state(value: Any) -> Any:
     """Return what determines the behavior of an object, without its caches."""
     if (wrapped := wrapped_function(value)) is not None:
         return wrapped
+    if isinstance(value, np.ufunc):  # The name of a result of `frompyfunc` does not identify its function.
+        return [value.__name__, *filter(callable, gc.get_referents(value))]
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
     try:
-        reducer = copyreg.dispatch_table.get(type(value))  # as for a ufunc or a regular expression
+        reducer = copyreg.dispatch_table.get(type(value))  # as for a regular expression
         reduced = reducer(value) if reducer else value.__reduce_ex__(4)
     except Exception:  # a lock, a file or a connection, which is not data
         return None

@@ -10,8 +10,8 @@ import numpy as np
 
 from k8slab._user_code.compiled_code import needs_copy
 from k8slab._user_code.fingerprint import is_pandas
-from k8slab._user_code.places import differ, differing
-from k8slab._user_code.run_code import RunCode
+from k8slab._user_code.places import differ, differing, is_table
+from k8slab._user_code.run_code import RunCode, edits
 from k8slab._user_code.user_values import code_in, replace_code, variables_of
 from k8slab.domain.notices import warn_of_input
 from k8slab.units import joined
@@ -32,6 +32,8 @@ class LiveCode(RunCode[_T]):
         self._unchanged = {place: place.latest for place in self._places}
         self._changed: frozenset[str] = frozenset()
         self._has_warned = False
+        # A place sees only the first part of these, but each new run hashes all of it.
+        self._tables = [reading for reading in self._readings.values() if is_table(reading.variable.value)]
 
     def fork(self, *, is_frozen: bool) -> Self:
         """Return the code of a fork. If that calls the copies, there is nothing to watch."""
@@ -47,7 +49,8 @@ class LiveCode(RunCode[_T]):
     @contextmanager
     def stepping(self) -> Iterator[None]:
         """Enclose a step. A new value is meant for this run, unless another run has begun with it first."""
-        doubtful: set[str] = set()
+        doubtful = self._tables_of_other_runs()
+        self._changed |= doubtful
         for place in differing(self._unchanged):
             self._changed |= self._places[place]
             if differ(self._unchanged.pop(place), place.latest) or self.is_frozen:
@@ -84,6 +87,14 @@ class LiveCode(RunCode[_T]):
                 "its manifest, explanations and counterfactuals may not match it."
             )
         super().warn_of_edits(*settings)
+
+    def _tables_of_other_runs(self) -> set[str]:
+        """Name the tables that a later run has found changed in place, unless they have been restored since."""
+        changed = {old.variable.label for old in self._tables if old.usage.latest_digest != old.digest}
+        if changed:
+            self._tables = [old for old in self._tables if old.variable.label not in changed]
+            changed &= edits(self._readings, self._read()) - self._changed
+        return changed
 
     def _note_own_changes(self) -> None:
         """Take as state whatever has changed, unless the user was seen to change it."""

@@ -89,13 +89,20 @@ def differ(first: Any, second: Any) -> bool:
     return type(first) is not type(second) or not isinstance(first, SCALARS) or bool(first != second)
 
 
+def is_table(value: Any) -> bool:
+    """Return whether a value is a frame, or so large that its places do not cover it."""
+    if isinstance(value, np.ndarray):
+        return value.size > _MAX_NUMBERS
+    return len(value) > _MAX_ITEMS if isinstance(value, list | tuple | dict) else is_pandas(value)
+
+
 def _places_of(variables: Iterable[Variable]) -> dict[Place, set[str]]:
     """Return the places nearest to the code, with their labels. The rows of a table have none."""
     found: list[tuple[str, _Getter, Any, Any]] = []
     in_tables: set[tuple[str, ...]] = set()
     for variable in sorted(variables, key=lambda variable: len(variable.path)):
         is_in_table = variable.path[:-1] in in_tables
-        if is_in_table or (variable.label and _is_table(variable.value)):
+        if is_in_table or (variable.label and is_table(variable.value)):
             in_tables.add(variable.path)
         if not is_in_table:
             found += _places_in(variable)
@@ -103,10 +110,6 @@ def _places_of(variables: Iterable[Variable]) -> dict[Place, set[str]]:
     for label, get, holder, key in found[:_MAX_PLACES]:
         places.setdefault(_PLACES.setdefault((id(holder), key), Place(get, holder, key)), set()).add(label)
     return places
-
-
-def _is_table(value: Any) -> bool:
-    return isinstance(value, list | tuple | dict) and len(value) > _MAX_ITEMS
 
 
 def _places_in(variable: Variable) -> Iterator[tuple[str, _Getter, Any, Any]]:
@@ -124,7 +127,7 @@ def _places_in(variable: Variable) -> Iterator[tuple[str, _Getter, Any, Any]]:
                 yield label_of(variable, name), getitem, value.__globals__, name
     elif type(value) is np.ndarray and value.dtype.kind in "biuf":
         yield variable.label, _first_numbers, value, _MAX_NUMBERS
-    elif isinstance(value, dict) and not _is_table(value):
+    elif isinstance(value, dict) and not is_table(value):
         yield from ((variable.label, dict.get, value, key) for key in list(value))
     elif isinstance(value, list | dict | set) and variable.label:
         yield variable.label, _first_items, value, iter

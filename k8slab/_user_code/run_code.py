@@ -48,6 +48,7 @@ class _Usage:
 
     holder: Any
     is_state: bool = False
+    latest_digest: str = ""  # when the latest run began
 
 
 _USAGES: Final[WeakValueDictionary[tuple[int, _Path], _Usage]] = WeakValueDictionary()
@@ -89,6 +90,8 @@ class RunCode(Generic[_T]):
         copies = _settings(self.value)
         self._code = {name: code for name in found if (code := code_in(copies[name]))}
         self._readings = self._read()
+        for reading in self._readings.values():
+            reading.usage.latest_digest = reading.digest
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -149,7 +152,7 @@ class RunCode(Generic[_T]):
                 before[path].usage.is_state = reading.usage.is_state = True
 
     def _warn(self, readings: Mapping[_Path, _Reading]) -> None:
-        edited = _edits(self._readings, readings)
+        edited = edits(self._readings, readings)
         if names := sorted(edited - self._reported):
             self._reported |= edited
             warn_of_input(
@@ -165,7 +168,7 @@ def code_of(result: object) -> RunCode[Any]:
 
 def has_same_code(used: Any, other: Any) -> bool:
     """Return whether two settings have equal user's code with equal values, apart from the state of `used`."""
-    return used is other or not _edits(_read({"": code_in(used)}), _read({"": code_in(other)}))
+    return used is other or not edits(_read({"": code_in(used)}), _read({"": code_in(other)}))
 
 
 def is_state(owner: Any, name: str) -> bool:
@@ -196,7 +199,7 @@ def _read(code: Mapping[str, Any]) -> dict[_Path, _Reading]:
     return readings
 
 
-def _edits(before: Mapping[_Path, _Reading], after: Mapping[_Path, _Reading]) -> set[str]:
+def edits(before: Mapping[_Path, _Reading], after: Mapping[_Path, _Reading]) -> set[str]:
     """Name the variables that differ, and are not state."""
     edited = set()
     for path, (variable, _, digest) in after.items():

@@ -84,7 +84,7 @@ def code_in(value: Any) -> list[Any]:
     found = []
 
     def note(code: Any) -> Any:
-        if any(is_users(variable.value) for variable in variables_of(code)):
+        if is_users(code) or any(is_users(variable.value) for variable in variables_of(code)):
             found.append(code)
         return code
 
