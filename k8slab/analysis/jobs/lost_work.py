@@ -98,33 +98,41 @@ def _with_attempts(work: Work, world: World, table: JobTable, attempts: Attempts
     job = table.jobs_of(attempts.pod.astype(np.int64))
     run = _run_numbers(job, attempts, len(journal["verb"]))
 
-    def per_run(operation: np.ufunc, values: Ints, initial: int) -> Ints:
-        result = np.full(run.max(initial=-1) + 1, initial)
-        operation.at(result, run, values)
-        return result
+    spans, cut_ns = _working_spans(world, attempts, run, succeeded)
+    # On a partitioned node, a pod can hold the node for longer than its work takes.
+    worked_ns = np.clip(_without_hangs_ns(world, table, attempts, spans), 0, world.kubelets.lifetime(attempts.pod))
+    lost_ns = np.where(succeeded | (cut_ns[run] == NEVER), 0, worked_ns)
 
+    losses = Losses(_per_run(run, np.maximum, job, 0), cut_ns, _per_run(run, np.maximum, lost_ns, 0))
+    np.add.at(work.lost_ns, losses.job, losses.lost_ns)
+    np.add.at(work.lost_amounts, job, lost_ns[:, None] * world.state.pod_request[attempts.pod].astype(np.float64))
+    began_ns = _per_run(run, np.minimum, attempts.start_ns, NEVER)
+    working_ns = _per_run(run, np.maximum, np.where(worked_ns > 0, attempts.start_ns + worked_ns - began_ns[run], 0), 0)
+    work.useful_ns[job] = 0
+    np.add.at(work.useful_ns, losses.job, working_ns - losses.lost_ns)
+    return work._replace(losses=Losses(*(column[losses.lost_ns > 0] for column in losses)))
+
+
+def _working_spans(world: World, attempts: Attempts, run: Ints, succeeded: Mask) -> tuple[PodIntervals, Ints]:
+    """Return the span in which each attempt could work, and the time at which each run was cut short, or NEVER."""
+    journal = world.state.journal.columns(copy=False)
     # A machine that comes up again begins a new attempt, so an attempt works at most until its first downtime.
-    numbers = np.arange(len(job))
+    numbers = np.arange(len(run))
     up = while_nodes_up(world, PodIntervals(numbers, attempts.node, attempts.start_ns, attempts.end_ns))
     stop_ns = attempts.start_ns.copy()
     np.maximum.at(stop_ns, up.pod_rows, up.end_ns)
     is_cut = ~succeeded & ((attempts.last >= 0) | (stop_ns < attempts.end_ns) | world.kubelets.down(attempts.node))
     # If a pod is bound to a machine that is down, the rest of its gang cannot work either.
     stop_ns = np.where(stop_ns > attempts.start_ns, stop_ns, journal["time_ns"][attempts.first])
-    cut_ns = per_run(np.minimum, np.where(is_cut, stop_ns, NEVER), NEVER)
-    spans = PodIntervals(numbers, attempts.node, attempts.start_ns, np.minimum(stop_ns, cut_ns[run]))
-    # On a partitioned node, a pod can hold the node for longer than its work takes.
-    worked_ns = np.clip(_without_hangs_ns(world, table, attempts, spans), 0, world.kubelets.lifetime(attempts.pod))
-    lost_ns = np.where(succeeded | (cut_ns[run] == NEVER), 0, worked_ns)
+    cut_ns = _per_run(run, np.minimum, np.where(is_cut, stop_ns, NEVER), NEVER)
+    return PodIntervals(numbers, attempts.node, attempts.start_ns, np.minimum(stop_ns, cut_ns[run])), cut_ns
 
-    losses = Losses(per_run(np.maximum, job, 0), cut_ns, per_run(np.maximum, lost_ns, 0))
-    np.add.at(work.lost_ns, losses.job, losses.lost_ns)
-    np.add.at(work.lost_amounts, job, lost_ns[:, None] * world.state.pod_request[attempts.pod].astype(np.float64))
-    began_ns = per_run(np.minimum, attempts.start_ns, NEVER)
-    working_ns = per_run(np.maximum, np.where(worked_ns > 0, attempts.start_ns + worked_ns - began_ns[run], 0), 0)
-    work.useful_ns[job] = 0
-    np.add.at(work.useful_ns, losses.job, working_ns - losses.lost_ns)
-    return work._replace(losses=Losses(*(column[losses.lost_ns > 0] for column in losses)))
+
+def _per_run(run: Ints, operation: np.ufunc, values: Ints, initial: int) -> Ints:
+    """Reduce the values of the attempts to one for each run."""
+    result = np.full(run.max(initial=-1) + 1, initial)
+    operation.at(result, run, values)
+    return result
 
 
 def _without_hangs_ns(world: World, table: JobTable, attempts: Attempts, spans: PodIntervals) -> Ints:
