@@ -25,6 +25,7 @@ from k8slab.simulation.health.specs import fail_node, node_changed
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_groups
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.simulation.pod_autoscaling.call_timing import TimingCheck
 from k8slab.simulation.pod_autoscaling.metrics import metrics_of
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.units import format_duration
@@ -123,8 +124,10 @@ def build_controllers(world: World, controllers: Sequence[Controller], autoscale
                 warn_of_input(str(UnknownName("workload", name, world.workloads.names, where)))
         components = replace(shared, metrics=metrics_of(world, own.metric_sources))
         rng = controller_stream(world, own.name)
+        # An environment calls its baseline at the same times as its agent, so neither has an advantage.
+        check = None if getattr(copy, "_is_timed_like_baseline", False) else TimingCheck(world, own)
         try:
-            world.calendar.add(ControllerRunner(copy, own, components, rng, 0, format_duration))
+            world.calendar.add(ControllerRunner(copy, own, components, rng, 0, format_duration, check))
         except StateConflict:
             raise InputError(f"controller {own.name!r} has the name of a built-in controller; rename it") from None
         world.controllers[own.name] = copy

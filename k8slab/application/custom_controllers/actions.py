@@ -64,6 +64,8 @@ class ClusterActions:
         parts.workloads.scale(owner, replicas)
         if parts.on_scale is not None:
             parts.on_scale(owner, replicas)
+        if call.on_scale is not None:
+            call.on_scale(owner)
         parts.sink.emit(
             "scaling",
             time_ns=call.now_ns,

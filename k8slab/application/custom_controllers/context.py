@@ -61,6 +61,8 @@ class Call:
     components: Components | None
     action_count: int = 0
     has_read_metrics: bool = False
+    # Called with the index of each workload whose replicas the call changes.
+    on_scale: Callable[[int], None] | None = None
 
     def parts(self) -> Components:
         """Return the components. Raises StateConflict after the call has ended."""

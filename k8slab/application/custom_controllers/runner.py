@@ -23,12 +23,14 @@ _FAST_FORWARDED: Final = frozenset(("pod_created", "pod_scheduled", "pod_finishe
 class ControllerRunner:
     """A `ControllerPort` that calls a custom controller periodically and after its watched events.
 
-    format_time : formats a time in ns for error messages
+    format_time  : formats a time in ns for error messages
+    check_timing : takes the index of each workload that a call scales, if that call has read a metric
     """
 
     rank: int = Rank.AUTOSCALING
     # The shift that `shift_calls` has asked for, until it is applied.
     _phase_ns: int | None = None
+    _check_timing: Callable[[int], None] | None = None
 
     def __init__(
         self,
@@ -38,6 +40,7 @@ class ControllerRunner:
         rng: np.random.Generator,
         start_ns: int,
         format_time: Callable[[int], str],
+        check_timing: Callable[[int], None] | None = None,
     ) -> None:
         self.name = settings.name
         self.watches_pods = not _FAST_FORWARDED.isdisjoint(settings.watches)
@@ -48,6 +51,7 @@ class ControllerRunner:
         self._components = components
         self._rng = rng
         self._format_time = format_time
+        self._check_timing = check_timing
         period_ns = settings.period_ns
         self._ticks = None if period_ns is None else Ticks(period_ns, start_ns + period_ns)
         self._has_watches = bool(settings.watches)
@@ -64,6 +68,7 @@ class ControllerRunner:
         """
         if self._ticks is not None:
             self._phase_ns = phase_of(self._ticks.period_ns)
+            self._check_timing = None
 
     def take_over(self) -> None:
         """Resume as the new Raft leader. Earlier events are unknown, so a watching controller is called once."""
@@ -80,7 +85,8 @@ class ControllerRunner:
         if self._ticks is not None and self._ticks.next_ns <= now_ns:
             self._ticks.take(now_ns)
         self._resync = False
-        call = Call(self.name, now_ns, self._components)
+        scaled: list[int] = []
+        call = Call(self.name, now_ns, self._components, on_scale=scaled.append)
         view = ClusterView(call, self.events.take(), self._rng)
         try:
             self._controller.reconcile(view, ClusterActions(call))
@@ -93,6 +99,9 @@ class ControllerRunner:
         finally:
             call.components = None
             self.action_count += call.action_count
+        if call.has_read_metrics and self._check_timing is not None:
+            for owner in scaled:
+                self._check_timing(owner)
         if call.has_read_metrics and self._ticks is not None and self._phase_ns is not None:
             # Take the shifted time that is nearest to the next regular one.
             is_nearer_before = 2 * self._phase_ns >= self._ticks.period_ns

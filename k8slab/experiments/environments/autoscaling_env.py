@@ -96,6 +96,8 @@ def _check_requests(name: str, requests: Mapping[str, Any], default: Cluster | N
 class AgentController:
     """A custom controller in which an agent sets the replicas of the target of an autoscaler, at the same period."""
 
+    _is_timed_like_baseline = False
+
     def __init__(self, agent: Agent, like: _Autoscaler, name: str, sha256: str = "") -> None:
         self.name = name
         self.deployment = like.deployment
@@ -113,6 +115,12 @@ class AgentController:
     def scaled_workloads(self) -> tuple[str, ...]:
         """The name of the target."""
         return (self.deployment,)
+
+    def in_environment(self) -> AgentController:
+        """Return a copy for a simulation of the environment, whose baseline acts at the same times."""
+        controller: AgentController = copy(self)
+        controller._is_timed_like_baseline = True
+        return controller
 
     def __deepcopy__(self, memo: dict[int, Any]) -> AgentController:
         # The agent can hold a model that cannot be copied. Experiments give it a copy of their own.
@@ -284,6 +292,8 @@ class AutoscalingEnv(SimulatedEnvironment):
         """
         inputs = self._inputs(seed)
         scaler = self.autoscaler if scaler is None else scaler
+        if isinstance(scaler, AgentController):
+            scaler = scaler.in_environment()
         if hasattr(scaler, "reconcile"):
             return inputs.replaced(controllers=[*inputs.controllers, scaler])
         return inputs.replaced(autoscalers=[*inputs.autoscalers, scaler])

@@ -8,6 +8,9 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError, InputWarning
 
+# The worked answers need calls at the times of the steps.
+pytestmark = pytest.mark.filterwarnings("ignore:.* in step with the samples")
+
 HPA = sim.HorizontalAutoscaler("web", 1, 40)
 BOTH = sim.HorizontalAutoscaler(
     "web", 2, 9, [sim.Metric(utilization=70), sim.Metric(resource="memory", utilization=70)]

@@ -1,0 +1,100 @@
+"""The warning about a custom autoscaler whose calls coincide with the samples of a recording.
+
+A real load can change at any time, so a change waits half a period on average for the next call. A recording changes
+only at its samples. Waits are given as shares of the period.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.application.custom_controllers.protocol import ControllerSettings
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import warn_of_input
+from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS
+from k8slab.simulation.pod_autoscaling.recorded_metric import RecordedMetric, as_metric_source
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.world import World
+
+_FAIR_WAIT: Final = 0.5
+# This includes a call at every third sample, which has a mean wait of 1/3.
+_SHORT_WAIT: Final = 0.35
+# A proposed period may miss the fair wait by this much.
+_TOLERANCE: Final = 0.07
+# With a shorter period, the advantage is under one second.
+_LEAST_PERIOD_NS: Final = 2 * SECOND_NS
+# The periods to propose, relative to the given one. With a smaller change, the calls stay in step for many samples.
+_FACTORS: Final = tuple(1 + sign * percent / 100 for percent in range(3, 51) for sign in (-1, 1))
+
+
+class _Changes(NamedTuple):
+    """The times at which a recording changes, and the interval of the scrapes that show it to a controller."""
+
+    times_ns: Ints
+    scrape_ns: int
+
+    def mean_wait(self, period_ns: int) -> float:
+        """Return the mean time from a change to the first call that sees it."""
+        visible_ns = self.times_ns + -self.times_ns % self.scrape_ns
+        called_ns = visible_ns + -visible_ns % period_ns
+        return float((called_ns - self.times_ns).mean() / period_ns)
+
+    def are_in_step(self, period_ns: int) -> bool:
+        """Return whether no change waits, or the mean wait is short and two standard errors below the fair one."""
+        if not len(self.times_ns):
+            return False
+        standard_error = (12 * len(self.times_ns)) ** -0.5  # of uniform waits
+        return bool(self.mean_wait(period_ns) <= np.clip(_FAIR_WAIT - 2 * standard_error, 0, _SHORT_WAIT))
+
+    def fair_period_s(self, period_ns: int) -> float:
+        """Return the nearest period with a fair wait, or else the one with the fairest."""
+        periods_s = [float(f"{factor * period_ns / SECOND_NS:.3g}") for factor in _FACTORS]
+        errors = [abs(self.mean_wait(round(period_s * SECOND_NS)) - _FAIR_WAIT) for period_s in periods_s]
+        return periods_s[np.maximum(errors, _TOLERANCE).argmin()]
+
+
+class TimingCheck:
+    """Checks the recorded metrics of one controller and the loads of the workloads that it scales. It warns once."""
+
+    def __init__(self, world: World, settings: ControllerSettings) -> None:
+        self._world = world
+        self._settings = settings
+        self._checked: set[int] = set()
+        self._has_warned = False
+
+    def __call__(self, owner: int) -> None:
+        """Check a workload that the controller has scaled after it read a metric."""
+        period_ns = self._settings.period_ns or 0
+        if self._has_warned or owner in self._checked or period_ns < _LEAST_PERIOD_NS:
+            return
+        self._checked.add(owner)
+        for subject, changes in self._recordings(owner).items():
+            if changes.are_in_step(period_ns):
+                self._has_warned = True
+                warn_of_input(
+                    f"controller {self._settings.name!r} runs every {period_ns / SECOND_NS:g} s, in step with the "
+                    f"samples of {subject}. It sees changes sooner than in a real cluster, which favors it in a "
+                    f'comparison. With period = "{changes.fair_period_s(period_ns):g}s", a change waits about half a '
+                    "period, as a real one does."
+                )
+                return
+
+    def _recordings(self, owner: int) -> dict[str, _Changes]:
+        recordings = {}
+        load = self._world.usage.loads_by_owner.get(owner)
+        if isinstance(load, RecordedLoad):
+            subject = f"the recorded load of {self._world.workloads.names[owner]!r}"
+            recordings[subject] = self._changes(load.times_ns, load.cpu_milli, RESOLUTION_NS)
+        for name, source in self._settings.metric_sources.items():
+            if isinstance(metric := as_metric_source(source, name), RecordedMetric):
+                recordings[f"the metric {name!r}"] = self._changes(metric.times_ns, metric.values, scrape_ns=1)
+        return recordings
+
+    def _changes(self, times_ns: Ints, values: Ints | Floats, scrape_ns: int) -> _Changes:
+        changes_ns = times_ns[1:][np.diff(values) != 0]
+        return _Changes(changes_ns[changes_ns < self._world.until_ns], scrape_ns)
