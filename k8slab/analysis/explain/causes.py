@@ -70,6 +70,13 @@ MEANINGS: Final = {
 }
 
 
+def reason_text(cause: Cause) -> str:
+    """Return the words that follow "because" in an answer, without the last period."""
+    if cause != Cause.FULL:
+        return MEANINGS[cause]
+    return f"{MEANINGS[cause]}. That describes one moment: another policy may prevent the backlog, so try remedies()"
+
+
 class Finding(NamedTuple):
     """A cause, and the facts that show it.
 

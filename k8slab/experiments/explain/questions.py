@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final, Literal, Never
 
-from k8slab.analysis.explain.causes import MEANINGS, Cause
+from k8slab.analysis.explain.causes import Cause, reason_text
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.units import duration_ns, format_duration
@@ -227,7 +227,7 @@ class SavedExplanations(RunExplanations):
         name, wait_s, cause, detail = rows.iloc[0]
         answer = (
             f"{self.waiting_kind.capitalize()} {name} waited {format_duration(round(wait_s * SECOND_NS))}, mainly "
-            f"because {MEANINGS[Cause(cause)]}."
+            f"because {reason_text(Cause(cause))}."
         )
         note = "The run was loaded from a folder. For the history and the scores, run the simulation again."
         return RunExplanation(self.waiting_kind, str(name), answer, (detail, note), cause=cause)

@@ -13,7 +13,10 @@ from k8slab.experiments.explain import pods as pod_stories
 from tests.support.simulation.small_inputs import nodes, pods
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-FULL = "the cluster was full: the matching nodes could not hold the waiting pods, however they were packed."
+FULL = (
+    "the cluster was full: the matching nodes could not hold the waiting pods, however they were packed. "
+    "That describes one moment: another policy may prevent the backlog, so try remedies()."
+)
 
 
 def history(explanation):

@@ -109,7 +109,9 @@ def test_waits_of_the_pods_of_a_workload():
     assert later.details[-1] == f"The pods that were pending then waited 1m 30s {longest}"
     assert later.answer == (
         f"At 30s, Deployment web had 1 pending pod. {last} was waiting because the cluster was full: the matching "
-        "nodes could not hold the waiting pods, however they were packed. It had 1 pod on nodes and 1 pending, of 2 "
+        "nodes could not hold the waiting pods, however they were packed. "
+        "That describes one moment: another policy may prevent the backlog, so try remedies(). "
+        "It had 1 pod on nodes and 1 pending, of 2 "
         "desired. At 10s, a WorkloadUpdate scaled it from 0 to 2 replicas."
     )
     assert later.history.to_numpy().tolist() == [[10, "a WorkloadUpdate scaled it from 0 to 2 replicas"]]
