@@ -19,6 +19,9 @@ _SYMBOLS: Final = {
 LATE_JOBS: Final = "late pods and jobs"
 LATE_REQUESTS: Final = "late requests"
 LATE_WRITES: Final = "late writes"
+LONGEST_WAIT: Final = "longest wait"
+# The `work` of the guardrails that measure what was paid for capacity.
+PRICE: Final = "price"
 
 
 class Guardrail(NamedTuple):
@@ -45,14 +48,19 @@ class Guardrail(NamedTuple):
     is_always_shown: bool = False
     is_relative: bool = True
 
+    @property
+    def is_expense(self) -> bool:
+        """Whether it is a delay or a price. Every design has these, so only a large and clear increase is a loss."""
+        return self.work in (LATE_JOBS, LATE_REQUESTS, LATE_WRITES, LONGEST_WAIT, PRICE)
+
 
 def delay_guardrail(work: str, loss: str, unless: tuple[str, ...] = ()) -> Guardrail:
-    """Return the guardrail of a delay, which is a loss if it is at least a quarter longer."""
+    """Return the guardrail of a delay or a price, which is a loss if it is at least a quarter higher."""
     return Guardrail(work, loss, unless=unless, least_share=0.25)
 
 
 class Outages(NamedTuple):
-    """For a statistic of the lengths of outages, the metrics that account for those that the end of a run cut short.
+    """For a statistic of the lengths of outages or writes, the metrics about those that the end of a run cut short.
 
     nouns      : the name of one outage and of several
     unfinished : their number
@@ -81,7 +89,7 @@ class Metric(NamedTuple):
     noun        : its name in a sentence, if the label does not fit into one
     title       : its heading, if a released table does not derive that from the label and the unit
     guardrail   : set if it is one
-    outages     : set if it measures the lengths of outages
+    outages     : set if it measures the lengths of outages or writes
     needs_event : whether NaN means that nothing happened, so that no value is missing
     is_users    : whether the user defined it
     is_copy     : whether a user's function returned it as a plain number, under the name of a built-in metric
@@ -139,7 +147,7 @@ class Metric(NamedTuple):
     @property
     def is_delay(self) -> bool:
         """Whether it is a guardrail of late work. Every design has a delay, and a run without a value may have any."""
-        return self.guardrail is not None and self.guardrail.work in (LATE_JOBS, LATE_REQUESTS, LATE_WRITES)
+        return self.guardrail is not None and self.guardrail.is_expense
 
     @property
     def is_zero_if_absent(self) -> bool:

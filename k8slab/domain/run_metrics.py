@@ -9,7 +9,16 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from k8slab.domain.directions import HIGHER, LOWER, ZERO
-from k8slab.domain.metric import LATE_JOBS, LATE_REQUESTS, Guardrail, Metric, Outages, delay_guardrail
+from k8slab.domain.metric import (
+    LATE_JOBS,
+    LATE_REQUESTS,
+    LONGEST_WAIT,
+    PRICE,
+    Guardrail,
+    Metric,
+    Outages,
+    delay_guardrail,
+)
 
 
 class MetricGroup(NamedTuple):
@@ -37,6 +46,12 @@ _FEWER_REPLICAS: Final = Guardrail(
 )
 _POD_WAIT: Final = delay_guardrail(LATE_JOBS, "adds {amount} to the mean wait of pods")
 _JOB_WAIT: Final = delay_guardrail(LATE_JOBS, "adds {amount} to the mean wait of jobs")
+# A result uses the first of these that it has. They are not in the records, because fewer replica-hours are a loss too.
+PRICES: Final = {
+    "cost": delay_guardrail(PRICE, "adds {amount} to the cost"),
+    "node_hours": delay_guardrail(PRICE, "uses {amount} more node-hour{s}"),
+    "replica_hours": delay_guardrail(PRICE, "uses {amount} more replica-hour{s}"),
+}
 
 _STATISTICS: Final = {"mean": "mean", "p50": "median", "p95": "p95", "p99": "p99", "max": "maximum"}
 _JOB_STATISTICS: Final = ("mean", "p50", "p95", "max")
@@ -52,17 +67,17 @@ def _unfinished(noun: str) -> Guardrail:
     return Guardrail("unfinished work", f"leaves {{amount}} more {noun}{{s}} unfinished")
 
 
-def _statistics(metric: Metric, suffixes: tuple[str, ...], of_mean: Guardrail | None = None) -> list[Metric]:
+def _statistics(metric: Metric, suffixes: tuple[str, ...], **guardrails: Guardrail) -> list[Metric]:
     """Return a metric for each statistic of a quantity. The first states the meaning, and the others refer to it.
 
-    of_mean : the guardrail of the mean
+    guardrails : by suffix
     """
     definitions = []
     for suffix in suffixes:
         word = _STATISTICS[suffix]
         meaning = metric.meaning if suffix == suffixes[0] else f"The {word} of the same quantity"
         statistic = Metric(f"{metric.name}_{suffix}", f"{word} {metric.label}", metric.unit, meaning)
-        definitions.append(statistic._replace(guardrail=of_mean) if suffix == "mean" else statistic)
+        definitions.append(statistic._replace(guardrail=guardrails.get(suffix)))
     return definitions
 
 
@@ -104,7 +119,8 @@ _PODS: Final = (
     *_statistics(
         Metric("pending", "wait time", "s", "The total time that a pod was pending, over all pods"),
         tuple(_STATISTICS),
-        _POD_WAIT,
+        mean=_POD_WAIT,
+        max=delay_guardrail(LONGEST_WAIT, "adds {amount} to the longest wait of a pod"),
     ),
     Metric(
         "running_mean", "mean running pods", "pods", "The number of running pods, averaged over time", direction=None
@@ -374,7 +390,8 @@ _JOBS: Final = (
     *_statistics(
         Metric("wait", "first-start wait", "s", "First start minus submit time, of the jobs that started"),
         _JOB_STATISTICS,
-        _JOB_WAIT._replace(unless=("total_wait_mean",)),
+        mean=_JOB_WAIT._replace(unless=("total_wait_mean",)),
+        max=delay_guardrail(LONGEST_WAIT, "adds {amount} to the longest wait of a job"),
     ),
     Metric(
         "unstarted_wait_max",
@@ -395,7 +412,8 @@ _JOBS: Final = (
     *_statistics(
         Metric("jct", "JCT", "s", "Job completion time: end minus submit time, over the completed jobs"),
         _JOB_STATISTICS,
-        delay_guardrail(LATE_JOBS, "adds {amount} to the mean job completion time"),
+        mean=delay_guardrail(LATE_JOBS, "adds {amount} to the mean job completion time"),
+        max=delay_guardrail(LONGEST_WAIT, "adds {amount} to the longest job completion time"),
     ),
     *_statistics(
         Metric("bounded_slowdown", "bounded slowdown", "ratio", "max(1, JCT / max(run time, 10 s))"),

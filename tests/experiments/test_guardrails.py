@@ -103,7 +103,10 @@ def test_stated_guardrail_is_left_to_its_own_sentence():
 @pytest.mark.long
 def test_tie_favors_a_variant_only_if_no_metric_has_a_winner():
     metrics = {"cost": [1, 2], "energy": [5, 5], "placed": [9, 8]}
-    assert trade_off(metrics, metric="energy") == "Side effect: against old, new leaves 1 more pod unplaced."
+    assert (
+        trade_off(metrics, metric="energy")
+        == "Side effect: against old, new leaves 1 more pod unplaced and adds 1 to the cost."
+    )
     assert trade_off(metrics, metric=["cost", "energy"]) == ""
 
 

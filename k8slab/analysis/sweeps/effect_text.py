@@ -15,7 +15,7 @@ from k8slab.analysis.trials.curves import SIGNIFICANCE, curve_finding
 from k8slab.analysis.trials.effects import Certainty
 from k8slab.analysis.trials.findings import Finding, named_finding
 from k8slab.analysis.trials.focused import answer_lines, opening, seeds_sentence
-from k8slab.analysis.trials.guardrails import guardrail_sentence
+from k8slab.analysis.trials.guardrails import guardrail_sentence, is_expense
 from k8slab.analysis.trials.text import NumberFormat, omission_sentences
 
 if TYPE_CHECKING:
@@ -60,9 +60,9 @@ def grid_answer(sweep: Sweep, metrics: Sequence[str], notes: Sequence[str]) -> s
         unsaid = [one for one, _ in findings[count:] if one.record.is_delay or not one.record.guardrail]
         favored += [one for contrast in unsaid for one in contrast.pairing.best([contrast.metric])]
         untested = [seeds_sentence(contrast) for contrast, finding in shown if finding.is_untested]
-        # A delay without a line of its own is left to the sentence on guardrails.
+        # A delay or a price without a line of its own is left to the sentence on guardrails.
         said = {contrast.metric for contrast, _ in shown}
-        claims = [name for name in metrics if name in said or not sweep.trials.record(name).is_delay]
+        claims = [name for name in metrics if name in said or not is_expense(sweep.trials, name)]
         return answer_lines(first, [*lines, guardrail_sentence(favored, claims)], [*untested[:1], *notes])
 
     return shortened(write, len(entries), 1 + required)

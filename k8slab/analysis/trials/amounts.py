@@ -12,8 +12,8 @@ from k8slab.domain.metric import Metric
 _LEVEL_DIGITS: Final = 3
 
 
-def number(value: float, digits: int = _LEVEL_DIGITS) -> str:
-    """Round to significant digits.
+def number(value: float, digits: int = _LEVEL_DIGITS, *, is_whole: bool = False) -> str:
+    """Round to significant digits. If `is_whole`, as for a count, keep all digits before the decimal point.
 
     >>> number(1358.0), number(61.36), number(0.004539), number(15.0), number(-0.0)
     ('1,360', '61.4', '0.00454', '15', '0')
@@ -22,22 +22,23 @@ def number(value: float, digits: int = _LEVEL_DIGITS) -> str:
         return "n/a"
     rounded = float(f"{value:.{digits}g}")
     if abs(rounded) >= 1000:
-        return f"{rounded:,.0f}"
+        return f"{value if is_whole else rounded:,.0f}"
     return np.format_float_positional(rounded + 0.0, trim="-")
 
 
-def gap_number(value: float, *, signed: bool = False) -> str:
+def gap_number(value: float, *, signed: bool = False, is_whole: bool = False) -> str:
     """Round a difference, which is less certain than a level. Below 100, it has two significant digits.
 
     >>> gap_number(-14.6, signed=True), gap_number(131.2, signed=True), gap_number(0.418), gap_number(0, signed=True)
     ('-15', '+131', '0.42', '0')
     """
-    return ("+" if signed and value > 0 else "") + number(value, _LEVEL_DIGITS if abs(value) >= 99.5 else 2)
+    digits = _LEVEL_DIGITS if abs(value) >= 99.5 else 2
+    return ("+" if signed and value > 0 else "") + number(value, digits, is_whole=is_whole or float(value).is_integer())
 
 
-def level(record: Metric, value: float) -> str:
+def level(record: Metric, value: float, *, is_whole: bool = False) -> str:
     """Return a mean with its unit."""
-    return f"{number(value)} {record.symbol}".rstrip()
+    return f"{number(value, is_whole=is_whole)} {record.symbol}".rstrip()
 
 
 def with_gap_unit(record: Metric, text: str) -> str:

@@ -11,7 +11,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.runtime.metric_text import possible_range
-from k8slab.analysis.trials.amounts import percent_change
+from k8slab.analysis.trials import amounts
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import question_of
 from k8slab.analysis.trials.text import NumberFormat, omission_marks
@@ -84,10 +84,23 @@ class Contrast:
         """Return the name of a variant, with its condition."""
         return self.short_names[variant] + (f" at {self.conditions[variant]}" if self.conditions[variant] else "")
 
+    @cached_property
+    def is_whole(self) -> bool:
+        """Whether the metric is a count, or a whole number in every run. Its means are not rounded to tens."""
+        return self.record.is_count or not (self.trials.used_values(self.metric) % 1 > 0).any()
+
+    def number(self, mean: float) -> str:
+        """Return a mean as text."""
+        return amounts.number(mean, is_whole=self.is_whole)
+
+    def level(self, mean: float) -> str:
+        """Return a mean with its unit."""
+        return amounts.level(self.record, mean, is_whole=self.is_whole)
+
     def rounded_gap(self, variant: int) -> float:
         """Return a variant's difference, or 0 if it is too small to show beside its interval and in percent."""
         mean, low, high = self.gaps.loc[variant]
-        if abs(percent_change(self.record, mean, self.means[self.baselines[variant]])) >= 0.5:
+        if abs(amounts.percent_change(self.record, mean, self.means[self.baselines[variant]])) >= 0.5:
             return float(mean)
         return 0.0 if abs(mean) < (high - low) / 100 else float(mean)
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.analysis.sweeps.labels import label_text
-from k8slab.analysis.trials.amounts import change, gap_number, level, number
+from k8slab.analysis.trials.amounts import change, gap_number
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.findings import Finding, scope_text, sentence
 from k8slab.analysis.trials.pairing import Pairing
@@ -91,7 +91,7 @@ def _baseline_sentence(contrast: Contrast, shape: _Shape, *, has_conditions: boo
     is_near_end = np.abs(means - contrast.means[baseline]).min() <= _NEAR_END * np.ptp(means)
     if baseline in shape.points or (has_conditions and not is_near_end):
         return ""
-    mean = contrast.at_least(baseline) + level(contrast.record, contrast.means[baseline])
+    mean = contrast.at_least(baseline) + contrast.level(contrast.means[baseline])
     return f"The baseline, {_value(contrast, baseline)}, gives {mean}{' there' if has_conditions else ''}."
 
 
@@ -109,7 +109,7 @@ def _untested_finding(contrast: Contrast, curves: Ints) -> Finding:
     where = f" at {contrast.conditions[curve[0]]}" if len(curves) > 1 else ""
     versions = (f"{_opening(contrast, curve)} {text}{where}, which may be chance" for text in _courses(contrast, shape))
     inner = [int(curve[point]) for point in (means.argmin(), means.argmax()) if means[point] not in means[[0, -1]]]
-    extremes = [f"{level(contrast.record, contrast.means[variant])} at {contrast.names[variant]}" for variant in inner]
+    extremes = [f"{contrast.level(contrast.means[variant])} at {contrast.names[variant]}" for variant in inner]
     sentences = [sentence(*versions), *([f"In between, it is {' and '.join(extremes)}."] if inner else [])]
     return Finding(sentences, _best(contrast, shape._replace(points=(*shape.points, *inner))), is_untested=True)
 
@@ -126,7 +126,7 @@ def condition_sentence(contrast: Contrast, significance: float) -> str:
     start, end = contrast.means[contrast.baselines[curves[0, [0, -1]]]]
     return sentence(
         f"With {'both' if len(curves) == 2 else 'all'}, it {shapes[0].verbs[0]} as {pairing.given[0]} grows, from "
-        f"{number(start)} to {level(contrast.record, end)} with {contrast.short_baseline}"
+        f"{contrast.number(start)} to {contrast.level(end)} with {contrast.short_baseline}"
     )
 
 
@@ -202,14 +202,14 @@ def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:
     record = contrast.record
     start, end, *after = contrast.means[list(shape.points)]
     limits = [contrast.at_least(point) for point in shape.points]
-    course = f"{shape.verbs[0]} from {limits[0]}{number(start)} to {limits[1]}{level(record, end)}"
+    course = f"{shape.verbs[0]} from {limits[0]}{contrast.number(start)} to {limits[1]}{contrast.level(end)}"
     signed = f" ({change(record, end - start, start, signed=True)})" if start else ""
     if 0 < _MAX_FACTOR * start <= end and not record.is_share:
         signed = f" ({gap_number(end / start)}-fold)"
     turn = ""
     if after:
         turn = (
-            f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {limits[2]}{level(record, after[0])}"
+            f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {limits[2]}{contrast.level(after[0])}"
         )
     return course + signed + turn, course + turn
 

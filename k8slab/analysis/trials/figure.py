@@ -126,7 +126,9 @@ class _Cell:
             if not self._layout.parameter and len(self._series) == 1:
                 digits = level_digits(contrast)
                 for variant, row in positions.items():
-                    level = f"{amounts.number(contrast.means[variant], digits)} {record.symbol}"
+                    level = (
+                        f"{amounts.number(contrast.means[variant], digits, is_whole=contrast.is_whole)} {record.symbol}"
+                    )
                     style.label_row(ax, row, self._gap_label(variant) if is_difference else level)
 
     def _gap_label(self, variant: int) -> str:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.analysis.trials.amounts import change, gap_number, level, number, percent_change, with_gap_unit
+from k8slab.analysis.trials.amounts import change, gap_number, percent_change, with_gap_unit
 from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.units import joined
@@ -189,7 +189,7 @@ class _Writer:
             shown = [_leading(group) for group in compared]
         elif len(groups) > 1 and self._all_lose(gaps):
             best = f"{'highest' if self._record.direction == HIGHER else 'lowest'} with {self._contrast.short_baseline}"
-            first = sentence(f"{self._subject} is {best}, at {level(self._record, firmest.reference)}")
+            first = sentence(f"{self._subject} is {best}, at {self._contrast.level(firmest.reference)}")
             rest, shown = groups, []
         else:
             firm = [group for group in groups if _leading(group).state is firmest.state]
@@ -247,8 +247,8 @@ class _Writer:
             return sentence(f"{subject} cannot be ranked with {gap.name}, because a side has no value")
         if gap.state is _State.UNDECIDED:
             return sentence(
-                f"{subject} is {level(self._record, gap.value)} with {gap.name}{gap.where}, against "
-                f"{level(self._record, gap.reference)}, but these means cannot be ranked",
+                f"{subject} is {self._contrast.level(gap.value)} with {gap.name}{gap.where}, against "
+                f"{self._contrast.level(gap.reference)}, but these means cannot be ranked",
                 f"{subject} cannot be ranked with {gap.name}",
             )
         claim = f"{subject} is {self._relation(gap)}"
@@ -283,11 +283,11 @@ class _Writer:
         if gap.state is _State.EQUAL:
             claim = f"{self._subject} is the same with {joined(names) if len(names) <= _MAX_NAMED else counted}"
             if not gap.where:
-                return sentence(f"{claim}: {level(self._record, gap.value)}")
+                return sentence(f"{claim}: {self._contrast.level(gap.value)}")
             if any(one.state is not _State.EQUAL for group in groups for one in group):
                 return sentence(f"{claim} in every condition that can be ranked")
             values = [one.value for group in groups for one in group]
-            ends = " to ".join(dict.fromkeys([number(min(values)), number(max(values))]))
+            ends = " to ".join(dict.fromkeys([self._contrast.number(min(values)), self._contrast.number(max(values))]))
             levels = f"{ends} {self._record.symbol}".rstrip()
             return sentence(f"{claim} in every condition: {levels}", f"{claim} in every condition")
         claim = f"{self._subject} does not differ clearly with"
@@ -363,10 +363,10 @@ class _Writer:
         return f"{text} %" if is_relative else with_gap_unit(self._record, text)
 
     def _levels(self, gap: _Gap) -> str:
-        if number(gap.value) == number(gap.reference):
-            return f"both about {level(self._record, gap.value)}"
+        if self._contrast.number(gap.value) == self._contrast.number(gap.reference):
+            return f"both about {self._contrast.level(gap.value)}"
         own, other = map(self._contrast.at_least, [gap.variant, self._contrast.baselines[gap.variant]])
-        return f"{own}{number(gap.value)} against {other}{level(self._record, gap.reference)}"
+        return f"{own}{self._contrast.number(gap.value)} against {other}{self._contrast.level(gap.reference)}"
 
     def _interval(self, gap: _Gap) -> str:
         low, high = map(gap_number, sorted([abs(gap.low), abs(gap.high)]))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.trials.amounts import level
 from k8slab.analysis.trials.contrast import Contrast, asked_contrasts
 from k8slab.analysis.trials.curves import SIGNIFICANCE, condition_sentence, curve_finding
 from k8slab.analysis.trials.findings import Finding, named_finding, sentence
@@ -99,7 +98,7 @@ def answer_lines(first: str, lines: Iterable[str], notes: Iterable[str]) -> str:
 def _levels(contrast: Contrast) -> Finding:
     """Give the means of a study in which every variant is a baseline."""
     means = [
-        level(contrast.record, mean) + (f" at {condition}" if condition else "")
+        contrast.level(mean) + (f" at {condition}" if condition else "")
         for mean, condition in zip(contrast.means, contrast.conditions, strict=True)
     ]
     subject = contrast.record.subject

@@ -13,7 +13,9 @@ import pandas as pd
 from k8slab.analysis.latex import PAGE_POINTS, grouped_points
 from k8slab.analysis.trials import amounts
 from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast, asked_contrasts, contrast_of
+from k8slab.analysis.trials.guardrails import guardrails_of
 from k8slab.analysis.trials.text import key_cells, omission_marks
+from k8slab.domain.metric import LONGEST_WAIT, PRICE
 
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
@@ -78,7 +80,7 @@ def _is_rare(contrast: Contrast) -> bool:
 
 def _rare_sentence(contrast: Contrast) -> str:
     values = contrast.trials.used_values(contrast.metric)
-    largest = amounts.level(contrast.record, float(np.nanmax(values)))
+    largest = contrast.level(float(np.nanmax(values)))
     runs = f"{(values > 0).sum():,} of {np.isfinite(values).sum():,} runs"
     limit = "up to " if np.ptp(values[values > 0]) else ""
     return f"In {runs}, {contrast.record.subject} was {limit}{largest}, and in the others it was zero."
@@ -94,8 +96,14 @@ def _preferred(trials: Trials, metric: str) -> str:
 
 
 def _is_idle(contrast: Contrast) -> bool:
-    """Return whether a metric is a guardrail in which every variant equals its baseline."""
-    guardrail = contrast.trials.guardrails.get(contrast.metric)
+    """Return whether a metric is a guardrail in which every variant equals its baseline.
+
+    The price and the longest wait nearly always differ a little, so for them it is enough to be close.
+    """
+    guardrail = dict(guardrails_of(contrast.trials)).get(contrast.metric)
+    if guardrail and guardrail.work in (PRICE, LONGEST_WAIT):
+        lower, higher = np.sort([contrast.means, contrast.means[contrast.baselines]], axis=0)
+        return not ((higher > lower) & (higher >= (1 + guardrail.least_share) * lower)).any()
     is_equal = np.allclose(contrast.means, contrast.means[contrast.baselines], atol=0, rtol=1e-6)
     return guardrail is not None and not guardrail.is_always_shown and is_equal
 
@@ -174,7 +182,9 @@ def _compared_columns(contrast: Contrast) -> Columns:
             continue
         gap = contrast.rounded_gap(variant)
         _, low, high = contrast.gaps.loc[variant]
-        differences[variant] = _cell(gap, low, high, 3 if abs(gap) >= 100 else 2, signed=True)
+        differences[variant] = _cell(
+            gap, low, high, 3 if abs(gap) >= 100 else 2, signed=True, is_whole=contrast.is_whole
+        )
         if contrast.names[variant] in contrast.pairing.unreliable:
             differences[variant] += "; unreliable"
         percent = amounts.percent_change(contrast.record, gap, contrast.means[contrast.baselines[variant]])
@@ -200,7 +210,9 @@ def level_digits(contrast: Contrast) -> int:
 def _means(contrast: Contrast) -> list[str]:
     digits = level_digits(contrast)
     rows = contrast.intervals[["mean", "low", "high"]].to_numpy()
-    return _with_marks(contrast, [_cell(mean, low, high, digits) for mean, low, high in rows])
+    return _with_marks(
+        contrast, [_cell(mean, low, high, digits, is_whole=contrast.is_whole) for mean, low, high in rows]
+    )
 
 
 def _with_marks(contrast: Contrast, cells: Sequence[str]) -> list[str]:
@@ -215,7 +227,7 @@ def _digits_to_show(step: float, value: float) -> int:
     return math.floor(math.log10(abs(value))) - math.floor(math.log10(step)) + 1
 
 
-def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = False) -> str:
+def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = False, is_whole: bool = False) -> str:
     """Return a value with its interval. Trailing zeros stay, unless the value is a whole number without an interval.
 
     >>> _cell(15.0, 14.31, 15.62, 3), _cell(1358.0, 1111.0, 1683.0, 3), _cell(-1.5, -2.97, 0.21, 2, signed=True)
@@ -239,6 +251,8 @@ def _cell(mean: float, low: float, high: float, digits: int, *, signed: bool = F
         # As in a text, a difference of 100 or more has three digits.
         own_digits = max(digits, 3) if scale >= 100 else digits
         decimals = own_digits - 1 - math.floor(math.log10(scale))
+        if is_whole:
+            decimals = max(decimals, 0)
         if not round(value, decimals) and decimals >= 0:  # "-0.0" would hide whether an interval includes zero.
             decimals = min(-math.floor(math.log10(abs(value))), decimals + _MAX_DIGITS // 2)
         # NumPy would round 83.35 up, although it is stored as a little less. A text rounds it down.

@@ -234,7 +234,7 @@ def _measure_variants(result: TrialResult) -> Outcome:
     if len(variants) > 1:  # The sweep does not recognize dropped work under these names.
         columns = ", ".join(f"*.{name}" for name in with_guardrails(trials, []))
         dropped = (
-            f"In some runs, a variant delayed work or left work undone; compare the metrics {columns}."
+            f"In some runs, a variant cost more, delayed work or left work undone; compare the metrics {columns}."
             if columns
             else ""
         )

@@ -1,0 +1,51 @@
+"""The metric that says what the variants of an experiment paid for their capacity."""
+
+from __future__ import annotations
+
+import math
+import re
+from numbers import Real
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.domain.directions import HIGHER
+from k8slab.domain.run_metrics import PRICES
+
+if TYPE_CHECKING:
+    from k8slab.experiments.trials import Trials
+
+# The name of a parameter that sets or limits the number of nodes or replicas.
+_CAPACITY: Final = re.compile(
+    r"(.*[_. ])?(nodes|replicas|machines|capacity|(node|replica)_count|(min|max|cluster|pool|group)_size)",
+    re.IGNORECASE,
+)
+
+
+def price_column(trials: Trials) -> str:
+    """Return the column of the cost, or else of the node-hours or the replica-hours if they differ, or else ""."""
+    for column in filter(None, map(trials.column, PRICES)):
+        means = trials.used_means(column)
+        known = means[np.isfinite(means)]
+        if len(known) < 2 or trials.record(column).direction == HIGHER:
+            continue
+        # Nodes without a price cost 0, and on a fixed cluster all variants have the same node-hours.
+        uninformative = 0 if column == trials.column("cost") else known[0]
+        if not np.allclose(known, uninformative):
+            return column
+    return ""
+
+
+def asks_for_capacity(trials: Trials, column: str, variant: int, reference: int) -> bool:
+    """Return whether a variant differs from another only in a parameter that gives it more capacity.
+
+    Either the name of the parameter says so, or the price in `column` is proportional to its value.
+    """
+    keys = trials.keys.iloc[[variant, reference]]
+    changed = [name for name in keys if keys[name].astype(str).nunique(dropna=False) > 1]
+    if len(changed) != 1 or not all(isinstance(value, Real) for value in keys[changed[0]]):
+        return False
+    own, other = keys[changed[0]]
+    prices = trials.used_means(column)
+    is_proportional = math.isclose(prices[variant] * other, prices[reference] * own, rel_tol=1e-6)
+    return bool(own > other > 0 and is_proportional) or bool(own > other and _CAPACITY.fullmatch(changed[0]))
