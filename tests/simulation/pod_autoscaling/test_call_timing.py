@@ -63,6 +63,13 @@ def test_other_periods_in_step_warn_and_keep_their_times(period_s):
     assert set(run.frames.scaling["time_ns"] % (period_s * 10**9)) == {0}
 
 
+def test_counterfactual_warns_once_for_all_seeds():
+    run = simulation(square_wave()).run("10m")
+    with pytest.warns(InputWarning, match="in step") as caught:
+        run.counterfactual(autoscalers=[Track("5m")], seeds=3, **QUIET)
+    assert len(caught) == 1
+
+
 def test_recorded_metric_warns():
     scaler = TrackMetric("1m")
     scaler.metric_sources = {"queue": square_wave()}
