@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextvars import copy_context
+from functools import partial
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -72,7 +73,7 @@ def schedule(
     policy : str, Policy or plugin, default "kube-default"
         A name from `policy_names()`, a custom policy, or the path of a KubeSchedulerConfiguration file.
     seed : int, default 0
-        Non-negative seed for random choices, such as random tie-breaking and a shuffled node order.
+        Non-negative seed for random choices, such as random tie-breaking, a shuffled node order and a plugin's `rng`.
     ties : {"lowest", "random"}, optional
         How to choose among nodes with equal scores: the first in node order, or at random. By default the policy's
         rule.
@@ -141,51 +142,53 @@ def schedule(
     emit_warnings([*mismatch_notices([chosen_policy], cluster, workload), *ignored_pod_groups(workload.labels)])
     cluster = order_nodes(cluster, node_order, seed)
     arrival, departs_at = checked_arrivals(cluster, workload, order, departures, seed)
-    shows_progress = progress is not False
     code = RunCode(chosen_policy)
-    attempted = 0
-
-    def place(report: Callable[[int], None]) -> Placement:
-        def on_progress(done: int) -> None:
-            nonlocal attempted
-            attempted = done
-            report(done)
-
-        return place_columns(
-            cluster,
-            workload,
-            code.value,
-            build_columns(cluster, workload, arrival),
-            seed=seed,
-            ties=tie_rule,
-            arrival=arrival,
-            path=path,
-            progress=on_progress,
-            departs_at=departs_at,
-            gpu_model=gpu_model,
-        )
-
-    shows_bar = shows_progress and not callable(progress)
-    try:
-        with (
-            code.running(),
-            progress_bar("placing pods", len(workload), show=shows_bar, announce=shows_progress) as bar,
-        ):
-            if callable(progress) or not _needs_thread(chosen_policy):
-                placement = place(progress if callable(progress) else bar.set_completed)
-            else:
-                context = copy_context()
-                [(_, placement)] = execute(
-                    lambda report: context.run(place, report),
-                    [checkpoint],
-                    workers=1,
-                    tick=lambda: bar.set_completed(attempted),
-                    local="threads",
-                )
-    except KeyboardInterrupt:
-        raise Interrupted(f"interrupted after {attempted:,} of {counted(len(workload), 'pod')}") from None
+    place = partial(
+        place_columns,
+        cluster,
+        workload,
+        code.value,
+        build_columns(cluster, workload, arrival),
+        seed=seed,
+        ties=tie_rule,
+        arrival=arrival,
+        path=path,
+        departs_at=departs_at,
+        gpu_model=gpu_model,
+    )
+    with code.running():
+        placement = _with_progress(place, len(workload), progress, may_use_thread=_needs_thread(chosen_policy))
     emit_warnings(filter_notices(placement))
     return code.attach(placement)
+
+
+def _with_progress(
+    place: Callable[..., Placement], pods: int, progress: bool | Callable[[int], None], *, may_use_thread: bool
+) -> Placement:
+    """Call `place(progress=...)`, and report as `schedule` describes. Raises Interrupted on Ctrl-C."""
+    attempted = 0
+
+    def count(report: Callable[[int], None], done: int) -> None:
+        nonlocal attempted
+        attempted = done
+        report(done)
+
+    announces = progress is not False
+    try:
+        with progress_bar("placing pods", pods, show=announces and not callable(progress), announce=announces) as bar:
+            if callable(progress) or not may_use_thread:
+                return place(progress=partial(count, progress if callable(progress) else bar.set_completed))
+            # The other thread only counts and checks for an interrupt, and this thread draws the bar.
+            [(_, placement)] = execute(
+                copy_context().run,
+                [partial(place, progress=partial(count, checkpoint))],
+                workers=1,
+                tick=lambda: bar.set_completed(attempted),
+                local="threads",
+            )
+            return placement
+    except KeyboardInterrupt:
+        raise Interrupted(f"interrupted after {attempted:,} of {counted(pods, 'pod')}") from None
 
 
 def _needs_thread(policy: Policy) -> bool:
