@@ -128,6 +128,14 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     os.environ["K8SLAB_INTERPRET"] = _CHOSEN_MODE or ("0" if is_compiled else "always")
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _short_runs_in_numpy() -> Iterator[None]:
+    """Keep the path of a short run independent of the tests that came before it."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("k8slab.policies.incremental.scan_cache.SHORT_RUNS_TOTAL", sys.maxsize)
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _close_figures() -> Iterator[None]:
     """Close figures after each test. Otherwise, pyplot warns in whichever test opens the 21st figure."""

@@ -209,3 +209,17 @@ def test_index_outlasts_the_last_pod_of_a_class(monkeypatch):
         state.update_node(expected.item(), taints=(Taint("hard"),))
         assert len(builds) == expected_builds
     assert attempts(service, "tree") == 10
+
+
+@pytest.mark.long
+@pytest.mark.compiled
+def test_short_runs_use_machine_code_after_many_others(monkeypatch):
+    monkeypatch.setattr(scan_cache, "SHORT_RUNS_TOTAL", 10)
+    monkeypatch.setattr(scan_cache.ScanCache, "_short_work", 0)
+    web = k8slab.simulation.Deployment("web", {"cpu": 1}, replicas=20)
+    runs = []
+    for mode in ("0", "0", "always"):
+        monkeypatch.setenv("K8SLAB_INTERPRET", mode)
+        runs.append(k8slab.Simulation(k8slab.Cluster.synthetic(5), web).run("1m"))
+    assert [run.placement_paths[0].path for run in runs] == ["stepwise", "scan", "stepwise"]
+    assert all(run.frames.pods.equals(runs[0].frames.pods) for run in runs)
