@@ -323,6 +323,7 @@ class PodColumns:
     duration_ns : int64[P]     the expected run time, NEVER for an indefinite one; None if unknown
     time_left_s : in a run that tracks progress, takes `rows` and the pods' total work in seconds, and returns for how
                   long each will hold its node from now or from its start; NaN for a pod that belongs to no job
+    attempt_key : takes a pod's name, and returns the run's seed and the number of the pod's scheduling attempt
     """
 
     schema: ResourceSchema
@@ -339,6 +340,7 @@ class PodColumns:
     arrays: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
     duration_ns: Ints | None = None
     time_left_s: Callable[[Ints, Floats], Floats] | None = None
+    attempt_key: Callable[[str], tuple[int, int]] | None = None
 
     def __setstate__(self, fields: dict[str, Any]) -> None:
         vars(self).update({"arrays": {}, **fields})  # older pickles have no arrays

@@ -102,14 +102,30 @@ def passing_nodes(filters: Sequence[Filter], decision: Decision) -> Mask:
     for plugin in filters:
         if call_optional(plugin, "skips", decision):
             continue
-        for rejection in plugin.refuse(decision):
+        for rejection in _refuse(plugin, decision):
             rejected |= rejection.nodes
     return ~rejected
 
 
 def run_filters(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Rejections:
     """Return the rejections of the active filters for the decision's nodes."""
-    return tuple((index, rejection) for index in active for rejection in filters[index].refuse(decision))
+    return tuple((index, rejection) for index in active for rejection in _refuse(filters[index], decision))
+
+
+def _refuse(plugin: Filter, decision: Decision) -> Sequence[Rejection]:
+    """Run one filter. A filter that draws runs on all nodes, so that a node gets the same number when it is alone."""
+    draws = decision.draws
+    draws.begin(plugin, "refuse")
+    if not draws.has_drawn:
+        rejections = tuple(plugin.refuse(decision))
+        if not draws.has_drawn or len(decision.nodes) == len(decision.snapshot.nodes):
+            return rejections
+        draws.begin(plugin, "refuse")
+    on_all_nodes = plugin.refuse(replace(Decision.on(decision.snapshot, decision.pod), draws=draws))
+    return [
+        replace(item, nodes=decision.at(item.nodes), final=decision.at(item.nodes & item.final))
+        for item in on_all_nodes
+    ]
 
 
 def filter_node(filters: Sequence[Filter], active: Sequence[int], decision: Decision, node_row: int) -> Rejections:
@@ -129,7 +145,7 @@ def _first_rejections(filters: Sequence[Filter], active: Sequence[int], decision
     decision = replace(decision)  # a copy drops the totals that were cached before the node changed
     for index in active:
         node_rejections = tuple(
-            (index, rejection) for rejection in filters[index].refuse(decision) if rejection.nodes[0]
+            (index, rejection) for rejection in _refuse(filters[index], decision) if rejection.nodes[0]
         )
         if node_rejections:
             return node_rejections

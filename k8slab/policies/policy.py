@@ -38,7 +38,7 @@ from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.sampling import Sampling
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import Ties, check_ties, draw01
-from k8slab.policies.user import UserFilter, UserScore, _check_weight
+from k8slab.policies.user import ArrayPlugin, UserFilter, UserScore, _check_weight
 from k8slab.policies.versions import NO_LATER_PLUGINS, KubernetesVersion, LaterPlugins, at_release
 from k8slab.validation import check_seed
 
@@ -237,9 +237,10 @@ class Policy(HoldsFunctions):
         return self._with_plugin(plugin, (*self.filters, plugin), self.scores)
 
     def _with_plugin(self, plugin: Any, filters: tuple[Filter, ...], scores: tuple[tuple[Score, float], ...]) -> Policy:
-        if not isinstance(plugin, NodePlugin):
+        if not isinstance(plugin, NodePlugin | ArrayPlugin):
             return self._variant(f"+{plugin.name}", filters=filters, scores=scores)
-        if plugin.reads_gpus and not any(isinstance(item, GpuDeviceFit) for item in filters):
+        reads_gpus = isinstance(plugin, NodePlugin) and plugin.reads_gpus
+        if reads_gpus and not any(isinstance(item, GpuDeviceFit) for item in filters):
             filters = (*filters, GpuDeviceFit())  # it tracks the devices
         return self._variant(f"+{plugin.title}", filters=filters, scores=scores)
 
@@ -492,7 +493,7 @@ class Policy(HoldsFunctions):
         pod : int
             The index in `pods` of the pod to evaluate.
         seed : int, default 0
-            The seed for random tie-breaking.
+            The seed for random tie-breaking and for the plugins' `rng`.
         ties : {"lowest", "random"}, optional
             Overrides the policy's tie-breaking rule.
 
@@ -554,7 +555,7 @@ class Policy(HoldsFunctions):
         pod : int
             The pod's index in `snapshot.pods`.
         seed : int, default 0
-            The seed for random tie-breaking.
+            The seed for random tie-breaking and for the plugins' `rng`.
         ties : {"lowest", "random"}, optional
             Overrides the policy's tie-breaking rule.
 
@@ -572,6 +573,7 @@ class Policy(HoldsFunctions):
     def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
         """Implement `evaluate_snapshot`, under the released name that subclasses override."""
         decision = Decision.on(snapshot, pod)
+        decision.draws.seed = seed
         gate = SchedulingGates().holds(decision.spec)
         filtered = FilterResult.compute(self.filters, decision)
         # A pod with scheduling gates fits nowhere, and preemption cannot help it.
@@ -597,6 +599,7 @@ class Policy(HoldsFunctions):
         for index, (score, weight) in sorted(enumerate(self.scores), key=lambda item: type(item[1][0]) is NodeScore):
             if feasible.any() and not call_optional(score, "passes_over", decision):
                 scored[index] = True
+                decision.draws.begin(score, "raw")
                 raw[index] = score.raw(decision)
                 with np.errstate(over="ignore", invalid="ignore"):
                     normalized[index] = score.normalize(raw[index], decision)
@@ -623,6 +626,7 @@ class Policy(HoldsFunctions):
             looked_at=visited,
             next_start=next_start,
             promised=use_nominated,
+            draws=decision.draws,
         )
 
     def _reworded(self, rejections: tuple[tuple[int, Rejection], ...]) -> tuple[tuple[int, Rejection], ...]:

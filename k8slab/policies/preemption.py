@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
@@ -186,7 +186,7 @@ class DefaultPreemption:
         required = min(max(len(potential) * self.candidate_percent // 100, self.candidates), len(potential))
         start = draw(len(potential)) if len(potential) > required else 0
         for row in (*potential[start:], *potential[:start]):
-            outcome = _DryRun(filters, snapshot, pod, evaluation.active, row).run()
+            outcome = _DryRun(filters, snapshot, pod, evaluation, row).run()
             if isinstance(outcome, NoCandidate):
                 failures[row] = outcome
                 continue
@@ -229,13 +229,15 @@ class _DryRun:
     """Victim selection on one node."""
 
     def __init__(
-        self, filters: Sequence[Filter], snapshot: SchedulingSnapshot, pod: int, active: Sequence[int], node_row: int
+        self, filters: Sequence[Filter], snapshot: SchedulingSnapshot, pod: int, evaluation: Evaluation, node_row: int
     ) -> None:
         self._filters = filters
         self._snapshot = snapshot
-        self._active = active
+        self._active = evaluation.active
         self._node_row = node_row
         self._decision = Decision.on(snapshot, pod).only(node_row)
+        if evaluation.draws is not None:
+            self._decision = replace(self._decision, draws=evaluation.draws)
         self._priority = int(snapshot.pods.priority[pod])
 
     def run(self) -> Candidate | NoCandidate:

@@ -1,22 +1,69 @@
-"""Find the user's plugins that draw their own random numbers."""
+"""Find the user's plugins that draw random numbers, from `rng` or from a generator of their own."""
 
 from __future__ import annotations
 
+from typing import Any, Final
+
+from k8slab._user_code.random_use import has_own_generator, reads_attribute
+from k8slab.domain.attempts import Attempts
 from k8slab.domain.notices import Notice
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.extended_state import is_extended
 from k8slab.policies.node_plugins.plugin import NodePlugin
 from k8slab.policies.policy import Policy
-from k8slab.policies.user import UserFilter, UserScore
+from k8slab.policies.user import ArrayPlugin
+
+# The methods of a plugin class that take part in a decision.
+_METHODS: Final = ("raw", "normalize", "passes_over", "refuse", "skips", "narrow", "prepare")
+
+
+def custom_plugins(policy: Policy) -> list[Any]:
+    """Return the per-node plugins, the array plugins and the objects of the user's plugin classes."""
+    items = [item for one in policy.profiles for item in (*one.filters, *(score for score, _ in one.scores))]
+    return [item for item in items if isinstance(item, NodePlugin | ArrayPlugin) or _is_custom_class(item)]
+
+
+def _is_custom_class(plugin: object) -> bool:
+    return not type(plugin).__module__.startswith("k8slab.")
+
+
+def _has_own_generator(plugin: object) -> bool:
+    if isinstance(plugin, NodePlugin):
+        return plugin.source.draws_random_numbers
+    if isinstance(plugin, ArrayPlugin):
+        return plugin.plugin.draws_random_numbers
+    return has_own_generator(plugin, _METHODS)
+
+
+def takes_rng(plugin: object) -> bool:
+    """Return whether a plugin has the input `rng`, or its class reads an attribute `rng` that is not its own."""
+    if isinstance(plugin, ArrayPlugin):
+        return plugin.plugin.takes("rng")
+    return _is_custom_class(plugin) and reads_attribute(plugin, _METHODS, "rng") and not _has_own_generator(plugin)
+
+
+def has_random_plugin(policy: Policy) -> bool:
+    """Return whether a plugin of a policy draws random numbers in either way."""
+    return any(takes_rng(item) or _has_own_generator(item) for item in custom_plugins(policy))
+
+
+def attempts_for(policy: Policy, state: ClusterStatePort | None, seed: int) -> Attempts | None:
+    """Return the object in which a scheduler must count its attempts, or None if no plugin can read `rng`."""
+    if not any(_is_custom_class(item) or takes_rng(item) for item in custom_plugins(policy)):
+        return None
+    if not is_extended(state):
+        return Attempts(seed)
+    if state.scheduling_attempts is None or state.scheduling_attempts.seed != seed:
+        state.scheduling_attempts = Attempts(seed, keeps_history=getattr(state, "history", None) is not None)
+    return state.scheduling_attempts
 
 
 def random_notices(policy: Policy) -> list[Notice]:
-    """Return a notice for each such plugin of a policy."""
-    items = [item for one in policy.profiles for item in (*one.filters, *(score for score, _ in one.scores))]
-    names = [item.name for item in items if isinstance(item, NodePlugin) and item.source.draws_random_numbers]
-    names += [
-        item.name for item in items if isinstance(item, UserScore | UserFilter) and item.plugin.draws_random_numbers
-    ]
+    """Return a notice for each plugin of a policy that has a generator of its own."""
+    names = [item.name for item in custom_plugins(policy) if _has_own_generator(item)]
     advice = (
-        "which `seed` does not control, so a repeated run or a replayed decision can differ. For seeded choices, use "
-        'the policy "random" or ties="random".'
+        "which `seed` does not control, so a repeated run or a replayed decision can differ, and a comparison can "
+        "mistake chance for a difference. Draw from `decision.rng` in a plugin class or from the input `rng` of a "
+        'score_plugin or filter_plugin, as in def f(rng, score), or use the policy "random" or ties="random".'
     )
     return [Notice("random-plugin", f"Plugin {name!r} draws random numbers, {advice}") for name in dict.fromkeys(names)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from k8slab._aliases import alias_of
 from k8slab.domain.arrays import Floats, Mask
+from k8slab.policies.draws import Draws
 from k8slab.policies.filtering import PreFilter, fit_message
 from k8slab.policies.plugins import Rejection
 
@@ -59,6 +60,8 @@ class Evaluation:
         Where a sampling policy's next search starts.
     nominated : bool, default False
         Whether the pod's nominated node is feasible, and was therefore chosen regardless of the scores.
+    draws : Draws, optional
+        The source of the plugins' random numbers, with which preemption repeats them.
     """
 
     filters: tuple[str, ...]
@@ -80,6 +83,7 @@ class Evaluation:
     looked_at: Mask | None = None
     next_start: int = 0
     promised: bool = False
+    draws: Draws | None = field(default=None, kw_only=True, repr=False)
 
     nominated = alias_of("promised")
     rejected_by = alias_of("refused_by")

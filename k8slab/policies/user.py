@@ -12,9 +12,9 @@ import difflib
 import inspect
 import warnings
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cached_property, update_wrapper
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Self
 
 import numpy as np
 import numpy.typing as npt
@@ -26,12 +26,15 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import Codes, NodeColumns
 from k8slab.domain.resources import column_of
 from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.policies.parameters import check_names, checked_value, default_of, described, title_of
 from k8slab.policies.plugins import Decision, Rejection
 from k8slab.policies.plugins.base import scaled_to_100
 
 # Inputs that need no declaration: [R, N] arrays of the nodes, and the pod's request, [R].
 _NODE_INPUTS: Final = ("allocatable", "requested", "used", "free")
 _COMMON_INPUTS: Final = (*_NODE_INPUTS, "request")
+# Inputs that are the attribute of `Decision` with the same name.
+_DECISION_INPUTS: Final = ("feasible", "rng")
 # Inputs that depend only on the node, not on the pods that run on it.
 _STATIC_INPUTS: Final = ("allocatable",)
 Normalize = Literal["highest", "lowest"] | None
@@ -229,11 +232,11 @@ class kernel(HoldsFunctions):  # lowercase, like numba's decorators
     def __k8slab_refresh__(self) -> None:
         self._compiled = None  # The next call finds the machine code by its content.
 
-    def __call__(self, *arrays: Any) -> None:
+    def __call__(self, *arrays: Any, **parameters: Any) -> None:
         """Run the compiled function."""
         compiled = self._compiled
         if compiled is None:
-            if any(np.asarray(array).dtype.kind == "O" for array in arrays):
+            if any(isinstance(array, np.ndarray) and array.dtype.kind == "O" for array in arrays):
                 raise PluginError(
                     f"plugin {self._function.__name__!r} takes a string label, which numba does not support; declare a "
                     'boolean or numeric input, such as k8slab.label("zone") == "a" or k8slab.label("rack").number()'
@@ -241,7 +244,7 @@ class kernel(HoldsFunctions):  # lowercase, like numba's decorators
             options = {"nopython": True, "error_model": "numpy", "nogil": True}
             compiled = self._compiled = CompiledCopy(self._function, options).compiled
         try:
-            compiled(*arrays)
+            compiled(*arrays, **parameters)
         except Exception as error:
             from numba.core.errors import NumbaError
 
@@ -258,14 +261,21 @@ class kernel(HoldsFunctions):  # lowercase, like numba's decorators
 class UserPlugin(HoldsFunctions):
     """A user function with its declared inputs; see `score_plugin` and `filter_plugin`.
 
-    parameters : the names of the function's parameters. The last one is the output
+    parameters : the names of the function's inputs, followed by the name of its output
     declared   : the inputs that the decorator declares, by parameter name
+    defaults   : the defaults of the keyword-only parameters after the output
+    chosen     : the values that `with_parameters` has given to some of them
     """
 
     name: str
     function: Callable[..., Any]
     parameters: tuple[str, ...]
     declared: dict[str, NodeInput]
+    defaults: dict[str, Any] = field(default_factory=dict)
+    chosen: dict[str, Any] = field(default_factory=dict)
+
+    def __setstate__(self, fields: dict[str, Any]) -> None:
+        vars(self).update({"defaults": {}, "chosen": {}, **fields})  # older pickles have neither
 
     def __k8slab_refresh__(self) -> bool:
         """Analyze the function again, because its helpers may have changed. Return whether it was reloaded."""
@@ -273,7 +283,8 @@ class UserPlugin(HoldsFunctions):
         latest = decorated.plugin if isinstance(decorated, UserScore | UserFilter) else None
         is_reloaded = isinstance(latest, UserPlugin) and latest.function is not self.function
         if is_reloaded:
-            vars(self).update(vars(latest))
+            vars(self).update(vars(latest), chosen=self.chosen)
+            vars(self).update(chosen={key: value for key, value in self.chosen.items() if key in self.defaults})
         vars(self).pop("draws_random_numbers", None)
         return is_reloaded
 
@@ -281,6 +292,10 @@ class UserPlugin(HoldsFunctions):
     def draws_random_numbers(self) -> bool:
         """Whether equal inputs can give different results."""
         return draws_random_numbers(self.function)
+
+    def takes(self, name: str) -> bool:
+        """Return whether the function has this standard input, and not a declared input of the same name."""
+        return name in self.parameters[:-1] and name not in self.declared
 
     @property
     def static(self) -> bool:
@@ -297,7 +312,7 @@ class UserPlugin(HoldsFunctions):
     def call(self, arrays: Sequence[npt.NDArray[Any]], out: npt.NDArray[Any]) -> None:
         """Call the function with one array per input."""
         try:
-            returned = self.function(*arrays, out)
+            returned = self.function(*arrays, out, **(self.defaults | self.chosen))
         except PluginError:
             raise
         except Exception as error:
@@ -308,8 +323,8 @@ class UserPlugin(HoldsFunctions):
                 f"in place, as in {self.parameters[-1]}[:] = ..."
             )
 
-    def input(self, name: str, decision: Decision) -> npt.NDArray[Any]:
-        """Return a read-only view of the input for one parameter."""
+    def input(self, name: str, decision: Decision) -> Any:
+        """Return the input for one parameter: the generator, or a read-only view of an array."""
         if name in self.declared:
             values = np.asarray(self.declared[name].read(decision.nodes))
             if values.shape[:1] != (len(decision.nodes),):
@@ -317,7 +332,9 @@ class UserPlugin(HoldsFunctions):
                     f"plugin {self.name!r}: input {name!r} has shape {values.shape}, not ({len(decision.nodes)},)"
                 )
             return _read_only(values)
-        # A standard input is named SOURCE or SOURCE_COLUMN, such as "free" or "free_cpu_milli".
+        if name in _DECISION_INPUTS:
+            return decision.rng if name == "rng" else _read_only(decision.feasible)
+        # Any other standard input is named SOURCE or SOURCE_COLUMN, such as "free" or "free_cpu_milli".
         source, _, column = name.partition("_")
         owner = decision if source in ("used", "free", "request") else decision.nodes
         all_resources = _read_only(getattr(owner, source))
@@ -330,17 +347,23 @@ class UserPlugin(HoldsFunctions):
         return all_resources[columns.index(column), ...]
 
     def arguments(self) -> dict[str, Any]:
-        """Return the declared inputs and a hash of the code, for manifests."""
+        """Return the declared inputs, the parameters and a hash of the code, for manifests."""
         declared = {name: item.describe for name, item in self.declared.items()}
-        return {**declared, "code_sha256": code_hash(self.function)}
+        values = {name: described(value) for name, value in (self.defaults | self.chosen).items()}
+        return {**declared, **({"parameters": values} if values else {}), "code_sha256": code_hash(self.function)}
 
 
 def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[str, Any], out: str) -> UserPlugin:
     """Check a function's parameters and wrap the function. `out` is the required name of the last parameter."""
-    parameters = tuple(inspect.signature(function).parameters)
+    signature = inspect.signature(function).parameters
+    keywords = [key for key, item in signature.items() if item.kind is item.KEYWORD_ONLY and key != out]
+    parameters = tuple(key for key in signature if key not in keywords)
     plugin_name = str(name or getattr(function, "__name__", type(function).__name__))
     if not parameters or parameters[-1] != out:
-        raise PluginError(f"plugin {plugin_name!r}: its last parameter must be the output {out!r}; got {parameters}")
+        hint = f". Tunable parameters follow a *, as in def f(free, {out}, *, limit=2)" if out in parameters else ""
+        raise PluginError(
+            f"plugin {plugin_name!r}: its last parameter must be the output {out!r}; got {parameters}{hint}"
+        )
     for key, value in declared.items():
         if not isinstance(value, NodeInput):
             raise PluginError(
@@ -350,7 +373,7 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
         if key not in parameters:
             raise PluginError(f"plugin {plugin_name!r} declares {key!r} but its function has only {parameters}")
     for parameter in parameters[:-1]:
-        known = parameter in declared or any(
+        known = parameter in (*declared, *_DECISION_INPUTS) or any(
             parameter == common or parameter.startswith(f"{common}_") for common in _COMMON_INPUTS
         )
         if not known:
@@ -358,29 +381,62 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
             raise UnknownName(
                 f"input of plugin {plugin_name!r}",
                 parameter,
-                [*declared, *examples],
+                [*declared, *examples, *_DECISION_INPUTS],
                 "Declare others in the decorator.",
             )
-    return UserPlugin(plugin_name, function, parameters, dict(declared))
+    defaults = {key: checked_value(plugin_name, key, default_of(plugin_name, signature[key])) for key in keywords}
+    return UserPlugin(plugin_name, function, parameters, dict(declared), defaults)
 
 
 @dataclass(frozen=True, eq=False)
-class UserScore:
+class ArrayPlugin:
+    """A score or a filter that is a function of arrays."""
+
+    plugin: UserPlugin
+
+    @property
+    def name(self) -> str:
+        """The plugin's name; by default the name of the function."""
+        return self.plugin.name
+
+    @property
+    def parameters(self) -> dict[str, Any]:
+        """The values of the function's keyword-only parameters."""
+        return self.plugin.defaults | self.plugin.chosen
+
+    @property
+    def title(self) -> str:
+        """The name, followed by the parameters that differ from their defaults."""
+        return title_of(self.name, self.parameters, self.plugin.defaults)
+
+    def with_parameters(self, **parameters: Any) -> Self:
+        """Return a copy with other parameter values.
+
+        Parameters
+        ----------
+        **parameters : int, float or array-like
+            Finite values for the function's keyword-only parameters. Integers stay integers.
+
+        Returns
+        -------
+        Score or Filter
+        """
+        check_names(self.name, parameters, self.plugin.defaults)
+        checked = {key: checked_value(self.name, key, value) for key, value in parameters.items()}
+        return replace(self, plugin=replace(self.plugin, chosen=self.plugin.chosen | checked))
+
+
+@dataclass(frozen=True, eq=False)
+class UserScore(ArrayPlugin):
     """A user score plugin with its weight. Integer values keep it eligible for the compiled paths.
 
     normalizing : the argument `normalize` of `score_plugin`
     highest     : an upper bound on the score, which is unknown for a user function
     """
 
-    plugin: UserPlugin
     weight: float
     normalizing: Normalize = None
     highest: float = np.inf
-
-    @property
-    def name(self) -> str:
-        """The plugin's name; by default the name of the function."""
-        return self.plugin.name
 
     def unchecked(self, decision: Decision) -> Floats:
         """Return the function's output, float64[N], which is NaN where it has set no score."""
@@ -416,15 +472,8 @@ class UserScore:
 
 
 @dataclass(frozen=True, eq=False)
-class UserFilter:
+class UserFilter(ArrayPlugin):
     """A user filter plugin. It rejects the nodes for which the function sets False."""
-
-    plugin: UserPlugin
-
-    @property
-    def name(self) -> str:
-        """The plugin's name; by default the name of the function."""
-        return self.plugin.name
 
     def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Return the nodes that the function rejects."""
@@ -454,7 +503,12 @@ def score_plugin(
     - `allocatable`, `requested`, `free`, and `used` (requested plus the pod's request): int64[R, N]
     - `request`: int64[R]
     - one resource of any of these, such as `free_cpu_milli`: int64[N], or a scalar for `request`
+    - `feasible`, the nodes that passed all filters: bool[N]. The function is then not called if there is none
+    - `rng`, a NumPy `Generator` that follows the seed, and differs between pods and between a pod's attempts
     - a name declared in `inputs`: [N]
+
+    Keyword-only parameters may follow `score`. They are numbers or arrays with defaults, and the plugin's
+    `with_parameters` changes them.
 
     Parameters
     ----------

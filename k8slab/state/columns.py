@@ -17,6 +17,7 @@ import numpy.typing as npt
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.array_inputs import as_integers, one_per_row
 from k8slab.domain.arrays import Ints
+from k8slab.domain.attempts import Attempts, Moment
 from k8slab.domain.columns import NEVER, NOT_STARTED, Names, Taints, Tolerations
 from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import Images, PodSpec
@@ -62,6 +63,7 @@ class StateColumns:
     _pod_arrays: PodArrays | None = None
     _measurements: Measurements | None = None
     _seen_pods: SeenPods | None = None
+    scheduling_attempts: Attempts | None = None
     # Only simulations keep it.
     history: StateHistory | None = None
 
@@ -363,6 +365,11 @@ class StateColumns:
     def clock(self) -> _Clock | None:
         """The clock that timestamps the journal, or None if every timestamp is 0."""
         return self._clock
+
+    @property
+    def journal_moment(self) -> Moment:
+        """The current time in nanoseconds and the length of the journal."""
+        return self._now(), len(self.journal)
 
     def _now(self) -> int:
         return 0 if self._clock is None else self._clock.now()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 import numpy as np
@@ -322,6 +323,7 @@ class StateQueries(StateColumns):
             all_rows = len(rows) == self.pod_count and bool((rows == np.arange(len(rows))).all())
             selection = slice(None) if all_rows else rows
             names = self.pod_names if all_rows else self._pod_names.take(rows)
+            attempts = self.scheduling_attempts
             return PodColumns(
                 schema=self.schema,
                 names=names,
@@ -337,6 +339,7 @@ class StateQueries(StateColumns):
                 arrays={} if self._pod_arrays is None else self._pod_arrays.get(rows),
                 duration_ns=None if self._measurements is None else self._measurements.duration_ns(rows),
                 time_left_s=None if self._measurements is None else self._measurements.time_left_s,
+                attempt_key=None if attempts is None else partial(attempts.key, at=self.journal_moment),
             )
 
     def pod_specs(self, pod_rows: Ints) -> Codes[PodSpec]:

@@ -19,6 +19,7 @@ from k8slab._aliases import added_property
 from k8slab.application.runtime.ledger import Ledger, state_of, unchanged_on_error
 from k8slab.application.scheduling.waiting_pods import WaitingPods
 from k8slab.domain.arrays import Mask
+from k8slab.domain.attempts import Attempts
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.entity_columns import node_columns_of, pod_arguments, pod_columns_of, request_of
 from k8slab.domain.models import Node, Pod, PodPhase
@@ -37,6 +38,7 @@ from k8slab.policies.incremental.least_used import LeastUsedScan
 from k8slab.policies.incremental.service import PathUse, PlacementService
 from k8slab.policies.plugins import GpuScore
 from k8slab.policies.plugins import LeastUsed as LeastUsed  # released pickles name this module
+from k8slab.policies.random_plugins import attempts_for
 from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.validation import check_integer
@@ -81,6 +83,7 @@ class PodScheduler:
 
     observer: OrchestratorObserver | None = None
     _least_used: LeastUsedScan | None = None
+    _pod_attempts: Attempts | None = None
 
     def __init__(
         self,
@@ -113,6 +116,7 @@ class PodScheduler:
         # The cached hostname label of `_node_columns`.
         self._host_names: Codes[str] = Codes.none(0)
         self._seed = seed
+        self._pod_attempts = attempts_for(self._policy, self._state, seed)
         # The number of pods placed so far, which numbers the next pod's row in its columns.
         self._placed = 0
         # The node at which a sampling policy begins its next search.
@@ -260,7 +264,7 @@ class PodScheduler:
         assert state is not None
         start_s = perf_counter()
         nodes = self._node_columns(needs_host_names=bool(pods.specs.values))
-        pods = replace(pods, rows=self._placed + np.arange(len(pods)))
+        pods = self._with_attempts(replace(pods, rows=self._placed + np.arange(len(pods))))
         reads_batch = any(_reads_batch(profile) for profile in self._policy.profiles)
         singly = place_singly(self._effective_policy, nodes, pods) if reads_batch and len(pods) > 1 else None
         if singly is not None:
@@ -273,6 +277,8 @@ class PodScheduler:
             is_bound = is_bound[: is_bound.argmin() + 1]
             if decisions.starts is not None:
                 self._search_start = decisions.starts.item(len(is_bound))
+        if self._pod_attempts is not None:
+            self._pod_attempts.end(pods.names.take(np.arange(len(is_bound))))
         placed = np.flatnonzero(is_bound)
         if len(placed):
             devices = None if decisions.devices is None or not decisions.devices.any() else decisions.devices[placed]
@@ -314,6 +320,8 @@ class PodScheduler:
     def _attempt(self, pod: Pod, stored: Pod | None) -> bool:
         chosen, decisions = self._choose_node(pod, stored)
         self._search_start = decisions.next_start
+        if self._pod_attempts is not None:
+            self._pod_attempts.end([pod.pod_id])
         if chosen is None:
             return False
         if self._state is not None and decisions.devices is not None and decisions.devices.any():
@@ -357,7 +365,7 @@ class PodScheduler:
 
     def _pod_columns(self, pod: Pod, nodes: NodeColumns) -> PodColumns:
         """Return a pod's columns. The pod's row in the state adds what a `Pod` lacks, such as GPU requests."""
-        pods = pod_columns_of([pod], nodes.schema, first_row=self._placed)
+        pods = self._with_attempts(pod_columns_of([pod], nodes.schema, first_row=self._placed))
         row = self._stored_row(pod)
         if self._state is None or row < 0:
             return pods
@@ -365,6 +373,9 @@ class PodScheduler:
         from_entity = [name in (CPU, MEMORY) for name in nodes.schema.names]
         requests = np.where(from_entity, pods.requests, stored.requests)
         return replace(pods, requests=requests, specs=stored.specs, arrays=stored.arrays)
+
+    def _with_attempts(self, pods: PodColumns) -> PodColumns:
+        return pods if self._pod_attempts is None else replace(pods, attempt_key=self._pod_attempts.key)
 
     def _stored_row(self, pod: Pod) -> int:
         """Return the pod's row in the state, or -1 if there is no state or no such row."""

@@ -14,6 +14,7 @@ from k8slab._html import plain_table, without_math
 from k8slab.application.scheduling.informer import Informer
 from k8slab.application.scheduling.preemptor import lower_priority_nominees
 from k8slab.domain.arrays import Ints
+from k8slab.domain.attempts import Attempts
 from k8slab.domain.columns import LEAVING, Codes
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClockPort, ClusterStatePort, SchedulingQueuePort
@@ -23,6 +24,7 @@ from k8slab.policies import PolicyLike, as_policy
 from k8slab.policies.hints import queueing_hints
 from k8slab.policies.plugins import SchedulingGates
 from k8slab.policies.preemption import Preemption
+from k8slab.policies.random_plugins import attempts_for
 from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.validation import check_seed
@@ -119,6 +121,8 @@ class QueuedScheduler:
     'bound'
     """
 
+    _pod_attempts: Attempts | None = None
+
     def __init__(
         self,
         state: ClusterStatePort,
@@ -134,6 +138,7 @@ class QueuedScheduler:
         self._queue = queue
         self._clock = clock
         self._seed = check_seed(seed)
+        self._pod_attempts = attempts_for(self._policy, state, self._seed)
         self._evict = state.remove_pods if evict is None else evict
         queue.heed(queueing_hints(self._policy, lambda: state.objects))
         self._informer = Informer(state, queue)
@@ -174,6 +179,8 @@ class QueuedScheduler:
                 return None
             assert pod.row in self._informer.pending, f"pod {pod.key!r} was added to the queue outside this scheduler"
             attempt = self._attempt(pod)
+            if self._pod_attempts is not None:
+                self._pod_attempts.end([self._state.pod_name(pod.row)])
             self._attempts.append(attempt)
             return attempt
 

@@ -7,6 +7,7 @@ from typing import Protocol, TypeGuard
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
+from k8slab.domain.attempts import Attempts, Moment
 from k8slab.domain.columns import Tolerations
 from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import PodSpec
@@ -18,6 +19,12 @@ class ExtendedStatePort(ClusterStatePort, Protocol):
 
     Code that runs only in simulations declares this port. Code that also accepts a user's adapter asks `is_extended`.
     """
+
+    scheduling_attempts: Attempts | None
+
+    @property
+    def journal_moment(self) -> Moment:
+        """The current time and the length of the journal."""
 
     @property
     def journal(self) -> object:

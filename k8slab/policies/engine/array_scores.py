@@ -29,6 +29,8 @@ def without_array_scores(policy: Policy) -> Policy | None:
     """Return the policy without its trailing unnormalized whole-array scores, or None if it has none."""
     scores = list(policy.scores)
     while scores and isinstance(last := scores[-1][0], UserScore) and last.normalizing is None:
+        if last.plugin.takes("feasible") or last.plugin.takes("rng"):
+            break  # These inputs come from a whole evaluation of the pod.
         scores.pop()
     return replace(policy, scores=tuple(scores)) if len(scores) < len(policy.scores) else None
 

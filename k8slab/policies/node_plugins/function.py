@@ -8,10 +8,8 @@ import linecache
 import pickle
 import types
 from collections.abc import Callable, Hashable, Mapping
-from contextlib import suppress
 from functools import lru_cache
 from itertools import pairwise
-from numbers import Real
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -23,6 +21,7 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
 from k8slab.policies.node_plugins.pod_counts import PodCounts
+from k8slab.policies.parameters import checked_value, default_of
 from k8slab.policies.user import NodeInput
 
 Parameter = float | Floats
@@ -129,23 +128,12 @@ class NodeFunction:
         return _is_shipped(self.function)
 
     def _default(self, parameter: inspect.Parameter) -> Parameter:
-        if parameter.default is parameter.empty:
-            raise PluginError(
-                f"plugin {self.name!r}: parameter {parameter.name!r} needs a default, as in {parameter.name}=1.0"
-            )
-        return self.check_parameter(parameter.name, parameter.default)
+        return self.check_parameter(parameter.name, default_of(self.name, parameter))
 
     def check_parameter(self, name: str, value: Any) -> Parameter:
         """Return a parameter's value as a float or a read-only copy. Raises PluginError unless it is finite."""
-        if isinstance(value, Real | np.bool_) and np.isfinite(float(value)):
-            return float(value)
-        with suppress(ValueError):  # rows of different lengths
-            array = np.asarray(value)
-            if array.ndim and array.dtype.kind in "biuf" and np.isfinite(array).all():  # bool, integer or float
-                return to_read(array.astype(np.float64))
-        raise PluginError(
-            f"plugin {self.name!r}: parameter {name}={value!r} is not a finite number, or an array of finite numbers"
-        )
+        checked = checked_value(self.name, name, value)
+        return to_read(checked.astype(np.float64)) if np.ndim(checked) else float(checked)
 
     def location(self, line: int | None = None, file: str | None = None) -> str:
         """Format a line of the function's file as a traceback does. By default its `def` line."""

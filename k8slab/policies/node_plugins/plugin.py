@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Final, NamedTuple, Self, overload
@@ -14,12 +13,13 @@ from k8slab._user_code.source_code import code_hash, reloaded
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.devices import has_device_resources
-from k8slab.errors import K8slabError, PluginError, UnknownName
+from k8slab.errors import K8slabError, PluginError
 from k8slab.policies.node_plugins.compiler import Callback, callback_for, input_rows, pack_parameters, python_arguments
 from k8slab.policies.node_plugins.function import NodeFunction, Parameter, Prepare
 from k8slab.policies.node_plugins.inputs import GPU_FREE, LIFETIMES, Field, Layout, WorkloadInputs, workload_of
 from k8slab.policies.node_plugins.lifetimes import current_remaining_times
 from k8slab.policies.node_plugins.pod_counts import PodCounts
+from k8slab.policies.parameters import check_names, described, title_of
 from k8slab.policies.plugins import Decision, Rejection
 from k8slab.policies.plugins.base import Rows
 from k8slab.policies.snapshot import SchedulingSnapshot
@@ -58,13 +58,7 @@ class NodePlugin:
     @property
     def title(self) -> str:
         """The name, followed by the parameters that differ from their defaults."""
-        defaults = self.source.defaults
-        changed = [
-            f"{key}={_described(value) if np.ndim(value) else format(value, '.12g')}"
-            for key, value in self.parameters.items()
-            if not np.array_equal(value, defaults[key])
-        ]
-        return f"{self.name}({', '.join(changed)})" if changed else self.name
+        return title_of(self.name, self.parameters, self.source.defaults)
 
     @property
     def reads_gpus(self) -> bool:
@@ -112,9 +106,7 @@ class NodePlugin:
         PluginError
             If a value is not a finite number or an array of them.
         """
-        for key in parameters:
-            if key not in self.parameters:
-                raise UnknownName(f"parameter of plugin {self.name!r}", key, self.parameters)
+        check_names(self.name, parameters, self.parameters)
         checked = {key: self.source.check_parameter(key, value) for key, value in parameters.items()}
         return replace(self, parameters={**self.parameters, **checked})
 
@@ -122,9 +114,9 @@ class NodePlugin:
         """Return the declared inputs, the parameters and a hash of the code, for manifests."""
         source = self.source
         inputs = {name: item.describe for name, item in source.declared.items()}
-        parameters = {key: _described(value) for key, value in self.parameters.items()}
-        described = {"inputs": inputs, "parameters": parameters, "code_sha256": code_hash(source.function)}
-        return described if source.prepare is None else {**described, "prepare_sha256": code_hash(source.prepare)}
+        parameters = {key: described(value) for key, value in self.parameters.items()}
+        entry = {"inputs": inputs, "parameters": parameters, "code_sha256": code_hash(source.function)}
+        return entry if source.prepare is None else {**entry, "prepare_sha256": code_hash(source.prepare)}
 
     def values(self, snapshot: SchedulingSnapshot) -> list[Parameter]:
         """Return the function's arguments after the node and the pod. Runs `prepare` once per workload."""
@@ -242,13 +234,6 @@ class NodePlugin:
         values = self.values(snapshot)
         callback = self.callback(layout.node_fields[0], layout.pod_fields[0], values)
         return layout, callback, layout.node_values(snapshot.nodes), pack_parameters(snapshot.nodes.time_s, values)
-
-
-def _described(value: Parameter) -> float | str:
-    """Return a number, or the shape and hash of an array."""
-    if not isinstance(value, np.ndarray):
-        return value
-    return f"array{list(value.shape)}:{hashlib.sha256(value.tobytes()).hexdigest()[:16]}"
 
 
 def check_devices(layout: Layout, snapshot: SchedulingSnapshot) -> None:

@@ -18,6 +18,7 @@ from k8slab.domain.columns import NodeColumns, PodColumns, Tolerations
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import ResourceSchema
 from k8slab.policies.current_pods import with_current_pods
+from k8slab.policies.draws import Draws
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 Rows = slice | Ints
@@ -44,6 +45,8 @@ class Decision:
         The rows of these nodes in the snapshot.
     feasible : bool[N], optional
         The nodes that passed every filter; all True during filtering. `on` and `of` initialize it.
+    draws : Draws, optional
+        The source of `rng`, which the copies of a decision share.
     """
 
     snapshot: SchedulingSnapshot
@@ -51,6 +54,7 @@ class Decision:
     nodes: NodeColumns
     rows: Rows = field(default_factory=lambda: slice(None))
     feasible: Mask = field(default_factory=lambda: np.ones(0, dtype=np.bool_))
+    draws: Draws = field(default_factory=Draws, kw_only=True, repr=False)
 
     selector_class = alias_of("kin")
 
@@ -133,6 +137,11 @@ class Decision:
             The array with its last axis restricted to `rows`.
         """
         return of_all[..., self.rows]
+
+    @property
+    def rng(self) -> np.random.Generator:
+        """A generator that depends only on the seed, the names of the pod and the plugin, and the pod's attempt."""
+        return self.draws.generator(self.snapshot, self.pod)
 
     @property
     def pods(self) -> PodColumns:
@@ -307,7 +316,10 @@ class Narrowing:
 def call_optional(plugin: object, method_name: str, decision: Decision) -> Any:
     """Call an optional plugin method. Return None if the plugin does not define it."""
     method = getattr(plugin, method_name, None)
-    return None if method is None else method(decision)
+    if method is None:
+        return None
+    decision.draws.begin(plugin, method_name)
+    return method(decision)
 
 
 def scaled_to_100(raw: Floats, feasible: Mask, *, lowest_best: bool = False) -> Floats:

@@ -9,6 +9,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.policies.node_plugins.inputs import TIME
 from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.plugins.base import Filter
+from k8slab.policies.random_plugins import takes_rng
 from k8slab.policies.user import UserFilter
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrivals import DAY_NS
@@ -34,10 +35,10 @@ class Deferral:
         world = self._world
         planned_ns = getattr(world.scheduler, "planned_ns", NEVER)
         has_planned_call = planned_ns < NEVER
-        # Waiting helps only if the queue has asked to be called again, or if a filter depends on the time.
+        # Waiting helps only if the queue has asked to be called again, or if a filter depends on the time or on chance.
         if has_planned_call:
             self._planned_ns.add(planned_ns)
-        elif not any(_reads_time(item) for item in _filters(world)):
+        elif not any(_reads_time(item) or takes_rng(item) for item in _filters(world)):
             return None
 
         has_time_left = world.clock.now() - self._since_ns < _PATIENCE_NS

@@ -40,6 +40,7 @@ from k8slab.policies.feasibility import gpu_filters
 from k8slab.policies.filtering import FilterResult
 from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.plugins import Decision, NodePorts, PodTopologySpread
+from k8slab.policies.random_plugins import takes_rng
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.distributions import as_distribution, draw_durations
 from k8slab.simulation.jobs.building import (
@@ -215,7 +216,8 @@ def _is_capacity_based(policy: Policy, objects: ApiObjects, parts: Sequence[Part
     """Return whether a pod without constraints is rejected only for node-local reasons.
 
     Other pods' anti-affinity also counts as such a reason. Overcommitting policies, default hard spread constraints and
-    per-node filters, which may accept a node once it has more pods or at a later time, do not qualify.
+    per-node filters, which may accept a node once it has more pods or at a later time, do not qualify. Nor do
+    filters that draw from `rng`.
     """
     defaults = [
         constraint
@@ -227,8 +229,8 @@ def _is_capacity_based(policy: Policy, objects: ApiObjects, parts: Sequence[Part
     selectors = (spec.default_selector for pods in listed if isinstance(pods, Workload) for spec in pods.specs.values)
     has_owners = bool(objects.services or objects.controllers) or any(selectors)
     spreads = any(constraint.hard for constraint in defaults) and has_owners
-    has_node_filter = any(isinstance(item, NodeFilter) for item in policy.filters)
-    return not (policy.may_overfill or spreads or has_node_filter or unsupported_field(policy))
+    may_accept_later = any(isinstance(item, NodeFilter) or takes_rng(item) for item in policy.filters)
+    return not (policy.may_overfill or spreads or may_accept_later or unsupported_field(policy))
 
 
 def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
