@@ -9,16 +9,28 @@ import pandas as pd
 
 from k8slab import limits
 from k8slab.datasets import Cluster, Workload
+from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import emit_warnings
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.scheduling.placement_inputs import build_columns, check_inputs, mismatch_notices
-from k8slab.policies import PolicyLike, as_policy
+from k8slab.policies import Policy, PolicyLike, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
+from k8slab.policies.node_plugins.inputs import Layout
+from k8slab.policies.node_plugins.plugin import NodePlugin
+from k8slab.policies.random_plugins import custom_plugins, has_random_plugin
+from k8slab.policies.selection.classes import number_distinct_rows
+from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes
 from k8slab.policies.versions import following_cluster
+from k8slab.validation import check_seed
 
 
 def score_nodes(
-    cluster: Cluster, workload: Workload, policy: PolicyLike = "kube-default", *, gpu_model: GpuModel = "devices"
+    cluster: Cluster,
+    workload: Workload,
+    policy: PolicyLike = "kube-default",
+    *,
+    gpu_model: GpuModel = "devices",
+    seed: int = 0,
 ) -> pd.DataFrame:
     """Score every node for every pod, on the cluster as it is. No pod is bound.
 
@@ -32,6 +44,8 @@ def score_nodes(
         As for `schedule`. A policy that samples nodes scores all of them here.
     gpu_model : {"devices", "pooled"}, default "devices"
         How GPU requests are checked; see `schedule`.
+    seed : int, default 0
+        The seed for the plugins' `rng`. A pod gets the same numbers as in `schedule`.
 
     Returns
     -------
@@ -45,17 +59,41 @@ def score_nodes(
         If the frame would have more than 20,000,000 cells, or a pod already runs on the cluster.
     """
     check_inputs(cluster, workload)
+    seed = check_seed(seed)
     limits.SCORES.check(len(workload) * len(cluster), f"{len(workload):,} pods on {len(cluster):,} nodes")
     chosen = following_cluster(as_policy(policy), cluster.objects)
     emit_warnings(mismatch_notices([chosen], cluster, workload))
     chosen = chosen.map_profiles(lambda profile: replace(profile, sampling=None))
     chosen = effective_policy(chosen, check_gpu_model(gpu_model), cluster, workload)
     snapshot = chosen.snapshot(*build_columns(cluster, workload))
+    _, first_pods, class_of_pod = np.unique(_pod_classes(chosen, snapshot), return_index=True, return_inverse=True)
     totals = np.empty((len(workload), len(cluster)))
     with progress_bar("scoring nodes", len(workload)) as bar:
-        for pod in range(len(workload)):
-            evaluation = chosen.evaluate_snapshot(snapshot, pod)
-            totals[pod] = np.where(evaluation.feasible, evaluation.total, np.nan)
+        for pod, first in enumerate(first_pods[class_of_pod].tolist()):
+            if first < pod:
+                totals[pod] = totals[first]
+            else:
+                evaluation = chosen.evaluate_snapshot(snapshot, pod, seed=seed)
+                totals[pod] = np.where(evaluation.feasible, evaluation.total, np.nan)
             bar.advance()
     pods, nodes = pd.Index(list(workload.names), name="pod"), pd.Index(list(cluster.names), name="node")
     return pd.DataFrame(totals, index=pods, columns=nodes, copy=False)
+
+
+def _pod_classes(policy: Policy, snapshot: SchedulingSnapshot) -> Ints:
+    """Return numbers, int64[P], that are equal only for pods that no plugin can distinguish."""
+    pods = snapshot.pods
+    custom = custom_plugins(policy)
+    # Plain Python can read anything and keep state, whereas a per-node plugin depends only on its inputs.
+    is_subclass = any(not type(one).__module__.startswith("k8slab.") for one in (policy, *policy.profiles))
+    if is_subclass or not all(isinstance(item, NodePlugin) for item in custom) or has_random_plugin(policy):
+        return np.arange(len(pods))
+    # A nomination and a claim belong to the pod's name.
+    is_named = np.isin(list(pods.names), list(snapshot.nominated.pods.names))
+    if snapshot.claims is not None:
+        is_named |= snapshot.claims.incoming
+    columns: list[np.ndarray] = [filter_classes(pods), pods.leaving, np.where(is_named, np.arange(len(pods)), -1)]
+    if custom:
+        inputs = Layout([item.source for item in custom], snapshot).pod_values(pods)
+        columns += [np.unique(row.view(np.int64), return_inverse=True)[1] for row in inputs]
+    return number_distinct_rows(columns)[0].astype(np.int64)

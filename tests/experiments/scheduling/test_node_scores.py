@@ -48,3 +48,32 @@ def test_scores_follow_an_edited_value():
     assert k8slab.score_nodes(NODES, PODS, score).loc["web", "a"] == 4000
     weight = 2
     assert k8slab.score_nodes(NODES, PODS, score).loc["web", "a"] == 8000
+
+
+@pytest.mark.long
+def test_pods_that_differ_in_any_input_keep_their_own_rows():
+    pods = Workload.from_frame(
+        {
+            "pod": list("vwxyz"),
+            "cpu": [1, 1, 1, 2, 1],
+            "memory": "1Gi",
+            "tolerations": ["", "t", "", "", ""],
+            "array:gain": [1, 1, 5, 1, 1],
+        }
+    )
+    policy = k8slab.policy("kube-default").with_score(k8slab.node_score(lambda node, pod: pod.gain))
+    frame = k8slab.score_nodes(NODES, pods, policy)
+    assert frame.duplicated().tolist() == [False, False, False, False, True]
+    for row in range(5):
+        assert frame.iloc[[row]].equals(k8slab.score_nodes(NODES, pods.take(np.array([row])), policy))
+
+
+def test_plugin_with_state_is_called_for_each_of_equal_pods():
+    turns = iter(range(3))
+
+    @k8slab.score_plugin
+    def counting(request, score):
+        score[:] = next(turns)
+
+    pods = Workload.from_frame({"pod": list("xyz"), "cpu": 1, "memory": "1Gi"})
+    assert k8slab.score_nodes(NODES, pods, counting)["a"].tolist() == [0, 1, 2]
