@@ -68,6 +68,7 @@ def selected(folder, *arguments):
         (["test_a.py::test_seeds"], [f"seeds[{seed}]" for seed in range(5)]),
         (["test_a.py::test_seeds[3]"], ["seeds[3]"]),
         (["test_a.py", "-k", "slow"], ["slow", "slowest"]),
+        (["test_a.py", "-k", "not quick"], ["seeds[0]"]),
         (["test_a.py::test_slow", "test_b.py"], ["slow", "quick", "seeds[0]"]),
         (["test_a.py::test_slow_server"], []),
         (["test_a.py::test_slow", "-m", "not long and not servers"], []),

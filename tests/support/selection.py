@@ -1,5 +1,6 @@
 """Which tests run every day, in CI, and before a release. Only the markers in a test's source decide."""
 
+import re
 import zlib
 from collections import defaultdict
 
@@ -22,11 +23,13 @@ def select_named_tests(config, items):
     config.option.markexpr = "not servers"
     named = [argument.partition("::") for argument in config.args if "::" in argument]
     named = [((config.invocation_params.dir / file).resolve(), name) for file, _, name in named]
+    # An expression such as "not raft" only excludes tests.
+    has_keyword = bool(config.option.keyword) and not re.match(r"\W*not\b", config.option.keyword)
 
     def is_named(item):
         own = item.nodeid.partition("::")[2]
         files = [file for file, name in named if own == name or own.startswith((f"{name}[", f"{name}::"))]
-        return bool(config.option.keyword) or (bool(files) and item.path.resolve() in files)
+        return has_keyword or (bool(files) and item.path.resolve() in files)
 
     omitted = {item for item in items if item.get_closest_marker("long") and not is_named(item)}
     config.hook.pytest_deselected(items=[item for item in items if item in omitted])
