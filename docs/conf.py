@@ -56,7 +56,7 @@ RESULT_CLASSES = (
     "k8slab.operations.plans.answers.consolidation.ConsolidationPlan",
     "k8slab.operations.plans.answers.cheapest.CheapestNodesPlan",
     "k8slab.operations.plans.answers.room.RoomPlan",
-    "k8slab.analysis.runtime.record.RunFrames",
+    "k8slab.analysis.runtime.frame_mapping.RunFrames",
     "k8slab.analysis.runtime.plots.run_plots.RunPlots",
     "k8slab.analysis.plots.PlacementPlots",
     "k8slab.analysis.plots.ComparisonPlots",

@@ -15,7 +15,7 @@ import sysconfig
 import textwrap
 import tokenize
 import types
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
@@ -283,6 +283,20 @@ def reloaded(function: Any) -> Any:
     source = "".join(linecache.getlines(function.__code__.co_filename))
     definitions = re.findall(rf"^def {re.escape(function.__qualname__)}\(", source, re.MULTILINE)
     return function.__globals__.get(function.__name__) if len(definitions) == 1 else None
+
+
+def definition_line(function: types.FunctionType) -> int:
+    """Return the line of a function's `def`. For a decorated function, `co_firstlineno` is the first decorator."""
+    code = function.__code__
+    lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :]
+    if not lines or not lines[0].lstrip().startswith("@"):
+        return code.co_firstlineno
+    return code.co_firstlineno + next((n for n, text in enumerate(lines) if text.lstrip().startswith("def ")), 0)
+
+
+def code_key(function: types.FunctionType) -> Hashable:
+    """Return a key that is equal for functions with the same code, whatever values they read."""
+    return function.__code__
 
 
 def _is_filled(cell: types.CellType) -> bool:

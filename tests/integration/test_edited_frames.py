@@ -12,7 +12,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.runtime.record import RunFrames
+from k8slab.analysis.runtime.frame_mapping import RunFrames
 from tests.compat.pickled_results import loaded
 from tests.support.result_kinds import KINDS, outputs, plotted
 
@@ -129,7 +129,7 @@ def test_empty_frames_change_no_text_plot_or_file(kind, plots_as_data, monkeypat
     for frame in frames:
         frame.drop(index=frame.index, columns=frame.columns, inplace=True)  # noqa: PD002
     # What has been computed from the frames must be computed again.
-    for name in set(vars(result)) - unread - {"frames", "built_frames", "trials", "_metrics"}:
+    for name in set(vars(result)) - unread - {"frames", "_shown_frames", "built_frames", "trials", "_metrics"}:
         if type(getattr(type(result), name, None)) is cached_property:
             del vars(result)[name]
     assert outputs(result) == expected

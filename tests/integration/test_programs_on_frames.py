@@ -97,3 +97,11 @@ def test_assigned_frame_is_completed_afterward():
     result.frame = rows = result.to_frame()
     rows["wait_mean"] = 5
     assert result.means("wait_mean")["wait_mean"].tolist() == [5, 5]
+
+
+@pytest.mark.long
+def test_assigned_frames_replace_those_of_a_run():
+    workloads = [k8slab.simulation.Deployment("web", {"cpu": 1}, replicas=count) for count in (2, 3)]
+    first, second = (k8slab.Simulation(k8slab.Cluster.synthetic(2), web).run("1m") for web in workloads)
+    first.frames = second.frames
+    assert len(first.to_frame()) == len(first.frames.pods) == 3

@@ -6,6 +6,7 @@
 - An optional dependency is imported inside functions. The exceptions are `infrastructure/sql/` and
   `experiments/environments/`, which have no `__init__.py` so that `pkgutil.walk_packages` skips them.
 - Only `kernels/_numba/` and two SIMD modules import Numba's internals.
+- Only `_user_code/` and `kernels/_numba/` read `__code__`.
 - The package never imports a released alias path.
 - A module with lazy exports declares each of them once, in its stub file (`.pyi`), and calls `lazy_exports`. Another
   public module has a literal `__all__`. The test's list `PUBLIC` holds the names in `k8slab.__all__`.

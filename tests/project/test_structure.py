@@ -1,5 +1,6 @@
 """Rules for the package tree: no import cycles, a feature for every package, and known dependencies between them."""
 
+import ast
 import json
 import re
 import subprocess
@@ -11,7 +12,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.support.documentation import read
-from tests.support.imports import all_imports, files, module_of_file, modules
+from tests.support.imports import all_imports, files, module_of_file, modules, sources
 from tests.support.paths import ROOT
 
 # Parsing all source files takes seconds. CI runs these tests in its stage `lint`.
@@ -169,6 +170,11 @@ def test_numba_internals_are_isolated():
         and not found.file.startswith(NUMBA_INTERNALS)
     ]
     assert internal == []
+
+
+def test_only_two_packages_read_the_code_of_functions():
+    found = {file for file, tree in sources() for node in ast.walk(tree) if getattr(node, "attr", "") == "__code__"}
+    assert {file.rpartition("/")[0] for file in found} == {"_user_code", "kernels/_numba"}
 
 
 def test_package_imports_no_released_alias():

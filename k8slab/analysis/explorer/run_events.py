@@ -12,7 +12,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.units import counted
 
 if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunFrames
+    from k8slab.analysis.runtime.frame_mapping import RunFrames
 
 _DRAIN_ACTIONS: Final = {
     "drain": "Drain started",

@@ -12,7 +12,7 @@ from k8slab.analysis.style import resource_name, sentence
 from k8slab.domain.instants import SECOND_NS
 
 if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunFrames
+    from k8slab.analysis.runtime.frame_mapping import RunFrames
 
 MAX_WORKLOADS: Final = 20
 

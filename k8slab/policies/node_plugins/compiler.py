@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import hashlib
+import inspect
 import linecache
 import threading
 from collections import namedtuple
@@ -123,7 +124,7 @@ class Callback:
             self.result = _checked_result(function, result)
         scope = {**kinds, "function": inlined, "carray": carray, "array_at": callbacks.array_at, "__name__": __name__}
         scope |= {"nan": np.nan, "inf": np.inf}
-        file = function.function.__code__.co_filename if function.is_shipped else "<string>"
+        file = inspect.getfile(function.function) if function.is_shipped else "<string>"
         # Numba reads the lines that the code claims to have in that file. Other text there need not be valid Python.
         padding = "\n" * len(linecache.getlines(file))
         exec(compile(padding + source, file, "exec"), scope)
@@ -224,7 +225,7 @@ def _compile_function(function: NodeFunction, samples: tuple[Any, ...]) -> tuple
         except Exception as error:  # Numba does not wrap all errors of its compiler.
             failure = CompileError(f"{type(error).__name__}: {error}", [])
     # Numba shortens the names of files. Its first location in the user's code may be in a helper.
-    files = [called.__code__.co_filename for called in called_functions(function.function)]
+    files = [inspect.getfile(called) for called in called_functions(function.function)]
     places = [(line, file) for name, line in failure.locations for file in files if Path(file).name == Path(name).name]
     location = function.location(*places[0]) if places else function.location()
     raise PluginError(f"numba cannot compile plugin {function.name!r}: {failure.cause}\n{location}\n{_ADVICE}")

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import dis
 import inspect
 import linecache
 import pickle
 import types
 from collections.abc import Callable, Hashable, Mapping
-from functools import lru_cache
-from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 
+from k8slab._user_code.attributes import argument_reads
 from k8slab._user_code.compiled_code import content_key, frozen_with_data
 from k8slab._user_code.frozen_code import FunctionCopier
-from k8slab._user_code.source_code import called_functions, code_objects, draws_random_numbers, names_in
+from k8slab._user_code.source_code import code_key, definition_line, draws_random_numbers
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
@@ -26,22 +24,6 @@ from k8slab.policies.user import NodeInput
 
 Parameter = float | Floats
 Prepare = Callable[..., Mapping[str, Any]]
-
-
-class Reads(NamedTuple):
-    """The attributes that a function reads from one of its arguments.
-
-    lines    : the line of each attribute that the function itself reads
-    possible : if the argument is also passed on or renamed, every attribute name in the function and its helpers
-    """
-
-    lines: Mapping[str, int]
-    possible: frozenset[str]
-
-    @property
-    def names(self) -> frozenset[str]:
-        """All attributes that may be read."""
-        return self.possible.union(self.lines)
 
 
 class NodeFunction:
@@ -84,7 +66,7 @@ class NodeFunction:
         self.defaults = {
             argument.name: self._default(argument) for argument in (*self.prepare_parameters, *with_defaults)
         }
-        self.node, self.pod = (_reads(function, argument.name) for argument in arguments[:2])
+        self.node, self.pod = (argument_reads(function, argument.name) for argument in arguments[:2])
         self.draws_random_numbers = draws_random_numbers(function)
         for key, value in self.declared.items():
             if not isinstance(value, NodeInput | PodCounts):
@@ -111,7 +93,7 @@ class NodeFunction:
     @property
     def key(self) -> Hashable:
         """Equal for functions that compile to the same code. Numba treats the values that they read as constants."""
-        return self.function.__code__ if self.is_shipped else self.frozen_key or content_key(self.function)
+        return code_key(self.function) if self.is_shipped else self.frozen_key or content_key(self.function)
 
     @property
     def prepare_parameters(self) -> list[inspect.Parameter]:
@@ -137,9 +119,8 @@ class NodeFunction:
 
     def location(self, line: int | None = None, file: str | None = None) -> str:
         """Format a line of the function's file as a traceback does. By default its `def` line."""
-        code = self.function.__code__
-        file = file or code.co_filename
-        line = line or _definition_line(code)
+        file = file or inspect.getfile(self.function)
+        line = line or definition_line(self.function)
         source = linecache.getline(file, line).strip()
         return f'  File "{file}", line {line}' + (f"\n    {source}" if source else "")
 
@@ -165,41 +146,3 @@ def _restore(data: bytes) -> NodeFunction:
 
 def _is_shipped(function: Callable[..., Any]) -> bool:
     return str(function.__module__).startswith("k8slab.policies.")
-
-
-def _reads(function: types.FunctionType, argument: str) -> Reads:
-    """Find the attributes of an argument in the bytecode.
-
-    The argument escapes if it is used other than to read an attribute, as in a call. Any attribute may then be read.
-    """
-    lines, escapes = _direct_reads(function.__code__, argument)
-    helpers = called_functions(function) if escapes else []
-    return Reads(lines, frozenset(name for helper in helpers for name in names_in(helper.__code__)))
-
-
-@lru_cache(maxsize=4096)
-def _direct_reads(outer: types.CodeType, argument: str) -> tuple[Mapping[str, int], bool]:
-    """Return the line of each attribute that the code reads from an argument, and whether the argument escapes."""
-    lines: dict[str, int] = {}
-    escapes = False
-    for code in code_objects(outer):
-        instructions = [item for item in dis.get_instructions(code) if item.opname != "EXTENDED_ARG"]
-        for load, following in pairwise(instructions):
-            if "LOAD_FAST" not in load.opname and load.opname != "LOAD_DEREF":
-                continue
-            # From Python 3.13, one instruction can name two variables.
-            *others, last = load.argval if isinstance(load.argval, tuple) else (load.argval,)
-            if last == argument and following.opname in ("LOAD_ATTR", "LOAD_METHOD"):
-                lines.setdefault(following.argval, getattr(following.positions, "lineno", None) or code.co_firstlineno)
-            elif last == argument:
-                escapes = True
-            escapes |= argument in others
-    return lines, escapes
-
-
-def _definition_line(code: types.CodeType) -> int:
-    """Return the line of a function's `def`. For a decorated function, `co_firstlineno` is the first decorator."""
-    lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :]
-    if not lines or not lines[0].lstrip().startswith("@"):
-        return code.co_firstlineno
-    return code.co_firstlineno + next((n for n, text in enumerate(lines) if text.lstrip().startswith("def ")), 0)

@@ -17,12 +17,13 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab._user_code.attributes import Reads
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.devices import MILLI_PER_GPU, SPEC_LABEL, milli_units, tracked_devices
 from k8slab.domain.resources import PODS, ResourceSchema, identifier_of
 from k8slab.errors import PluginError, UnknownName
-from k8slab.policies.node_plugins.function import NodeFunction, Reads
+from k8slab.policies.node_plugins.function import NodeFunction
 from k8slab.policies.node_plugins.lifetimes import duration_s, expected_s, remaining_times
 from k8slab.policies.node_plugins.pod_counts import PodCounts
 from k8slab.policies.plugins.gpu_fit import model_of_nodes
