@@ -125,7 +125,8 @@ def build_controllers(world: World, controllers: Sequence[Controller], autoscale
         components = replace(shared, metrics=metrics_of(world, own.metric_sources))
         rng = controller_stream(world, own.name)
         # An environment calls its baseline at the same times as its agent, so neither has an advantage.
-        check = None if getattr(copy, "_is_timed_like_baseline", False) else TimingCheck(world, own)
+        is_fair = getattr(copy, "_is_timed_like_baseline", False)
+        check = None if is_fair else TimingCheck(world, own.name, own.period_ns, own.metric_sources)
         try:
             world.calendar.add(ControllerRunner(copy, own, components, rng, 0, format_duration, check))
         except StateConflict:

@@ -6,11 +6,11 @@ only at its samples. Waits are given as shares of the period.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.application.custom_controllers.protocol import ControllerSettings
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import warn_of_input
@@ -61,15 +61,17 @@ class _Changes(NamedTuple):
 class TimingCheck:
     """Checks the recorded metrics of one controller and the loads of the workloads that it scales. It warns once."""
 
-    def __init__(self, world: World, settings: ControllerSettings) -> None:
+    def __init__(self, world: World, name: str, period_ns: int | None, sources: Mapping[str, object]) -> None:
         self._world = world
-        self._settings = settings
+        self._name = name
+        self._period_ns = period_ns or 0
+        self._sources = sources
         self._checked: set[int] = set()
         self._has_warned = False
 
     def __call__(self, owner: int) -> None:
         """Check a workload that the controller has scaled after it read a metric."""
-        period_ns = self._settings.period_ns or 0
+        period_ns = self._period_ns
         if self._has_warned or owner in self._checked or period_ns < _LEAST_PERIOD_NS:
             return
         self._checked.add(owner)
@@ -77,7 +79,7 @@ class TimingCheck:
             if changes.are_in_step(period_ns):
                 self._has_warned = True
                 warn_of_input(
-                    f"controller {self._settings.name!r} runs every {period_ns / SECOND_NS:g} s, in step with the "
+                    f"controller {self._name!r} runs every {period_ns / SECOND_NS:g} s, in step with the "
                     f"samples of {subject}. It sees changes sooner than in a real cluster, which favors it in a "
                     f'comparison. With period = "{changes.fair_period_s(period_ns):g}s", a change waits about half a '
                     "period, as a real one does."
@@ -90,7 +92,7 @@ class TimingCheck:
         if isinstance(load, RecordedLoad):
             subject = f"the recorded load of {self._world.workloads.names[owner]!r}"
             recordings[subject] = self._changes(load.times_ns, load.cpu_milli, RESOLUTION_NS)
-        for name, source in self._settings.metric_sources.items():
+        for name, source in self._sources.items():
             if isinstance(metric := as_metric_source(source, name), RecordedMetric):
                 recordings[f"the metric {name!r}"] = self._changes(metric.times_ns, metric.values, scrape_ns=1)
         return recordings
