@@ -6,7 +6,7 @@ from collections.abc import Collection
 from types import FunctionType
 from typing import Any, Final
 
-from k8slab._user_code.source_code import _is_random_source, draws_random_numbers, names_in
+from k8slab._user_code.source_code import draws_random_numbers, is_random_source, names_in
 from k8slab._user_code.user_values import is_users, variables_of
 
 # The attributes that Python reads although no code names them.
@@ -17,7 +17,7 @@ def has_own_generator(owner: object, methods: Collection[str]) -> bool:
     """Return whether these methods can reach a generator, or the module `random` or `numpy.random`."""
     values, _ = _reachable(owner, methods)
     functions = [value for value in values if isinstance(value, FunctionType) and is_users(value)]
-    return any(map(_is_random_source, values)) or any(map(draws_random_numbers, functions))
+    return any(map(is_random_source, values)) or any(map(draws_random_numbers, functions))
 
 
 def reads_attribute(owner: object, methods: Collection[str], attribute: str) -> bool:

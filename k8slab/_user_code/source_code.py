@@ -183,7 +183,7 @@ def draws_random_numbers(function: Any) -> bool:
     """Return whether a function or one of its helpers uses the module `random` or `numpy.random`."""
     for called in called_functions(function):
         values = values_read(called)
-        if any(map(_is_random_source, [*values.values(), *(called.__defaults__ or ())])):
+        if any(map(is_random_source, [*values.values(), *(called.__defaults__ or ())])):
             return True
         for code in code_objects(called.__code__):
             for first, second in pairwise(dis.get_instructions(code) if "random" in code.co_names else ()):
@@ -192,7 +192,7 @@ def draws_random_numbers(function: Any) -> bool:
     return False
 
 
-def _is_random_source(value: Any) -> bool:
+def is_random_source(value: Any) -> bool:
     """Return whether a value is a module of random numbers, a generator, or a function of either."""
     if isinstance(value, types.ModuleType):
         module = value.__name__

@@ -54,7 +54,7 @@ def attempts_for(policy: Policy, state: ClusterStatePort | None, seed: int) -> A
     if not is_extended(state):
         return Attempts(seed)
     if state.scheduling_attempts is None or state.scheduling_attempts.seed != seed:
-        state.scheduling_attempts = Attempts(seed, keeps_history=getattr(state, "history", None) is not None)
+        state.scheduling_attempts = Attempts(seed, keeps_history=state.history is not None)
     return state.scheduling_attempts
 
 

@@ -23,6 +23,10 @@ class ExtendedStatePort(ClusterStatePort, Protocol):
     scheduling_attempts: Attempts | None
 
     @property
+    def history(self) -> object:
+        """The record from which earlier states are rebuilt, or None if the state keeps none."""
+
+    @property
     def journal_moment(self) -> Moment:
         """The current time and the length of the journal."""
 
