@@ -51,4 +51,4 @@ def test_sweep_of_short_runs(monkeypatch):
     report(
         "A sweep of short runs, against placing in NumPy", f"{seconds:.1f} s, {seconds / numpy_s:.2f} times the time"
     )
-    assert_full_size(seconds <= 0.7 * numpy_s)
+    assert_full_size(seconds <= 0.55 * numpy_s)

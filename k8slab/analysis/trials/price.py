@@ -41,7 +41,7 @@ def asks_for_capacity(trials: Trials, column: str, variant: int, reference: int)
 
     Either the name of the parameter says so, or the price in `column` is proportional to its value.
     """
-    keys = trials.keys.iloc[[variant, reference]]
+    keys = trials.built_keys.iloc[[variant, reference]]
     changed = [name for name in keys if keys[name].astype(str).nunique(dropna=False) > 1]
     if len(changed) != 1 or not all(isinstance(value, Real) for value in keys[changed[0]]):
         return False
