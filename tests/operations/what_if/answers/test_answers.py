@@ -178,7 +178,8 @@ def test_stopped_drain_names_up_to_five_later_nodes(later, ending):
     assert answer.text.endswith(f"{ending} 1 pod blocks the drain.")
     assert answer.headline == f"Unsafe. {answer.text}"
     assert answer.summary["stopped_at"] == "a"
-    assert answer.tables.get("later_blockers") is blockers
+    shown = answer.tables.get("later_blockers")
+    assert shown is None if blockers is None else shown.equals(blockers)
 
 
 def test_time_is_stated_only_if_a_pod_moves():

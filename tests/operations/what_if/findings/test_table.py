@@ -91,7 +91,7 @@ def test_failing_findings_come_first_and_a_stopped_series_has_a_blocker(is_block
         Outcome("bare", "", "deleted", "a"),
         *[Outcome("3", "web", "blocked", "a")] * is_blocked,
     ]
-    tables = dict.fromkeys(("stuck", "admissions", "workloads"), pd.DataFrame())
+    tables = dict.fromkeys(("stuck", "built_admissions", "built_workloads"), pd.DataFrame())
     tables |= {"other_findings": {}}
     answer = SimpleNamespace(pod_outcomes=rows, stopped_at="a", fail_on=["deleted"], later_cycles=None, **tables)
     expected = [("bare", "deleted"), ("web" if is_blocked else "", "blocked"), ("db", "terminating")]
