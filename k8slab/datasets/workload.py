@@ -320,7 +320,8 @@ class Workload(SuggestsNames):
             - `namespace`, `priority` and `label:KEY`.
             - `array:NAME`: numbers or booleans for plugins; see `with_arrays`.
             - `tolerations`, such as "key=value:Effect,other:Effect".
-            - `spec`, `terminating`, `started_ns`, `arrival_ns` and `duration_ns`, as written by `to_frame`.
+            - `spec`, `terminating`, `started_ns`, `arrival_ns`, `duration_ns` and `default_selector`, as written by
+              `to_frame`.
         source : str, default "a frame"
             A description of the data, for error messages and manifests.
         columns, units : mapping, optional
@@ -699,7 +700,8 @@ class Workload(SuggestsNames):
             One row per pod in arrival order, with the columns pod, cpu_milli, memory_bytes, other resources, namespace,
             priority and tolerations, and, if present, spec (as JSON), leaving, started_ns, arrival_ns, duration_ns,
             label:KEY and array:NAME. Amounts and priority are int64. Namespace, tolerations and labels are
-            categorical. A pod without tolerations has "", and a pod without a label has a missing value.
+            categorical. A pod without tolerations has "", and a pod without a label has a missing value. If pods have
+            controllers or Services, a last column default_selector has the selector of their default spread, as JSON.
         """
         return workload_frame(self)
 
@@ -723,7 +725,7 @@ class Workload(SuggestsNames):
         -------
         str
             The SHA-256 digest in hexadecimal. It omits `source`, `notices`, `current_nodes`, `imputed_resources` and
-            the selectors of the pods' Services and controllers.
+            the default spread selectors of pods that have an owner.
         """
         return self._hash
 
@@ -750,6 +752,12 @@ class Workload(SuggestsNames):
         specs = _parts.format_values(hashed, lambda spec: "" if spec == PLAIN else f"{spec!r}{spec.claims or ''}")
         if (specs.codes >= 0).any():
             parts["specs"] = _parts.codes_bytes(specs)
+        # The owner in a spec stands for its selector, but nothing else shows that a Service spreads a bare pod.
+        services = _parts.format_values(
+            self.specs, lambda spec: "" if spec.owner else "".join(map(repr, spec.default_selector))
+        )
+        if (services.codes >= 0).any():
+            parts["services"] = _parts.codes_bytes(services)
         if self.leaving.any():
             parts["leaving"] = _parts.array_bytes(self.leaving)
         if (self.started_ns != NOT_STARTED).any():

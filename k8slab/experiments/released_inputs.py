@@ -77,13 +77,14 @@ def recorded_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Wor
     release = tuple(map(int, re.findall(r"\d+", str(manifest["versions"].get("k8slab")))))
     parts = [part for part in ADDED_PARTS if release < part.release]
     cluster, removed_from_cluster = _recorded_form(cluster, manifest["cluster"]["sha256"], parts)
-    workload, removed_from_workload = _recorded_form(workload, manifest["workload"]["sha256"], parts)
-    if release < (0, 11):  # The pods had no selectors of their own, which the hash does not show.
+    removed_selectors = []
+    if release < (0, 11):  # Pods had no selectors of their own. This matters only if the cluster lacks their owners.
         spread = with_default_selectors(vars(workload), cluster.objects)
         workload = replace(workload, specs=without_default_selectors(workload.specs))
         if set(spread.values) != set(with_default_selectors(vars(workload), cluster.objects).values):
-            removed_from_workload.append(_DEFAULT_SPREAD)
-    if removed := list(dict.fromkeys([*removed_from_cluster, *removed_from_workload])):
+            removed_selectors = [_DEFAULT_SPREAD]
+    workload, removed_from_workload = _recorded_form(workload, manifest["workload"]["sha256"], parts)
+    if removed := list(dict.fromkeys([*removed_from_cluster, *removed_from_workload, *removed_selectors])):
         warn_of_input(
             f"The manifest was made without the {joined(removed)} that the input contains, so the comparison is "
             "repeated without them. Call compare() to include them."

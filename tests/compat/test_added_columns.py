@@ -39,6 +39,7 @@ EXAMPLES = {
     "AcceleratorCount": "1",
     "CPU limit (m)": "4000",
     "memory_limit": "32Gi",
+    "default_selector": '[{"key":"app","operator":"In","values":["web"]}]',
     "Pricing": "0.5",
     "Region": "eu-west-1",
     "Zone": "eu-west-1a",

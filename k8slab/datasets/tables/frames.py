@@ -12,14 +12,15 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.datasets import _parts
-from k8slab.datasets.json_values import to_json
+from k8slab.datasets.json_values import from_json, to_json
 from k8slab.datasets.tables import headings, job_cells, openb_columns, spot_columns
-from k8slab.datasets.tables.added_cells import skip_cells
+from k8slab.datasets.tables.added_cells import skip_cells, skip_unreadable
 from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.headings import (
     ARRAY,
     COUNT,
+    DEFAULT_SELECTOR,
     FOREIGN,
     LABEL,
     LIMIT_COLUMNS,
@@ -40,10 +41,11 @@ from k8slab.datasets.taints import (
 )
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names
+from k8slab.domain.default_spread import without_default_selectors
 from k8slab.domain.manifest_taints import taints_as_text, tolerations_as_text
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.notices import emit_warnings
-from k8slab.domain.pod_spec import PLAIN, ZONE, Images, PodSpec
+from k8slab.domain.pod_spec import PLAIN, ZONE, Images, PodSpec, Selector
 from k8slab.domain.resources import GPU, PODS, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.limits import MAX_INT32, MAX_INT64, MIN_INT32
@@ -137,6 +139,8 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
     for resource, heading in LIMIT_COLUMNS.items():
         if heading in reader:
             specs = _with_limits(reader, specs, resource, requests[:, schema.index(resource)])
+    if DEFAULT_SELECTOR in reader:
+        specs = _with_default_selectors(reader, specs or Codes.none(len(names)))
     if "leaving" in reader:
         column = reader.parsed("leaving", _leaving_code, f"one of {', '.join(LEAVING)}")
         leaving = np.array(column.values, dtype=np.int8)[column.codes]
@@ -186,6 +190,16 @@ def _with_limits(reader: FrameReader, specs: Codes[PodSpec] | None, resource: st
             spec = replace(spec, limits=tuple(sorted((dict(spec.limits) | {resource: limit}).items())))
         values.append(None if spec == PLAIN else spec)
     return Codes.of(values).take(pair_of_row.ravel())
+
+
+def _with_default_selectors(reader: FrameReader, specs: Codes[PodSpec]) -> Codes[PodSpec]:
+    """Return the specs with the selectors of the default spread. An empty cell adds none."""
+    expected = "a selector as `Workload.to_frame` writes it"
+    skip_unreadable(reader.table, DEFAULT_SELECTOR, lambda cell: from_json(Selector, str(cell) or "[]"), expected)
+    selectors = reader.json_values(DEFAULT_SELECTOR, Selector, expected, ())
+    classes, samples = _parts.request_classes(np.column_stack([specs.codes, selectors.codes]))
+    values = (replace(specs[row] or PLAIN, default_selector=selectors[row] or ()) for row in samples.tolist())
+    return Codes.of(None if spec == PLAIN else spec for spec in values).take(classes)
 
 
 def _read_times(reader: FrameReader) -> tuple[Ints | None, Ints | None]:
@@ -268,7 +282,8 @@ def workload_frame(workload: Workload) -> pd.DataFrame:
     columns["namespace"] = _category(workload.namespaces)
     columns["priority"] = workload.priority.astype(np.int64)
     columns["tolerations"] = _category(_parts.format_values(workload.tolerations, tolerations_text), missing="")
-    specs = _parts.format_values(workload.specs, lambda spec: "" if spec == PLAIN else to_json(spec))
+    stated = without_default_selectors(workload.specs)
+    specs = _parts.format_values(stated, lambda spec: "" if spec == PLAIN else to_json(spec))
     if (specs.codes >= 0).any():
         columns["spec"] = _category(specs)
     if workload.leaving.any():
@@ -282,6 +297,11 @@ def workload_frame(workload: Workload) -> pd.DataFrame:
         columns["duration_ns"] = workload.duration_ns
     columns |= {LABEL + key: _category(column) for key, column in workload.labels.items()}
     columns |= {ARRAY + name: array for name, array in workload.arrays.items()}
+    selectors = _parts.format_values(
+        workload.specs, lambda spec: to_json(spec.default_selector) if spec.default_selector else ""
+    )
+    if (selectors.codes >= 0).any():
+        columns[DEFAULT_SELECTOR] = _category(selectors)
     return pd.DataFrame(columns)
 
 

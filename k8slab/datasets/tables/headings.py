@@ -21,6 +21,7 @@ LABEL: Final = "label:"
 FOREIGN: Final = "foreign:"
 ARRAY: Final = "array:"
 COUNT: Final = "count"
+DEFAULT_SELECTOR: Final = "default_selector"
 PRICE: Final = "price_per_hour"
 GPU_MODEL: Final = "gpu-model"
 GPU_SPEC: Final = "gpu-spec"
@@ -369,7 +370,7 @@ PODS: Final = Layout(
         LABEL + GPU_SPEC: "gpuspec|gpumodel|gputype",
     },
     ("namespace", "priority", "tolerations"),
-    added=(_ACCELERATORS, *_LIMITS),
+    added=(_ACCELERATORS, *_LIMITS, AddedColumn(DEFAULT_SELECTOR, "defaultselector")),
     flag="--workload-column",
 )
 INSTANCE_TYPES: Final = Layout(

@@ -148,7 +148,7 @@ def test_pods_keep_their_default_spread(case):
 def test_default_spread_follows_the_policy():
     workload = Workload.load(manifest([controller("Deployment", replicas=60)]))
     assert list(on_nodes(workload.take(range(6)), "best-fit").values()) == [6]
-    assert on_nodes(Workload.from_frame(workload.to_frame().drop(columns="spec").head(6))) == {"big": 6}
+    assert on_nodes(Workload.from_frame(workload.to_frame().drop(columns="default_selector").head(6))) == {"big": 6}
     rule = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
     plugin = {"name": "PodTopologySpread", "args": {"defaultingType": "List", "defaultConstraints": [rule]}}
     strict = policy_from_configuration({"profiles": [{"pluginConfig": [plugin]}]})
@@ -158,8 +158,7 @@ def test_default_spread_follows_the_policy():
 
 def test_manifest_of_an_earlier_release_is_rerun_without_the_spread():
     cluster, workload = Cluster.load("nodes.csv"), Workload.load(manifest([controller("Deployment")]))
-    frame = workload.to_frame()
-    frame["spec"] = [json.dumps(json.loads(text) | {"default_selector": []}) for text in frame["spec"]]
+    frame = workload.to_frame().drop(columns="default_selector")
     earlier = k8slab.compare(cluster, Workload.from_frame(frame), ["kube-default"], seeds=1, workers=1)
     recorded = earlier.manifest()
     recorded["versions"]["k8slab"] = "0.10.0"
