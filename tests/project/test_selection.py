@@ -50,7 +50,7 @@ def collect(folder, *arguments):
     for name, text in {"test_a.py": MIXED, "test_b.py": MIXED, "conftest.py": CONFTEST}.items():
         (folder / name).write_text(text)
     command = [sys.executable, "-m", "pytest", "--collect-only", "-o", "filterwarnings=ignore", *arguments]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": ""}
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED), done.stderr
     return done.stdout
