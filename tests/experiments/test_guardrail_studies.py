@@ -100,10 +100,11 @@ def study(function, values, metric, seeds):
         (quota, [0, 5], "cpu_requested_mean", "75 percentage points more of the desired replicas .* admission"),
         (hanging, [3, 100], "restarts", r"\d\d percentage points more of the load unserved"),
         (parallel_job, [8, 1], "cost", "28 more Job completions unfinished"),
-        (members, [3, 1], "write_latency_median_ms", "without a leader, leaves 1[45] more writes unfinished and adds"),
+        (members, [3, 1], "write_latency_median_ms", r"without a leader and adds .*\nNote: 30 writes .* unfinished"),
         (election_timeout, [150, 1200], "leaders_elected", "more of the time without a leader"),
         (capped, [10, 1], "cost", r"adds \d\dm.* to the mean wait of pods"),
         (failover, [100, 600], "messages", r"adds [\d,]+ ms to the p99 write latency"),
+        (scaled, [90, 50], "overload_percent", r"uses 7\.5 more replica-hours"),
     ],
 )
 def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
@@ -120,7 +121,6 @@ def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
         (lambda startup, seed: lost_node(30, seed, startup), ["60s", "10s"], "unavailable_mean"),
         (lambda grace, seed: lost_node(30, seed, grace=grace), ["50s", "20s"], "recovery_mean"),
         (hanging, [100, 3], "misrouted_traffic_percent"),
-        (scaled, [90, 50], "overload_percent"),
         (stream, ["4m", "10s"], "pending_mean"),
         (election_timeout, [400, 150], "without_leader_max_ms"),
         (packed, ["kube-default", "best-fit"], "nodes_used"),
