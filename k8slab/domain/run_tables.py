@@ -1,4 +1,4 @@
-"""The schemas of the tidy tables that controllers write.
+"""The schemas of the tidy tables that controllers write, and the rows that several controllers share.
 
 Writers and readers share these definitions. Pods and nodes are stored as state rows, which the result frames convert to
 names. `k8slab.analysis.frames` describes the columns of the frames.
@@ -6,8 +6,12 @@ names. `k8slab.analysis.frames` describes the columns of the frames.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Final, Literal
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.ports.controllers import EventSinkPort
 
 Kind = Literal["int", "float", "text", "bool"]
 
@@ -113,3 +117,85 @@ TABLES: Final[Mapping[str, Mapping[str, Kind]]] = {
         "detail": "text",
     },
 }
+
+
+def emit_event(
+    sink: EventSinkPort,
+    time_ns: int | Ints,
+    controller: str,
+    event: str,
+    detail: str,
+    *,
+    pod: int | Ints = -1,
+    node: int = -1,
+) -> None:
+    """Append to the table "events". `pod` and `node` are rows of the state, or -1 for none."""
+    sink.emit("events", time_ns=time_ns, controller=controller, event=event, pod_row=pod, node_row=node, detail=detail)
+
+
+def emit_healing(
+    sink: EventSinkPort,
+    time_ns: int,
+    action: str,
+    reason: str,
+    detail: str,
+    *,
+    node: int | Ints,
+    pod: int | Ints = -1,
+    success: bool = True,
+) -> None:
+    """Append an action on a node, or on pods and their nodes, to the table "healing"."""
+    sink.emit(
+        "healing",
+        time_ns=time_ns,
+        action=action,
+        reason=reason,
+        pod_row=pod,
+        node_row=node,
+        success=success,
+        detail=detail,
+    )
+
+
+def emit_node_scaling(
+    sink: EventSinkPort,
+    time_ns: int,
+    autoscaler: str,
+    action: str,
+    group: str,
+    reason: str,
+    *,
+    nodes: int = 1,
+    pods: int = 0,
+    node: int = -1,
+) -> None:
+    """Append to the table "node_scaling". `nodes` and `pods` are counts, and `node` is a row of the state."""
+    sink.emit(
+        "node_scaling",
+        time_ns=time_ns,
+        autoscaler=autoscaler,
+        action=action,
+        group=group,
+        nodes=nodes,
+        pods=pods,
+        node_row=node,
+        reason=reason,
+    )
+
+
+def emit_rescale(sink: EventSinkPort, time_ns: int, controller: str, workload: str, *, before: int, after: int) -> None:
+    """Append a change of replicas that follows no metric to the table "scaling"."""
+    sink.emit(
+        "scaling",
+        time_ns=time_ns,
+        autoscaler=controller,
+        workload=workload,
+        replicas=before,
+        desired=after,
+        proposed=after,
+        metric="",
+        utilization_percent=math.nan,
+        able="SucceededRescale",
+        active="",
+        limited="",
+    )

@@ -41,6 +41,7 @@ from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort, IntentPort
 from k8slab.domain.resources import CPU, MEMORY, PODS, unit_of
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.run_tables import emit_event
 from k8slab.domain.state_codes import FAILED, SUCCEEDED
 from k8slab.errors import UnknownName
 
@@ -399,15 +400,8 @@ class AdmissionController:
 
     def emit_rejection(self, message: str, now_ns: int, pod_row: int = -1, subject: str = "") -> None:
         """Emit a FailedCreate event for a rejected pod."""
-        self._sink.emit(
-            "events",
-            time_ns=now_ns,
-            controller=self.name,
-            event="FailedCreate",
-            pod_row=pod_row,
-            node_row=-1,
-            detail=f"{subject}: {message}" if subject else message,
-        )
+        detail = f"{subject}: {message}" if subject else message
+        emit_event(self._sink, now_ns, self.name, "FailedCreate", detail, pod=pod_row)
 
     # -- Control loop: releasing quota -----------------------------------------------------
 

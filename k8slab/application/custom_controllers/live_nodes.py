@@ -19,6 +19,7 @@ from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL, NodeTempla
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, NodeRepositoryPort
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.run_tables import emit_node_scaling
 from k8slab.domain.taints import taint_text
 from k8slab.errors import InputError
 from k8slab.units import bytes_to_mib, milli_to_cores
@@ -117,17 +118,7 @@ class LiveNodeProvider:
             )
             self._nodes.save_node(node)
             self._on_join(name)
-            self._sink.emit(
-                "node_scaling",
-                time_ns=now_ns,
-                autoscaler=self.name,
-                action="joined",
-                group=template.name,
-                nodes=1,
-                pods=0,
-                node_row=state.node_row(name),
-                reason="",
-            )
+            emit_node_scaling(self._sink, now_ns, self.name, "joined", template.name, "", node=state.node_row(name))
         return names
 
     def terminate(self, node_row: int, now_ns: int) -> None:

@@ -17,6 +17,7 @@ from k8slab.domain.columns import NEVER, Codes32, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.run_tables import emit_node_scaling
 from k8slab.domain.state_codes import CORDONED
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
@@ -139,10 +140,11 @@ class NodeManager:
         if not count:
             return 0
         self._check_limits(index, count)
-        self._emit(controller, "scale-up", name, count, -1, reason, now_ns)
+        emit_node_scaling(self._sink, now_ns, controller, "scale-up", name, reason, nodes=count)
         accepted = len(self._provider.launch(index, count, now_ns))
         if accepted < count and self._report_failures:
-            self._emit(controller, "scale-up-failed", name, count - accepted, -1, "the launch was rejected", now_ns)
+            failure = "the launch was rejected"
+            emit_node_scaling(self._sink, now_ns, controller, "scale-up-failed", name, failure, nodes=count - accepted)
         return accepted
 
     def _check_limits(self, index: int, count: int) -> None:
@@ -178,7 +180,7 @@ class NodeManager:
         state.update_node(node_row, taints=(*state.node_taints(node_row), REMOVAL_TAINT))
         self._removals[node_row] = controller, NEVER
         self._next_ns = now_ns
-        self._emit(controller, "scale-down", self._group_name(node_row), 1, node_row, reason, now_ns)
+        self._emit(controller, "scale-down", node_row, reason, now_ns)
         self._evictor.drain(node_row, reason, now_ns, owner=controller)
 
     def uncordon(self, node_row: int, controller: str, now_ns: int) -> None:
@@ -205,7 +207,7 @@ class NodeManager:
         self._deletions[node_row] = controller, orphans_deleted_ns(now_ns)
         self._state.set_node_state(node_row, CORDONED)
         self.taint(node_row, DELETED_TAINT, now_ns)
-        self._emit(controller, "scale-down", self._group_name(node_row), 1, node_row, reason, now_ns)
+        self._emit(controller, "scale-down", node_row, reason, now_ns)
 
     def take_over(self) -> None:
         """Continue the removals and deletions that another Raft leader started."""
@@ -266,23 +268,11 @@ class NodeManager:
             self._provider.terminate(node_row, now_ns)
         else:
             remove_node_with_pods(self._state, node_row, self._daemons)
-        self._emit(controller, "removed", self._group_name(node_row), 1, node_row, reason, now_ns)
+        self._emit(controller, "removed", node_row, reason, now_ns)
 
     def _group_name(self, node_row: int) -> str:
         index = int(self.group_of()[node_row])
         return self.groups[index].name if index >= 0 else ""
 
-    def _emit(
-        self, controller: str, action: str, group: str, nodes: int, node_row: int, reason: str, now_ns: int
-    ) -> None:
-        self._sink.emit(
-            "node_scaling",
-            time_ns=now_ns,
-            autoscaler=controller,
-            action=action,
-            group=group,
-            nodes=nodes,
-            pods=0,
-            node_row=node_row,
-            reason=reason,
-        )
+    def _emit(self, controller: str, action: str, node_row: int, reason: str, now_ns: int) -> None:
+        emit_node_scaling(self._sink, now_ns, controller, action, self._group_name(node_row), reason, node=node_row)

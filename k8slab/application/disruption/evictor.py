@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
@@ -27,6 +27,7 @@ from k8slab.domain.models import NodeState
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.run_tables import emit_healing
 from k8slab.domain.silent_nodes import returns_as, set_returns_as
 from k8slab.domain.state_codes import CORDONED, READY
 from k8slab.errors import InputError
@@ -272,7 +273,7 @@ class Evictor:
             drain.remaining = [*dict.fromkeys([*drain.remaining, *running])]
             return
         self._drains[node_row] = _Drain(node_row, reason, now_ns, now_ns, rows.tolist())
-        self._emit_node("drain", reason, node_row, counted(len(rows), "pod"), now_ns)
+        emit_healing(self._sink, now_ns, "drain", reason, counted(len(rows), "pod"), node=node_row)
 
     def cordon(self, node_row: int, now_ns: int, owner: str = OPERATOR) -> None:
         """Mark a node unschedulable."""
@@ -286,7 +287,7 @@ class Evictor:
         if remaining.owners:
             self._cordons[node_row] = remaining
             detail = f"still cordoned by {', '.join(remaining.owners)}"
-            self._emit_node("uncordon", "", node_row, detail, now_ns, success=False)
+            emit_healing(self._sink, now_ns, "uncordon", "", detail, node=node_row, success=False)
             return
         self._cordons.pop(node_row, None)
         self._set_unschedulable_taint(node_row, unschedulable=False)
@@ -294,7 +295,7 @@ class Evictor:
             set_returns_as(self._state, node_row, NodeState.READY)  # It opens when its heartbeats return.
         elif self._state.node_state[node_row] == CORDONED:
             self._state.set_node_state(node_row, READY)
-        self._emit_node("uncordon", "", node_row, "", now_ns)
+        emit_healing(self._sink, now_ns, "uncordon", "", "", node=node_row)
 
     def cordon_of(self, node_row: int) -> Cordon:
         """Return the owners of a node's cordon. One that was not set through this evictor is the operator's."""
@@ -427,7 +428,8 @@ class Evictor:
         if not drain.remaining:
             del self._drains[drain.node_row]
             elapsed_s = (now_ns - drain.since_ns) / SECOND_NS
-            self._emit_node("drained", drain.reason, drain.node_row, f"all admitted after {elapsed_s:g} s", now_ns)
+            detail = f"all admitted after {elapsed_s:g} s"
+            emit_healing(self._sink, now_ns, "drained", drain.reason, detail, node=drain.node_row)
 
     # -- Pod termination -------------------------------------------------------------------
 
@@ -499,28 +501,5 @@ class Evictor:
             self._state.update_node(node_row, taints=desired)
 
     def _emit(self, action: str, reason: str, rows: Ints, detail: str, now_ns: int, *, success: bool = True) -> None:
-        nodes: Any = self._state.pod_node[rows].astype(np.int64)
-        self._sink.emit(
-            "healing",
-            time_ns=now_ns,
-            action=action,
-            reason=reason,
-            pod_row=rows,
-            node_row=nodes,
-            success=success,
-            detail=detail,
-        )
-
-    def _emit_node(
-        self, action: str, reason: str, node_row: int, detail: str, now_ns: int, *, success: bool = True
-    ) -> None:
-        self._sink.emit(
-            "healing",
-            time_ns=now_ns,
-            action=action,
-            reason=reason,
-            pod_row=-1,
-            node_row=node_row,
-            success=success,
-            detail=detail,
-        )
+        nodes = self._state.pod_node[rows].astype(np.int64)
+        emit_healing(self._sink, now_ns, action, reason, detail, pod=rows, node=nodes, success=success)

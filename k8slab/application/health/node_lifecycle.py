@@ -45,6 +45,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, EventSinkPort, Record
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.run_tables import emit_event
 from k8slab.domain.state_codes import NOT_READY, UNKNOWN
 
 MONITOR_PERIOD_NS: Final = 5 * SECOND_NS
@@ -563,9 +564,7 @@ class NodeLifecycleController:
                 self._emit("ZoneState", -1, f"{zone or 'no zone'}: {state.value}{rate}", now_ns)
 
     def _emit(self, event: str, row: int, detail: str, now_ns: int) -> None:
-        self._sink.emit(
-            "events", time_ns=now_ns, controller=self.name, event=event, pod_row=-1, node_row=row, detail=detail
-        )
+        emit_event(self._sink, now_ns, self.name, event, detail, node=row)
 
 
 def _no_execute(taints: Taints) -> Taints:

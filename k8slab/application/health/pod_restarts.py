@@ -13,6 +13,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.run_tables import emit_healing
 from k8slab.domain.state_codes import FAILED, SUCCEEDED
 
 
@@ -128,16 +129,7 @@ class PodRestarts:
             self._stopped(rows[stopped])
 
     def _emit(self, action: str, reason: str, rows: Ints, nodes: Ints, detail: str, now_ns: int) -> None:
-        self._sink.emit(
-            "healing",
-            time_ns=now_ns,
-            action=action,
-            reason=reason,
-            pod_row=rows,
-            node_row=nodes,
-            success=True,
-            detail=detail,
-        )
+        emit_healing(self._sink, now_ns, action, reason, detail, pod=rows, node=nodes)
 
 
 def _joined(first: str, second: str) -> str:

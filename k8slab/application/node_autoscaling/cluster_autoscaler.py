@@ -32,6 +32,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.run_tables import emit_event, emit_node_scaling
 from k8slab.domain.runtime.fast_paths import SCANS
 from k8slab.kernels.runtime.fast_forward_columns import ScanSchedule
 from k8slab.policies.policy import Policy
@@ -378,15 +379,8 @@ class ClusterAutoscaler:
             return
         # Report each new reason once: a group that is full or in backoff may become usable later.
         self._reported.update(dict.fromkeys(new, reason))
-        self._sink.emit(
-            "events",
-            time_ns=now_ns,
-            controller=self.name,
-            event="NotTriggerScaleUp",
-            pod_row=np.array(new, dtype=np.int64),
-            node_row=-1,
-            detail=f"pod didn't trigger scale-up: {reason}",
-        )
+        detail = f"pod didn't trigger scale-up: {reason}"
+        emit_event(self._sink, now_ns, self.name, "NotTriggerScaleUp", detail, pod=np.array(new, dtype=np.int64))
 
     # -- scale-down ---------------------------------------------------------------------
 
@@ -428,14 +422,4 @@ class ClusterAutoscaler:
     def _record(
         self, action: str, group: str, nodes: int, pods: int, reason: str, now_ns: int, node_row: Any = -1
     ) -> None:
-        self._sink.emit(
-            "node_scaling",
-            time_ns=now_ns,
-            autoscaler=self.name,
-            action=action,
-            group=group,
-            nodes=nodes,
-            pods=pods,
-            node_row=node_row,
-            reason=reason,
-        )
+        emit_node_scaling(self._sink, now_ns, self.name, action, group, reason, nodes=nodes, pods=pods, node=node_row)

@@ -14,6 +14,7 @@ from k8slab.application.scheduling.controller import SchedulingController, is_wa
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
+from k8slab.domain.run_tables import emit_event
 from k8slab.units import format_duration
 
 # What became of a pod in a decision. It stays OPEN if the run ends first, or if the pod is deleted.
@@ -193,12 +194,5 @@ class Decisions:
         return decision, conflicts, failed
 
     def _emit_conflict(self, row: int, node: int, decision: Decision) -> None:
-        self._sink.emit(
-            "events",
-            time_ns=decision.end_ns,
-            controller=SchedulingController.name,
-            event=CONFLICT_EVENT,
-            pod_row=row,
-            node_row=node,
-            detail=f"the node no longer fit after {format_duration(decision.end_ns - decision.start_ns)}",
-        )
+        detail = f"the node no longer fit after {format_duration(decision.end_ns - decision.start_ns)}"
+        emit_event(self._sink, decision.end_ns, SchedulingController.name, CONFLICT_EVENT, detail, pod=row, node=node)

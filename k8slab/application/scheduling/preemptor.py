@@ -26,6 +26,7 @@ from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.extended_state import move_reservations
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.run_tables import emit_event
 from k8slab.limits import MAX_INT32
 from k8slab.policies import Policy
 from k8slab.policies.engine.compiled import allowed_nodes
@@ -231,15 +232,8 @@ class Preemptor:
             state.nominate(displaced, -1)
         state.nominate(pod, selection.node_row)
         self._nominations[pod] = _Nomination(selection.victims, self._node_status(selection.node_row))
-        self._sink.emit(
-            "events",
-            time_ns=now_ns,
-            controller="scheduler",
-            event="Nominated",
-            pod_row=pod,
-            node_row=selection.node_row,
-            detail=f"victims: {len(selection.victims)}",
-        )
+        detail = f"victims: {len(selection.victims)}"
+        emit_event(self._sink, now_ns, "scheduler", "Nominated", detail, pod=pod, node=selection.node_row)
         self._evictor.preempt(selection.victims, f"preempted by {state.pod_name(pod)}", now_ns)
 
     def adopt(self) -> None:

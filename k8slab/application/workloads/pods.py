@@ -25,6 +25,7 @@ from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, dele
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.run_tables import emit_event
 from k8slab.domain.running_requests import template_request
 from k8slab.domain.state_codes import FAILED, PENDING, SUCCEEDED
 from k8slab.errors import UnknownName
@@ -435,15 +436,7 @@ class WorkloadPods:
     def emit(self, owner: int, event: Condition, detail: str, now_ns: int) -> None:
         """Emit an event about a workload."""
         self.log_condition(owner, event, detail, now_ns)
-        self._sink.emit(
-            "events",
-            time_ns=now_ns,
-            controller="workloads",
-            event=event.value,
-            pod_row=-1,
-            node_row=-1,
-            detail=f"{self._specs[owner].name}: {detail}",
-        )
+        emit_event(self._sink, now_ns, "workloads", event.value, f"{self._specs[owner].name}: {detail}")
 
 
 def _label_columns(labels: Sequence[Mapping[str, Codes[str]]], workload_of_pod: Ints) -> dict[str, Codes[str]]:

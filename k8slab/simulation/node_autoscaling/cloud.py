@@ -29,6 +29,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import is_gpu
+from k8slab.domain.run_tables import emit_node_scaling
 from k8slab.errors import InputError
 from k8slab.simulation.distributions import as_distribution, draw_durations
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, NodeGroup, check_groups
@@ -370,17 +371,9 @@ class Cloud:
             lease.joined_ns = joined_ns
             lease.node_row = row
             self._lease_by_node[row] = lease
-            self._world.sink.emit(
-                "node_scaling",
-                time_ns=joined_ns,
-                autoscaler=self.name,
-                action="joined",
-                group=self.groups[lease.group].name,
-                nodes=1,
-                pods=0,
-                node_row=row,
-                reason=f"booted for {(joined_ns - lease.launched_ns) / 1e9:.1f} s",
-            )
+            group = self.groups[lease.group].name
+            reason = f"booted for {(joined_ns - lease.launched_ns) / 1e9:.1f} s"
+            emit_node_scaling(self._world.sink, joined_ns, self.name, "joined", group, reason, node=row)
         return rows
 
     def _node_columns(self, numbers: tuple[int, ...]) -> tuple[Ints, Codes[Taints], dict[str, Codes[str]]]:

@@ -16,6 +16,7 @@ from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutosc
 from k8slab.application.node_autoscaling.node_deletion import TAINT as SCALE_DOWN_TAINT
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.run_tables import emit_node_scaling
 from k8slab.simulation.node_autoscaling.cloud import OUT_OF_CAPACITY, Cloud
 from k8slab.simulation.runtime.world import World
 
@@ -111,14 +112,5 @@ class GroupReplacements:
         return max(min(count, limit - used), 0)
 
     def _emit(self, action: str, group: int, count: int, reason: str, now_ns: int) -> None:
-        self._world.sink.emit(
-            "node_scaling",
-            time_ns=now_ns,
-            autoscaler=self._cloud.name,
-            action=action,
-            group=self._cloud.groups[group].name,
-            nodes=count,
-            pods=0,
-            node_row=-1,
-            reason=reason,
-        )
+        name = self._cloud.groups[group].name
+        emit_node_scaling(self._world.sink, now_ns, self._cloud.name, action, name, reason, nodes=count)

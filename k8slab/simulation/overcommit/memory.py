@@ -23,6 +23,7 @@ from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import MEMORY
+from k8slab.domain.run_tables import emit_event, emit_healing
 from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.disruption.evictor import ensure_evictor, pods_of_kind
 from k8slab.simulation.overcommit.delivered import capacity_for_pods
@@ -295,16 +296,7 @@ class MemoryEnforcer:
             return
         nodes = self._state.pod_node[rows].astype(np.int64)
         self._state.finish(np.sort(rows), FAILED)
-        self._world.sink.emit(
-            "healing",
-            time_ns=now_ns,
-            action=action,
-            reason=reason,
-            pod_row=rows,
-            node_row=nodes,
-            success=True,
-            detail=detail,
-        )
+        emit_healing(self._world.sink, now_ns, action, reason, detail, pod=rows, node=nodes)
 
     # -- The taint ---------------------------------------------------------------------------
 
@@ -317,7 +309,7 @@ class MemoryEnforcer:
             self._open[node] = len(self.pressures)
             self.pressures.append(Pressure(node, now_ns, NEVER))
             detail = f"pods used {format_amount(MEMORY, int(used))} of {format_amount(MEMORY, int(capacity))}"
-            self._emit(node, "NodeHasInsufficientMemory", detail, now_ns)
+            emit_event(self._world.sink, now_ns, self.name, "NodeHasInsufficientMemory", detail, node=node)
 
     def _end_pressure(self, node: int, now_ns: int) -> None:
         del self._relief_ns[node]
@@ -326,9 +318,4 @@ class MemoryEnforcer:
         if self._state.node_alive[node]:
             kept = tuple(taint for taint in self._state.node_taints(node) if taint != _TAINT)
             self._state.update_node(node, taints=kept)
-            self._emit(node, "NodeHasSufficientMemory", "", now_ns)
-
-    def _emit(self, node: int, event: str, detail: str, now_ns: int) -> None:
-        self._world.sink.emit(
-            "events", time_ns=now_ns, controller=self.name, event=event, pod_row=-1, node_row=node, detail=detail
-        )
+            emit_event(self._world.sink, now_ns, self.name, "NodeHasSufficientMemory", "", node=node)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
@@ -19,6 +18,7 @@ from k8slab.domain.api_parsing import describe
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import Owner, PodSpec
 from k8slab.domain.ports import EventSinkPort
+from k8slab.domain.run_tables import emit_rescale
 from k8slab.domain.running_requests import RUNNING_LABELS
 from k8slab.domain.taints import parse_toleration
 from k8slab.errors import InputError, StateConflict, UnknownName
@@ -297,18 +297,6 @@ class Updater:
         if previous is not None and (started or update.undo) and not is_draft(previous, spec):
             self.replaced.append((update.workload, previous, status))
         if update.replicas is not None and update.replicas != workloads.replicas(owner):
-            self._sink.emit(
-                "scaling",
-                time_ns=now_ns,
-                autoscaler=self.name,
-                workload=update.workload,
-                replicas=workloads.replicas(owner),
-                desired=update.replicas,
-                proposed=update.replicas,
-                metric="",
-                utilization_percent=math.nan,
-                able="SucceededRescale",
-                active="",
-                limited="",
-            )
+            before = workloads.replicas(owner)
+            emit_rescale(self._sink, now_ns, self.name, update.workload, before=before, after=update.replicas)
             workloads.scale(owner, update.replicas)

@@ -18,6 +18,7 @@ from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints
 from k8slab.domain.node_autoscaling.karpenter.loops import LOOP_EVENT, LoopDetector
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.run_tables import emit_event, emit_node_scaling
 
 
 class DecisionRecorder:
@@ -68,17 +69,8 @@ class DecisionRecorder:
         self._emit_scaling("removed", int(self._provider.group_of()[node]), 0, node, reason, now_ns)
 
     def _emit_scaling(self, action: str, option: int, pods: int, node: int, reason: str, now_ns: int) -> None:
-        self._sink.emit(
-            "node_scaling",
-            time_ns=now_ns,
-            autoscaler=self._name,
-            action=action,
-            group=self._provider.groups[option].name,
-            nodes=1,
-            pods=pods,
-            node_row=node,
-            reason=reason,
-        )
+        group = self._provider.groups[option].name
+        emit_node_scaling(self._sink, now_ns, self._name, action, group, reason, pods=pods, node=node)
 
     # -- disruptions --------------------------------------------------------------------------------
 
@@ -171,15 +163,8 @@ class DecisionRecorder:
         """Record an event if a launch for these pods has once more undone a consolidation."""
         group = self._provider.groups[option]
         if self._loops.launched(self._workloads(pods), group.price_per_hour, now_ns):
-            self._sink.emit(
-                "events",
-                time_ns=now_ns,
-                controller=self._name,
-                event=LOOP_EVENT,
-                pod_row=int(pods[0]),
-                node_row=-1,
-                detail=f"a new node of {group.name} undoes a consolidation again",
-            )
+            detail = f"a new node of {group.name} undoes a consolidation again"
+            emit_event(self._sink, now_ns, self._name, LOOP_EVENT, detail, pod=int(pods[0]))
 
     def _workloads(self, pods: Ints) -> set[int]:
         """Return the owners of these pods. A pod without an owner is its own workload, with a negative number."""
@@ -193,12 +178,4 @@ class DecisionRecorder:
         new = [row for row in pods.tolist() if self._reported.get(row) != reason]
         if new:
             self._reported.update(dict.fromkeys(new, reason))
-            self._sink.emit(
-                "events",
-                time_ns=now_ns,
-                controller=self._name,
-                event="FailedScheduling",
-                pod_row=np.array(new, dtype=np.int64),
-                node_row=-1,
-                detail=reason,
-            )
+            emit_event(self._sink, now_ns, self._name, "FailedScheduling", reason, pod=np.array(new, dtype=np.int64))
