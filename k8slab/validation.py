@@ -6,6 +6,8 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
+from collections.abc import Hashable, Iterable
 from numbers import Integral, Real
 from typing import Any, Final, TypeGuard
 
@@ -38,15 +40,23 @@ def check_number(value: Any, where: str, minimum: int | None = None, maximum: in
     return float(value)
 
 
-def check_positive(value: Any, where: str, *, allow_infinity: bool = False) -> None:
-    """Raise InputError unless `value` is a number above 0."""
+def check_positive(value: Any, where: str, *, allow_infinity: bool = False) -> float:
+    """Return `value` as a float. Raises InputError unless it is a number above 0."""
     if not (is_number(value) and value > 0 and (allow_infinity or value < math.inf)):
         raise InputError(f"{where}={value!r}; expected a number above 0")
+    return float(value)
 
 
 def check_seed(seed: object) -> int:
     """Return `seed` as an int. Raises InputError unless it is an integer from 0 to 2**63 - 1."""
     return check_integer(seed, "seed", 0, MAX_SEED)
+
+
+def check_unique(names: Iterable[Hashable], plural: str, remedy: str = "expected unique names") -> None:
+    """Raise InputError for the first name that occurs more than once. `plural` says what is named, such as "faults"."""
+    for name, count in Counter(names).items():
+        if count > 1:
+            raise InputError(f"two {plural} are named {name!r}; {remedy}")
 
 
 def _within(value: float, minimum: int | None, maximum: int | None) -> bool:

@@ -34,11 +34,6 @@ def from_json(kind: Any, text: str) -> Any:
     return from_parsed_json(kind, parse_json(text, "the value"))
 
 
-def from_parsed_json(kind: Any, document: Any) -> Any:
-    """Convert a parsed JSON document as `from_json` does."""
-    return _decode(kind, document)
-
-
 def _encode(value: object) -> Any:
     if is_dataclass(value) and not isinstance(value, type):
         values = [(field, getattr(value, field.name)) for field in _fields(type(value))]
@@ -48,17 +43,17 @@ def _encode(value: object) -> Any:
     return [_encode(item) for item in value] if isinstance(value, tuple) else value
 
 
-def _decode(kind: Any, data: Any) -> Any:
+def from_parsed_json(kind: Any, data: Any) -> Any:
     """Validate a parsed JSON value against a type annotation, and convert it."""
     origin, parts = get_origin(kind), get_args(kind)
     if origin is UnionType:
-        return _decode(next((part for part in parts if type(data) is part), parts[0]), data)
+        return from_parsed_json(next((part for part in parts if type(data) is part), parts[0]), data)
     if origin is tuple:
         return _decode_tuple(parts, data)
     if is_dataclass(kind):
         return _decode_dataclass(kind, data)
     if isinstance(origin, type) and issubclass(origin, Mapping):
-        return {key: _decode(parts[1], item) for key, item in _check_type(dict, data).items()}
+        return {key: from_parsed_json(parts[1], item) for key, item in _check_type(dict, data).items()}
     return _check_type(kind, data)
 
 
@@ -67,7 +62,7 @@ def _decode_tuple(parts: tuple[Any, ...], data: Any) -> tuple[Any, ...]:
     kinds = [parts[0]] * len(items) if parts[-1] is Ellipsis else parts
     if len(kinds) != len(items):
         raise ValueError(f"{len(items)} values; expected {len(kinds)}")
-    return tuple(_decode(kind, item) for kind, item in zip(kinds, items, strict=True))
+    return tuple(from_parsed_json(kind, item) for kind, item in zip(kinds, items, strict=True))
 
 
 def _decode_dataclass(kind: Any, data: Any) -> Any:
@@ -76,7 +71,7 @@ def _decode_dataclass(kind: Any, data: Any) -> Any:
     missing = {field.name for field in _fields(kind) if _default(field) is MISSING} - set(content)
     if unknown or missing:
         raise ValueError(f"{kind.__name__} has unknown fields {sorted(unknown)} and missing fields {sorted(missing)}")
-    return kind(**{name: _decode(hints[name], item) for name, item in content.items()})
+    return kind(**{name: from_parsed_json(hints[name], item) for name, item in content.items()})
 
 
 def _check_type(kind: type[T], data: Any) -> T:

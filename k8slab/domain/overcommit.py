@@ -33,7 +33,7 @@ MAX_RATIO: Final = 100
 
 
 class SizedNodes(Protocol):
-    """A `Cluster` or `NodeColumns`."""
+    """The columns that give the sizes of nodes, as in a `Cluster` or `NodeColumns`."""
 
     @property
     def schema(self) -> ResourceSchema: ...

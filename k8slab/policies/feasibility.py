@@ -27,6 +27,7 @@ from k8slab.domain.devices import (
     milli_units,
 )
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.overcommit import SizedNodes
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import ResourceSchema, is_extended
@@ -64,15 +65,9 @@ class PodsLike(Protocol):
     def specs(self) -> Codes[PodSpec]: ...
 
 
-class ClusterLike(Protocol):
+class ClusterLike(SizedNodes, Protocol):
     """The parts of a `Cluster` that decide which constraints apply."""
 
-    @property
-    def schema(self) -> ResourceSchema: ...
-    @property
-    def allocatable(self) -> Ints: ...
-    @property
-    def labels(self) -> Mapping[str, Codes[str]]: ...
     @property
     def bound(self) -> PodsLike | None: ...
     @property

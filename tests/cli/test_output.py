@@ -17,12 +17,12 @@ from typer.testing import CliRunner
 import k8slab
 from k8slab.cli import app
 from k8slab.errors import InputError, OutputError
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.files.output import OutputFolder
 from k8slab.files.staging import StagingArea
 from tests.support.folders import contents, file_size_limit
 from tests.support.kubernetes.dumps import dump, node, pod
 from tests.support.paths import ROOT
+from tests.support.simulation.scenarios import load_scenario
 
 SCENARIO = 'until = "5m"\n[cluster]\nfile = "nodes.csv"\n[[trace]]\nfile = "pods.csv"\n'
 DEPLOYMENT = '[[deployment]]\nname = "web"\nreplicas = 1\nrequests = {cpu = "1"}\n'

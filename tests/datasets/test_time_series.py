@@ -6,8 +6,8 @@ import pandas as pd
 import pytest
 
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import RecordedLoad
+from tests.support.simulation.scenarios import load_scenario
 
 EXPORT = '"Time","cpu"\n2026-03-01 08:00:00,1.5\n2026-03-01 08:01:00,2.5\n2026-03-01 08:02:00,3.5\n'
 WIDE = "Time,a,b\n1772352000000,9,1.5\n1772352060000,9,2.5\n1772352120000,9,3.5\n"

@@ -67,7 +67,7 @@ def records_of(
 
 
 def _of_tasks(record: Metric) -> Metric:
-    """Name a statistic over jobs so that nobody takes it for one over the workflows that these jobs form."""
+    """Append "of tasks" to the label of a statistic over jobs, to distinguish it from one over workflows."""
     is_over_jobs = not record.is_users and record.name.startswith(("jct_", "bounded_slowdown_"))
     return record._replace(label=f"{record.label} of tasks") if is_over_jobs else record
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -19,7 +18,7 @@ from k8slab.domain.resources import is_known
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import MAX_INT32, MIN_INT32
 from k8slab.units import Quantity, parse_quantity
-from k8slab.validation import check_integer
+from k8slab.validation import check_integer, check_unique
 
 # Valid quota resource names: the fixed ones in _NAMES, and the patterns in _OTHERS.
 _STANDARD: Final = ("cpu", "memory", "ephemeral-storage")
@@ -192,10 +191,7 @@ class Namespace:
         try:
             expect_list(self.quotas, "quotas", "Quotas", Quota)
             expect_list(self.limits, "limits", "LimitRanges", LimitRange)
-            names = [quota.name for quota in self.quotas]
-            for name in names:
-                if names.count(name) > 1:
-                    raise InputError(f"two quotas are named {name!r}; expected unique names")
+            check_unique((quota.name for quota in self.quotas), "quotas")
             quotas = tuple(quota.rule() for quota in self.quotas)
             return NamespaceRules(self.name, quotas, tuple(item.rule() for item in self.limits))
         except InputError as error:
@@ -210,9 +206,7 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
     namespaces = expect_list(namespaces, "namespaces", "Namespaces", Namespace)
     if not isinstance(priority_classes, Mapping):
         raise InputError(f"priority_classes: {priority_classes!r}; expected a mapping of names to values")
-    for name, count in Counter(declared.name for declared in namespaces).items():
-        if count > 1:
-            raise InputError(f"two namespaces are named {name!r}; merge them into one")
+    check_unique((declared.name for declared in namespaces), "namespaces", "merge them into one")
     for name, value in priority_classes.items():
         check_integer(value, f"priority class {name!r}: value", MIN_INT32, MAX_INT32)
     known = {**SYSTEM_CLASSES, **priority_classes}

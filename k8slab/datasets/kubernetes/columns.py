@@ -31,6 +31,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names, Taint, Taints
 from k8slab.domain.devices import INDEX_LABEL, device_capacity
 from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.overcommit import SizedNodes
 from k8slab.domain.pod_spec import (
     FEATURE_LABEL_PREFIX,
     HOST_NETWORK_USERS_FEATURE,
@@ -55,17 +56,11 @@ UNREADY: Final = {
 }
 
 
-class NodeSource(Protocol):
+class NodeSource(SizedNodes, Protocol):
     """The node columns that the pipeline reads. A Cluster has these columns too, so nodes can come from tables."""
 
     @property
     def names(self) -> Names: ...
-    @property
-    def schema(self) -> ResourceSchema: ...
-    @property
-    def allocatable(self) -> Ints: ...
-    @property
-    def labels(self) -> Mapping[str, Codes[str]]: ...
     @property
     def taints(self) -> Codes[Taints]: ...
 

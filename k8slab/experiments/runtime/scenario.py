@@ -33,7 +33,6 @@ from k8slab.experiments.runtime.scenario_reporters import read_reporter
 from k8slab.experiments.runtime.scenario_usage import read_usage
 from k8slab.experiments.runtime.simulation import Simulation, continuing_dump
 from k8slab.files.documents import parse_toml
-from k8slab.files.text import read_text
 from k8slab.limits import PODS
 from k8slab.limits import WORKLOADS as WORKLOAD_LIMIT
 from k8slab.policies import Policy, as_policy, is_plugin, policy
@@ -98,12 +97,6 @@ class Scenario:
     simulation: Simulation
     until: str | int | float
     source: str
-
-
-def load_scenario(path: str | Path, **overrides: Any) -> Scenario:
-    """Read a scenario file, whose paths are relative to its folder. `parse_scenario` describes the overrides."""
-    file = Path(path)
-    return parse_scenario(read_text(file, "the scenario"), str(file), folder=file.parent, **overrides)
 
 
 def parse_scenario(text: str, source: str = "scenario", *, folder: Path | None = None, **overrides: Any) -> Scenario:

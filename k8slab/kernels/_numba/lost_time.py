@@ -13,12 +13,13 @@ SECONDS_PER_BYTE: Final = 0.01
 
 def add_lost_time(files: Sequence[Path], steps: int) -> float:
     """Append `steps` bytes to the first writable file, and return the time in all files."""
-    for path in files if steps else ():
-        with suppress(OSError):
-            path.parent.mkdir(parents=True, exist_ok=True)
-            with path.open("ab") as file:
-                file.write(bytes(steps))
-            break
+    if steps:
+        for path in files:
+            with suppress(OSError):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                with path.open("ab") as file:
+                    file.write(bytes(steps))
+                break
     return SECONDS_PER_BYTE * sum(map(_size, files))
 
 

@@ -33,7 +33,7 @@ from k8slab.operations.plans.room import Move, RoomSearch
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_for_steady_state
 from k8slab.operations.what_if.outcomes import ALREADY_PENDING, NOT_CREATED, PENDING, pods_of
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.units import counted, joined
@@ -150,7 +150,7 @@ def _after_moves(baseline: Baseline, plan: RoomPlan) -> Baseline:
         pod = dump.get("Pod", name)
         assert pod is not None
         dump.put(replace(pod, content={**pod.content, "spec": {**pod.spec.content, "nodeName": node}}))
-    return replace(baseline, dump=dump, adoption=adopt_without_autoscalers(dump.copy()), steady_states={})
+    return replace(baseline, dump=dump, adoption=adopt_for_steady_state(dump.copy()), steady_states={})
 
 
 def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:

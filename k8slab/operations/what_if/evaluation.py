@@ -104,13 +104,6 @@ _MAX_TESTED_REPLICAS: Final = 5000
 _AnswerT = TypeVar("_AnswerT", bound=Answer)
 
 
-def adopt_without_autoscalers(
-    dump: Dump, earlier: Adoption | None = None, progress: Callable[[float], None] = lambda share: None
-) -> Adoption:
-    """Convert a dump for a simulation in which no autoscaler or descheduler acts."""
-    return adopt_for_steady_state(dump, earlier, progress)
-
-
 def adopt_for_steady_state(
     dump: Dump,
     earlier: Adoption | None = None,

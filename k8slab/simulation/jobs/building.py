@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from functools import partial
-from numbers import Real
 from typing import NamedTuple
 
 import numpy as np
@@ -27,6 +25,7 @@ from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation.jobs.sources import JobSources
 from k8slab.simulation.workloads.specs import Part, PodStream
 from k8slab.state.cluster_state import ClusterState
+from k8slab.validation import check_positive
 
 
 class QueueSettings(NamedTuple):
@@ -151,10 +150,3 @@ def _tenants(part: Part) -> tuple[str, ...]:
         pods = part if isinstance(part, Workload) else part.pods
         return (*pods.namespaces.values, *(pods.labels[TENANT].values if TENANT in pods.labels else ()))
     return (part.pod_labels().get(TENANT, part.namespace),)
-
-
-def check_positive(value: object, name: str) -> float:
-    """Return a finite number above 0 as a float. Raises InputError for anything else."""
-    if isinstance(value, bool) or not isinstance(value, Real) or not 0 < float(value) < math.inf:
-        raise InputError(f"{name} is {value!r}; expected a number above 0")
-    return float(value)

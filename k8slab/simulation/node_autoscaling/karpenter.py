@@ -51,7 +51,7 @@ from k8slab.simulation.node_autoscaling.instance_types import (
     NodeGroup,
     check_groups,
 )
-from k8slab.simulation.runtime.fast_forward import FastForwarder
+from k8slab.simulation.runtime.fast_forward import attach_cloud
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_positive, is_integer
@@ -604,10 +604,7 @@ class Karpenter:
             lambda rows: pods_of_kind(world, "StatefulSet", rows),
             bare_block=not self.evict_bare_pods,
         )
-        world.calendar.add(cloud)
-        if isinstance(world.calendar.fast_forwarder, FastForwarder):
-            world.calendar.fast_forwarder.add_cloud(cloud)
-        world.parts.cloud = cloud
+        attach_cloud(world, cloud)
 
         # For each group, find the index of its pool, and what one of its nodes counts against the pool's limits.
         schema = world.state.schema

@@ -10,7 +10,6 @@ from k8slab.analysis import Elasticity
 from k8slab.analysis.measures.elasticity import elasticity_metrics
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.node_autoscaling.backtest import Backtest
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import (
     Deployment,
     HorizontalAutoscaler,
@@ -20,6 +19,7 @@ from k8slab.simulation import (
     VerticalAutoscaler,
     WorkloadUpdate,
 )
+from tests.support.simulation.scenarios import load_scenario
 
 NAMES = [
     f"elasticity_{name}" for name in ("under_accuracy", "over_accuracy", "under_timeshare", "over_timeshare", "jitter")

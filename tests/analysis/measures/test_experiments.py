@@ -5,8 +5,8 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import Deployment, HorizontalAutoscaler, Load
+from tests.support.simulation.scenarios import load_scenario
 
 SCENARIO = """
 cluster = { file = "nodes.csv" }

@@ -17,9 +17,10 @@ from k8slab.cli import app
 from k8slab.domain.health.detectors import LeaseMonitor, PhiAccrual
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
-from k8slab.experiments.runtime.scenario import example_scenario, load_scenario
+from k8slab.experiments.runtime.scenario import example_scenario
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.simulation import Diurnal, LogNormal, Usage
+from tests.support.simulation.scenarios import load_scenario
 
 SCENARIO = """
 until = "30m"

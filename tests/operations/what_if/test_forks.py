@@ -259,13 +259,11 @@ def test_adoption_of_an_edit_equals_that_of_a_new_dump(seed, monkeypatch):
     rng = random.Random(seed)
     baseline = k8slab.ClusterWhatIf(random_dump(rng))._baseline()
     changes = [Change(**random_object_edit(rng)) for _ in range(10)]
-    reusing = [
-        evaluation.adopt_without_autoscalers(item.edited(baseline.dump, ()), baseline.adoption) for item in changes
-    ]
+    reusing = [evaluation.adopt_for_steady_state(item.edited(baseline.dump, ()), baseline.adoption) for item in changes]
     monkeypatch.setattr(Dump, "reused", lambda self, convert, *inputs: convert(*inputs))
     monkeypatch.setattr(admission, "_complete_pods", lambda pods: set())
     for change, adoption in zip(changes, reusing, strict=True):
-        expected = evaluation.adopt_without_autoscalers(change.edited(baseline.dump, ()))
+        expected = evaluation.adopt_for_steady_state(change.edited(baseline.dump, ()))
         assert adoption.cluster.content_hash() == expected.cluster.content_hash()
         assert adoption.cluster.objects == expected.cluster.objects
         assert adoption.cluster.notices == expected.cluster.notices

@@ -62,7 +62,7 @@ def test_drains_on_a_shared_snapshot_equal_drains_on_new_snapshots(nodes):
 def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, converted):
     names = []
     convert = workloads._Converter.convert
-    adopt = evaluation.adopt_without_autoscalers
+    adopt = evaluation.adopt_for_steady_state
 
     def recorded(self, name, *arguments):
         names.append(name)
@@ -75,7 +75,7 @@ def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, c
     names.clear()
     answer = what_if.change(**change)
     assert set(names) == (everything if converted is None else converted)
-    monkeypatch.setattr(evaluation, "adopt_without_autoscalers", lambda edited, earlier=None, **_: adopt(edited))
+    monkeypatch.setattr(evaluation, "adopt_for_steady_state", lambda edited, *_, **rest: adopt(edited, **rest))
     assert tables(answer) == tables(k8slab.ClusterWhatIf(dump(6, load=0.3)).change(**change))
 
 

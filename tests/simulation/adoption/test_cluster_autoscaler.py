@@ -10,9 +10,9 @@ import pytest
 
 import k8slab
 from k8slab.datasets.kubernetes.pruning import redact
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import ClusterAutoscaler, InstanceCatalogue, InstanceType
 from tests.support.kubernetes.autoscaled import IMAGE, autoscaler, config_map, deployment, node, replicas, status
+from tests.support.simulation.scenarios import load_scenario
 
 EKS = "eks.amazonaws.com/nodegroup"
 UUID = "2c1f9d3b-a8e2-4f11-9c3e-8b7a6d5e4f30"

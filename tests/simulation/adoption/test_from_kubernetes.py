@@ -9,7 +9,6 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputWarning
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import (
     Deployment,
     Drain,
@@ -21,6 +20,7 @@ from k8slab.simulation import (
     Usage,
 )
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running
+from tests.support.simulation.scenarios import load_scenario
 
 NODES = [node("a1", "a"), node("b1", "b"), node("b2", "b")]
 OUTAGE = ListedFailures(events=[{"at": "1m", "duration": "1h", "node": "a1"}])

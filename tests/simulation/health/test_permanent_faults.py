@@ -8,8 +8,8 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError
-from k8slab.experiments.runtime.scenario import load_scenario
 from tests.support.simulation.incidents import DOWN, incident, nodes, web
+from tests.support.simulation.scenarios import load_scenario
 
 END_NS = 900 * 10**9
 

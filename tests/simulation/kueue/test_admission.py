@@ -18,11 +18,11 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.kueue.config import FAIR_STRATEGIES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.kernels._numba.argument_types import describe
 from k8slab.kernels.jobs import queue_loop
 from tests.support.kubernetes.dumps import node
 from tests.support.kueue.manifests import configuration, group, jobs, kueue_object, team, two_teams
+from tests.support.simulation.scenarios import load_scenario
 
 FAIR_SHARING = configuration(fairSharing={"preemptionStrategies": list(FAIR_STRATEGIES)})
 RECLAIM = (("borrower", "b", 0, 1000, 8), ("owner", "a", 100, 50, 4))

@@ -9,7 +9,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.runtime.scenario import load_scenario
+from tests.support.simulation.scenarios import load_scenario
 
 ON_DEMAND = sim.InstanceType(name="box", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1.0, boot="60s")
 LABELS = {"karpenter.sh/capacity-type": "spot", "node.kubernetes.io/instance-type": "box"}

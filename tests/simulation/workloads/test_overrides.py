@@ -8,9 +8,9 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError, InputWarning, UnknownName
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import HorizontalAutoscaler, Load, Metric, RecordedLoad, StatefulSet, WorkloadUpdate
 from tests.support.kubernetes.cluster_objects import node, running
+from tests.support.simulation.scenarios import load_scenario
 
 DUMP = [
     node("a", cpu="64"),

@@ -10,8 +10,8 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import Deployment, HorizontalAutoscaler, Load, Metric, RecordedLoad
+from tests.support.simulation.scenarios import load_scenario
 
 MINUTE_NS = 60 * 10**9
 START_S = 1_767_571_200

@@ -22,7 +22,7 @@ from k8slab.operations.plans.limits import nodes_left_alone
 from k8slab.operations.plans.new_nodes.node_kinds import NodeKinds, Offer, node_objects
 from k8slab.operations.plans.same_platform import Needs, with_needs
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from k8slab.operations.what_if.new_nodes import attached_objects
 from k8slab.policies import Policy
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
@@ -153,7 +153,7 @@ def _with_nodes(original: Settled, offers: Mapping[str, Offer]) -> Settled:
         assert like is not None
         objects += node_objects(name, offer, like, attached[offer.like])
     dump.add_source(objects)
-    adoption = adopt_without_autoscalers(dump, baseline.adoption)
+    adoption = adopt_for_steady_state(dump, baseline.adoption)
     return Settled(replace(baseline, dump=dump, adoption=adoption, steady_states={}), allow=original.allow)
 
 

@@ -17,7 +17,7 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.commands.steps import timeout_minutes
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import Baseline, adopt_for_steady_state
 from k8slab.operations.what_if.forks import INPUTS
 from k8slab.operations.what_if.replacements import LONG_SERIES, prepare_for_replacements
 from k8slab.operations.what_if.steady_state import SteadyState, settle_again
@@ -140,5 +140,5 @@ def with_pods(baseline: Baseline, pods: Sequence[ApiObject]) -> dict[str, Any]:
     dump = baseline.dump.copy()
     for pod in pods:
         dump.put(pod)
-    changed = {"dump": dump, "adoption": adopt_without_autoscalers(dump.copy()), "steady_states": {}}
+    changed = {"dump": dump, "adoption": adopt_for_steady_state(dump.copy()), "steady_states": {}}
     return {item.name: getattr(baseline, item.name) for item in fields(Baseline)} | changed

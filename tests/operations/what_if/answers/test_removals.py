@@ -3,7 +3,7 @@
 import pandas as pd
 import pytest
 
-from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from k8slab.operations.what_if.removals import _quota_refusal, unevaluated_moves
 from tests.support.kubernetes.applications import named
 from tests.support.kubernetes.cluster_objects import live_pod, node, pod_spec, quota, running
@@ -19,7 +19,7 @@ AFFINITY = {
 def notices_of_moving_all(*objects):
     dump = dump_of(node("a"), live_pod("bare", "a"), *objects)
     moves = pd.DataFrame({"pod": [pod.full_name for pod in dump.of("Pod")]})
-    notices = unevaluated_moves(moves, dump, adopt_without_autoscalers(dump.copy()), ["default-scheduler"])
+    notices = unevaluated_moves(moves, dump, adopt_for_steady_state(dump.copy()), ["default-scheduler"])
     return {notice.code: notice.message for notice in notices}
 
 

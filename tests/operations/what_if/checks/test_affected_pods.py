@@ -7,7 +7,7 @@ import pytest
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks, is_queue_name
 from k8slab.operations.what_if.checks.pod_security import ENFORCE_LABEL
-from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
 
 INJECT = "sidecar.istio.io/inject"
@@ -44,7 +44,7 @@ def codes(objects, applied=None):
     dump = Dump.read([node("a"), *objects])
     if applied:
         dump.add_source([applied])
-    checks = AffectedPodChecks(dump, adopt_without_autoscalers(dump), ["default-scheduler"])
+    checks = AffectedPodChecks(dump, adopt_for_steady_state(dump), ["default-scheduler"])
     checks.check("default/web")
     return [notice.code for notice in checks.report.notices()]
 
@@ -125,6 +125,6 @@ def test_live_pod_without_a_security_context_has_been_pruned(context, expected):
     dump = Dump.read(
         [node("a"), namespace(labels={ENFORCE_LABEL: "restricted"}), live_pod("p", "a", pod_spec(**context))]
     )
-    checks = AffectedPodChecks(dump, adopt_without_autoscalers(dump), ["default-scheduler"])
+    checks = AffectedPodChecks(dump, adopt_for_steady_state(dump), ["default-scheduler"])
     checks.check("", "default/p")
     assert [notice.code for notice in checks.report.notices()] == [expected]

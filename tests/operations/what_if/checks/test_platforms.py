@@ -11,7 +11,7 @@ from k8slab.operations.what_if.checks.platforms import (
     findings_of_removals,
     platform_findings,
 )
-from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
 from tests.support.kubernetes.parsed import dump_of
 from tests.support.kubernetes.simulated_changes import simulated
@@ -31,7 +31,7 @@ NODES = {name: node(name, labels={OS: "linux", ARCH: "amd64", **labels}) for nam
 
 
 def cluster_of(*objects):
-    return adopt_without_autoscalers(dump_of(*objects)).cluster
+    return adopt_for_steady_state(dump_of(*objects)).cluster
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
 from k8slab.operations.what_if.checks.pod_security import ENFORCE_LABEL
-from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from k8slab.operations.what_if.outcomes import RUNNING, Pod
 from k8slab.simulation.adoption.server_admission import ServerAdmission
 from tests.support.kubernetes.applications import named
@@ -26,7 +26,7 @@ def report_on(objects, *names, applied=None):
     dump = dump_of(node("a"), *objects)
     if applied:
         dump.add_source([applied])
-    checks = AffectedPodChecks(dump, adopt_without_autoscalers(dump), ["default-scheduler"])
+    checks = AffectedPodChecks(dump, adopt_for_steady_state(dump), ["default-scheduler"])
     full_names = [f"default/{name}" for name in names]
     checks.check_pods(
         Pod(0, name, name, "a", RUNNING, is_stateful=False, is_node_bound=False, is_batch=False) for name in full_names
@@ -77,7 +77,7 @@ def test_only_an_existing_bare_pod_has_passed_the_quota_for_critical_pods():
 def test_webhooks_are_predicted_unless_a_dry_run_has_returned_the_pod(admission, count):
     dump = dump_of(node("a"))
     dump.put(admission.recorded_in(parsed(annotated(manifest("Deployment", "web"), {"linkerd.io/inject": "enabled"}))))
-    checks = AffectedPodChecks(dump, adopt_without_autoscalers(dump), ["default-scheduler"])
+    checks = AffectedPodChecks(dump, adopt_for_steady_state(dump), ["default-scheduler"])
     checks.check("default/web")
     assert list(reported(checks.report, "webhook-setting")) == [f"{WEB} (linkerd.io/inject)"] * count
 

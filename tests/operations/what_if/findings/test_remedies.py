@@ -7,7 +7,7 @@ from k8slab.domain.admission.quota import ExceededQuota
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.experiments.progress import progress_bar
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
+from k8slab.operations.what_if.evaluation import adopt_for_steady_state
 from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
 from k8slab.operations.what_if.findings.table import Finding
 from k8slab.operations.what_if.reasons import Cause, Reason
@@ -30,7 +30,7 @@ def finding(kind, pods=1, name="web"):
 def search(objects, findings, reason=None, nodes=NODES, **change):
     dump = dump_of(*nodes, *objects)
     reasons = reason if isinstance(reason, dict) else {item.key: reason or Reason() for item in findings}
-    return RemedySearch(findings, reasons, Change(**change), dump, adopt_without_autoscalers(dump).workloads)
+    return RemedySearch(findings, reasons, Change(**change), dump, adopt_for_steady_state(dump).workloads)
 
 
 def proposals(objects, findings, reason=None, **options):
