@@ -301,6 +301,11 @@ def shortened(names: Iterable[str], limit: int, *, spare: int = 0) -> str:
     return joined([*items[:limit], f"{others:,} more"])
 
 
+def listed(names: Iterable[str]) -> str:
+    """Join the first three of one or more names, and count the others if there are several."""
+    return shortened(names, 3, spare=1)
+
+
 def named_or_counted(names: Collection[str], noun: str, limit: int = 3) -> str:
     """Join up to `limit` names, or else count them."""
     return joined(names) if len(names) <= limit else counted(len(names), noun)

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Iterator
+from contextlib import contextmanager
 from numbers import Integral, Real
 from typing import Any, Final, TypeGuard
 
@@ -57,6 +58,15 @@ def check_unique(names: Iterable[Hashable], plural: str, remedy: str = "expected
     for name, count in Counter(names).items():
         if count > 1:
             raise InputError(f"two {plural} are named {name!r}; {remedy}")
+
+
+@contextmanager
+def error_context(where: object) -> Iterator[None]:
+    """Put `where` before the message of an InputError of the block."""
+    try:
+        yield
+    except InputError as error:
+        raise InputError(f"{where}: {error}") from error
 
 
 def _within(value: float, minimum: int | None, maximum: int | None) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections import Counter
 from dataclasses import replace
@@ -38,7 +37,6 @@ def render(result: Conformance) -> str:
         differences=shown,
         differences_caption=_differences_caption(len(shown), len(result.differences())),
         manifest=manifest,
-        manifest_json=json.dumps(manifest, indent=2),
     )
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -18,7 +16,7 @@ from k8slab.cli.column_options import (
     read_mapping,
     read_pairs,
 )
-from k8slab.cli.console import print_message, report_spinner
+from k8slab.cli.console import report_spinner
 from k8slab.cli.loading import importing
 from k8slab.cli.options import (
     QUEUE_NAMES,
@@ -39,6 +37,7 @@ from k8slab.cli.output.results import (
     REPLAY_FILES,
     REPORT,
     explorer_files,
+    partial_result_saved,
     report_files,
     result_folder,
     saved_on_interrupt,
@@ -59,7 +58,6 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.progress import Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy
     from k8slab.datasets import Trace
-    from k8slab.files.output import OutputFolder
     from k8slab.simulation.kueue.settings import Kueue
 
 _NODES_PANEL: Final = "Nodes"
@@ -407,7 +405,7 @@ def replay_command(
     kueue_files = [f"{name}.csv" for name in KUEUE_FRAMES] if kueue else []
     optional_files += explorer_files(explore)
     with result_folder(out, [*REPLAY_FILES, *kueue_files, *optional_files]) as output:
-        with _finished_queues_saved(output, out):
+        with partial_result_saved(output, "the tables of the finished queues", (Interrupted, UnknownName)):
             comparison = replay(
                 jobs.cleaned() if clean else jobs,
                 nodes,
@@ -488,19 +486,6 @@ def _read_checkpoints(interval: str | None, restart_cost: str | None, cost: str 
 
 def _optional_time(text: str | None) -> str | float | None:
     return None if text is None else parse_time(text)
-
-
-@contextmanager
-def _finished_queues_saved(output: OutputFolder, out: Path) -> Iterator[None]:
-    """On Ctrl-C or an unknown metric, publish the tables of the queues that have finished."""
-    try:
-        yield
-    except (Interrupted, UnknownName) as error:
-        if error.partial is not None:
-            error.partial.write_tables(output)
-            output.commit()
-            print_message(f"the tables of the finished queues are saved in {out}")
-        raise
 
 
 def _read_kueue(

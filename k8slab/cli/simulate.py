@@ -30,6 +30,7 @@ from k8slab.cli.options import (
 from k8slab.cli.output.results import (
     REPORT,
     explorer_files,
+    partial_result_saved,
     report_files,
     result_folder,
     saved_on_interrupt,
@@ -185,14 +186,8 @@ def simulate_command(
     if against is not None:
         optional_files.append(_DIFFERENCES)
     with result_folder(out, [*names, *optional_files]) as output:
-        try:
+        with partial_result_saved(output, "the tables up to the interruption", (Interrupted,), suffix=suffix):
             run = loaded.simulation.run(loaded.until)
-        except Interrupted as error:
-            if error.partial is not None:
-                error.partial.write_tables(output, suffix=suffix)
-                output.commit()
-                print_message(f"the tables up to the interruption are saved in {out}")
-            raise
         files = run.write_tables(output, suffix=suffix)
         with saved_on_interrupt(output, "the tables of the finished run", [*optional_files, *report_files(no_report)]):
             other = None if second is None else _write_differences(run, second, output, files, seeds, workers)

@@ -12,9 +12,9 @@ import typer
 
 from k8slab.cli.console import print_json, print_message, print_table, report_spinner, show_answer
 from k8slab.cli.options import seed_range
-from k8slab.cli.output.results import REPORT, result_folder, saved_on_interrupt
+from k8slab.cli.output.results import REPORT, partial_result_saved, result_folder, saved_on_interrupt
 from k8slab.domain.notices import collected_warnings, warn_of_input
-from k8slab.errors import InputError, K8slabError
+from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     from k8slab.experiments.suites.result import SuiteComparison
@@ -53,16 +53,10 @@ def suite_command(
     count = options["seeds"] if _is_given(context, "seeds") else suite.seeds
     seeds = seed_range(options["seed"], count, options["workers"])
     with result_folder(out, _FILES) as output:
-        try:
+        with partial_result_saved(output, "the tables of the finished seeds"):
             # A suite has one metric, so the last --metric counts.
             ranking = {"metric": options["metric"][-1] if options["metric"] else None, "better": options["better"]}
             result = _without_repeated_warnings(partial(run, suite=suite, seeds=seeds, **ranking))
-        except K8slabError as error:
-            if error.partial is not None:
-                error.partial.write_tables(output)
-                output.commit()
-                print_message(f"the tables of the finished seeds are saved in {out}")
-            raise
         files = result.write_tables(output)
         if not options["no_report"]:
             with saved_on_interrupt(output, "the tables", [REPORT]), report_spinner():

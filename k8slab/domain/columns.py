@@ -28,6 +28,8 @@ Codes32 = npt.NDArray[np.int32]
 
 # The values of PodColumns.leaving: not terminating, terminating after deletion, or terminating after preemption.
 LEAVING: Final = ("no", "deleted", "preempted")
+DELETED: Final = LEAVING.index("deleted")
+PREEMPTED: Final = LEAVING.index("preempted")
 # A time that is never reached.
 NEVER: Final = 2**63 - 1
 NOT_STARTED: Final = NEVER

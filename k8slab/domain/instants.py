@@ -11,6 +11,8 @@ from k8slab.domain.models import utc_now
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 SECOND_NS: Final = 1_000_000_000
 MILLISECOND_NS: Final = 1_000_000
+HOUR_NS: Final = 3600 * SECOND_NS
+DAY_NS: Final = 24 * HOUR_NS
 
 
 def to_ns(timestamp: datetime) -> int:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.api_objects import DisruptionBudget
-from k8slab.domain.columns import LEAVING
+from k8slab.domain.columns import PREEMPTED
 from k8slab.domain.node_autoscaling.disruption_labels import POD_ANNOTATION_LABELS
 from k8slab.domain.selectors import selects
 from k8slab.errors import InputError
@@ -30,7 +30,6 @@ from k8slab.validation import check_integer
 if TYPE_CHECKING:
     from k8slab.policies.results import Evaluation
 
-_PREEMPTED: Final = LEAVING.index("preempted")
 # Added to each victim's priority before summing, so that every additional victim increases the sum.
 _PRIORITY_OFFSET: Final = 2**31
 
@@ -216,7 +215,7 @@ def _ineligibility_reason(snapshot: SchedulingSnapshot, pod: int, evaluation: Ev
     nominated = snapshot.nodes.names.row(spec.nominated_to) if spec.nominated_to else -1
     if nominated >= 0 and evaluation.code[nominated] != UNRESOLVABLE:
         residents = snapshot.residents(nominated)
-        if any(resident.priority < priority and resident.terminating == _PREEMPTED for resident in residents):
+        if any(resident.priority < priority and resident.terminating == PREEMPTED for resident in residents):
             return "not eligible due to a terminating pod on the nominated node."
     return ""
 

@@ -12,13 +12,14 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.analysis.explain.causes import Cause, Finding
-from k8slab.analysis.explain.fit import Demand, Fit, listed
+from k8slab.analysis.explain.fit import Demand, Fit
 from k8slab.analysis.explain.obstacles import Obstacles
 from k8slab.application.kueue.controller import KueueController
 from k8slab.domain.columns import Codes
 from k8slab.domain.kueue.explanation import PastScheduler, has_no_usable_flavor, latest_misfits
 from k8slab.domain.kueue.flavors import FIT, PREEMPT, Assignment, assign
 from k8slab.domain.kueue.quota import Workload
+from k8slab.units import listed
 
 if TYPE_CHECKING:
     from k8slab.analysis.explain.diagnosis import Diagnosis

@@ -7,11 +7,10 @@ topology key have a single domain with all nodes. Shapes use N nodes, R resource
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
 from itertools import compress
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -23,9 +22,7 @@ from k8slab.domain.resources import CPU
 from k8slab.policies import Evaluation, plugins
 from k8slab.policies.engine.compiled import ignores_other_pods
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.units import format_amount, joined, shortened
-
-_NAMES_LISTED: Final = 3
+from k8slab.units import format_amount, joined
 
 
 class Demand(NamedTuple):
@@ -332,8 +329,3 @@ def amount_text(resource: str, amount: int) -> str:
     """Format an amount with the name of its resource."""
     text = "0 cores" if resource == CPU and not amount else format_amount(resource, amount)
     return text if text.endswith(("core", "cores")) else f"{text} {resource}"
-
-
-def listed(names: Iterable[str]) -> str:
-    """Join the first few of one or more names, and count the others."""
-    return shortened(names, _NAMES_LISTED, spare=1)

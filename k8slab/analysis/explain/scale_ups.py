@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 
 from k8slab.analysis.explain.causes import Cause, Finding
-from k8slab.analysis.explain.fit import Fit, amount_text, listed
+from k8slab.analysis.explain.fit import Fit, amount_text
 from k8slab.analysis.explain.group_limits import GroupLimit, group_limits
 from k8slab.analysis.explain.packing import can_pack
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
@@ -27,7 +27,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.node_autoscaling.cloud import TIMED_OUT, Cloud
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
-from k8slab.units import counted, duration_ns, format_duration, joined
+from k8slab.units import counted, duration_ns, format_duration, joined, listed
 
 if TYPE_CHECKING:
     from k8slab.analysis.explain.diagnosis import Diagnosis

@@ -25,7 +25,7 @@ from k8slab.simulation.health.faults import OomKills
 from k8slab.simulation.overcommit.building import may_exceed_requests, ratios_in
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED, RETRIES
 from k8slab.simulation.runtime.history import Outages
-from k8slab.units import counted, format_amount, shortened
+from k8slab.units import counted, format_amount, listed
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -41,7 +41,6 @@ SHARES: Final = (
     "refer to what the nodes offer."
 )
 METRICS: Final = ("oom_kills", "memory_evictions", "cpu_throttled_percent")
-_NAMES_SHOWN: Final = 3
 _ENFORCE: Final = 'To enforce it, pass usage="workloads" (--usage workloads).'
 
 
@@ -116,10 +115,6 @@ def summary(values: Mapping[Any, float], bound: str = "") -> str:
     return text
 
 
-def _names(names: list[str]) -> str:
-    return shortened(names, _NAMES_SHOWN, spare=1)
-
-
 def _failure_notices(run: RunRecord) -> list[Notice]:
     """Return a notice if pods failed for good, so that their work is missing from the results."""
     memory = run.world.memory
@@ -135,13 +130,13 @@ def _failure_notices(run: RunRecord) -> list[Notice]:
     if pods := memory.given_up:
         message = (
             f"{counted(len(pods), 'pod')} failed after being killed or evicted for memory {RETRIES + 1} times: "
-            f"{_names(list(map(state.pod_name, pods)))}. {remedy}"
+            f"{listed(list(map(state.pod_name, pods)))}. {remedy}"
         )
         notices.append(Notice("out-of-memory", message, len(pods)))
     if failed_jobs:
         message = (
             f"{counted(len(failed_jobs), 'Job')} exceeded the backoff limit after pods were killed or evicted for "
-            f"memory: {_names(failed_jobs)}. {remedy}"
+            f"memory: {listed(failed_jobs)}. {remedy}"
         )
         notices.append(Notice("out-of-memory", message, len(failed_jobs)))
     return notices
@@ -152,7 +147,7 @@ def _unrelieved_notices(run: RunRecord) -> list[Notice]:
         return []
     message = (
         f"Critical pods, which the kubelet does not evict, used more memory than {counted(len(nodes), 'node')} had: "
-        f"{_names(list(map(run.world.state.node_name, nodes)))}. The kernel would kill some, which is not modeled."
+        f"{listed(list(map(run.world.state.node_name, nodes)))}. The kernel would kill some, which is not modeled."
     )
     return [Notice("memory-overcommit", message, len(nodes))]
 

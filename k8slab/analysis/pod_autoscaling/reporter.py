@@ -15,13 +15,12 @@ from k8slab.application.pod_autoscaling.vertical_containers import WholePod
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
 from k8slab.simulation.workloads.imported import ImportedWorkload
-from k8slab.units import counted, format_amount, shortened
+from k8slab.units import counted, format_amount, listed
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
 _PLOTS_SHOWN: Final = 3
-_NAMES_SHOWN: Final = 3
 
 
 class RecommendationReporter(Reporter):
@@ -83,17 +82,13 @@ def _container_notices(run: RunRecord, controller: VerticalAutoscalerLoop) -> li
     if added_up:
         message = (
             f"The vertical autoscaler sized the pods of {counted(len(added_up), 'workload')} as one container, "
-            f"although they have several: {_listing(added_up)}. To size each, give the usage by container."
+            f"although they have several: {listed(added_up)}. To size each, give the usage by container."
         )
         notices.append(Notice("assumed-usage", message, len(added_up)))
     if left_out:
         message = (
             f"The vertical autoscaler kept the requests of {counted(len(left_out), 'container')} without usage: "
-            f"{_listing(left_out)}."
+            f"{listed(left_out)}."
         )
         notices.append(Notice("assumed-usage", message, len(left_out)))
     return notices
-
-
-def _listing(names: list[str]) -> str:
-    return shortened(names, _NAMES_SHOWN, spare=1)

@@ -14,7 +14,7 @@ from k8slab.analysis.node_autoscaling.overload import load_steps_ns
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
-from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.instants import HOUR_NS, SECOND_NS
 from k8slab.domain.state_codes import LEAVING_EVENT
 from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.workloads.availability import CountSeries, PodIntervals, workload_steps
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
 # A shorter delay counts as none. The commits of a store take some milliseconds.
 AT_ONCE_NS: Final = SECOND_NS
-_HOUR_NS: Final = 3600 * SECOND_NS
 
 
 def replicated_owners(world: World) -> list[int]:
@@ -58,7 +57,7 @@ class ReplicaReporter(Reporter):
         desired = desired_steps(run.world, replicated_owners(run.world))
         if not desired:
             return {}
-        hours = sum(steps.value @ (np.diff(steps.at_ns, append=run.until_ns) / _HOUR_NS) for steps in desired.values())
+        hours = sum(steps.value @ (np.diff(steps.at_ns, append=run.until_ns) / HOUR_NS) for steps in desired.values())
         scaling = run.world.sink.columns("scaling")
         return {
             "replica_hours": (float(hours), "replica-hours"),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -46,8 +45,7 @@ def render(placement: Placement) -> str:
         ),
         sections=[*_unschedulable(placement), *_nodes(placement)],
         methods=placement_methods(placement),
-        manifest=manifest,
-        manifest_json=json.dumps(settings, indent=2),
+        manifest=settings,
     )
 
 

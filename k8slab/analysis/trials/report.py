@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -54,7 +53,6 @@ def page(
         sections=[*first, *sections[:1], *further, *sections[1:]],
         methods=methods or result.methods(),
         manifest=manifest,
-        manifest_json=json.dumps(manifest, indent=2),
     )
 
 

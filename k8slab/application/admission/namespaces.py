@@ -18,7 +18,7 @@ from k8slab.domain.resources import is_known
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import MAX_INT32, MIN_INT32
 from k8slab.units import Quantity, parse_quantity
-from k8slab.validation import check_integer, check_unique
+from k8slab.validation import check_integer, check_unique, error_context
 
 # Valid quota resource names: the fixed ones in _NAMES, and the patterns in _OTHERS.
 _STANDARD: Final = ("cpu", "memory", "ephemeral-storage")
@@ -188,14 +188,12 @@ class Namespace:
         InputError
             If a quota or limit range is invalid. The message names the namespace.
         """
-        try:
+        with error_context(f"namespace {self.name!r}"):
             expect_list(self.quotas, "quotas", "Quotas", Quota)
             expect_list(self.limits, "limits", "LimitRanges", LimitRange)
             check_unique((quota.name for quota in self.quotas), "quotas")
             quotas = tuple(quota.rule() for quota in self.quotas)
             return NamespaceRules(self.name, quotas, tuple(item.rule() for item in self.limits))
-        except InputError as error:
-            raise InputError(f"namespace {self.name!r}: {error}") from error
 
 
 def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, int]) -> list[NamespaceRules]:

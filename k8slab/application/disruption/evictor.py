@@ -19,7 +19,7 @@ from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.runtime.labels import GRACE_SECONDS
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import LEAVING
+from k8slab.domain.columns import DELETED, PREEMPTED
 from k8slab.domain.disruption.budgets import Eviction
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE, no_schedule_taints
 from k8slab.domain.instants import SECOND_NS
@@ -37,8 +37,6 @@ GRACE_NS: Final = 30 * SECOND_NS
 # kubectl drain retries this long after a 429 response.
 RETRY_NS: Final = 5 * SECOND_NS
 # Codes into LEAVING.
-DELETED: Final = LEAVING.index("deleted")
-PREEMPTED: Final = LEAVING.index("preempted")
 # The owner of the cordons that a user sets by hand, and of those that the cluster already had.
 OPERATOR: Final = "manual"
 _DRAIN_ORDER: Final = attrgetter("since_ns", "node_row")

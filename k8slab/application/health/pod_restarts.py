@@ -117,19 +117,17 @@ class PodRestarts:
             state.restart(rows[selected], restart_ns)
             wait_s = (restart_ns - now_ns) / SECOND_NS
             backoff = f"CrashLoopBackOff, {wait_s:g} s" if wait_s else ""
-            self._emit("restart", reason, rows[selected], nodes[selected], _joined(detail, backoff), now_ns)
+            text = _joined(detail, backoff)
+            emit_healing(self._sink, now_ns, "restart", reason, text, pod=rows[selected], node=nodes[selected])
         if self._restarted is not None:
             self._restarted(rows[restarts])
         if finished.any():
             state.finish(rows[finished], SUCCEEDED if exit_code == 0 else FAILED)
         if not restarts.all():
             ended = _joined(detail, f"exit code {exit_code}")
-            self._emit("end", reason, rows[~restarts], nodes[~restarts], ended, now_ns)
+            emit_healing(self._sink, now_ns, "end", reason, ended, pod=rows[~restarts], node=nodes[~restarts])
         if stopped.any() and self._stopped is not None:
             self._stopped(rows[stopped])
-
-    def _emit(self, action: str, reason: str, rows: Ints, nodes: Ints, detail: str, now_ns: int) -> None:
-        emit_healing(self._sink, now_ns, action, reason, detail, pod=rows, node=nodes)
 
 
 def _joined(first: str, second: str) -> str:

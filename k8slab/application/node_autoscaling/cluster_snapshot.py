@@ -29,6 +29,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS, ClusterStatePort
 from k8slab.domain.ports.extended_state import move_reservations
+from k8slab.domain.state_codes import NODE_ADDED_EVENT, POD_UPDATED_EVENT
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.policies.trials.trial import Trial
 
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.cluster_snapshot import SnapshotArrays
     from k8slab.kernels.node_autoscaling.scale_down import ScaleDownNodes
 
-_NODE_ADDED, _POD_UPDATED = map(EVENT_TYPES.index, ("NODE_ADDED", "POD_UPDATED"))
 _CONTAINER_EVENTS: Final = frozenset(map(EVENT_TYPES.index, OF_CONTAINERS))
 # These events require a node to be read again. For all others, its free capacity follows from pod requests.
 _REREAD_EVENTS: Final = frozenset(
@@ -148,7 +148,7 @@ class ClusterSnapshot:
         if event_types <= _CONTAINER_EVENTS and self._is_initialized:
             return record.node[:0]
         # A POD_UPDATED event names no node, so `places` looks up the node of its pod. -1 stands for no node.
-        nodes = record.places(state.pod_node) if _POD_UPDATED in event_types else record.node
+        nodes = record.places(state.pod_node) if POD_UPDATED_EVENT in event_types else record.node
         nodes = nodes[nodes >= 0]
         feasibility.apply_events(record)
         self._grow()
@@ -156,7 +156,7 @@ class ClusterSnapshot:
             # The first call reads all nodes, as if they had just been added.
             self._is_initialized = True
             nodes = np.arange(state.node_count)
-            event_types = {_NODE_ADDED}
+            event_types = {NODE_ADDED_EVENT}
         self._pods.apply_events(record, self._free)
         if event_types & _REREAD_EVENTS or self._classifier.has_expendable:
             self._read_nodes(nodes, self._requested(nodes))

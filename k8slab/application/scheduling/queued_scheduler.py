@@ -15,7 +15,7 @@ from k8slab.application.scheduling.informer import Informer
 from k8slab.application.scheduling.preemptor import lower_priority_nominees
 from k8slab.domain.arrays import Ints
 from k8slab.domain.attempts import Attempts
-from k8slab.domain.columns import LEAVING, Codes
+from k8slab.domain.columns import PREEMPTED, Codes
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.ports import ClockPort, ClusterStatePort, SchedulingQueuePort
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 
 Outcome = Literal["bound", "unschedulable", "preempting", "error", "gated"]
 OUTCOMES: Final[tuple[Outcome, ...]] = ("bound", "unschedulable", "preempting", "error", "gated")
-_PREEMPTED: Final = LEAVING.index("preempted")
 # The maximum number of pods that share a snapshot, which needs counters for each of their selector classes.
 _MAX_SHARED_PODS: Final = 1024
 _MAX_HTML_ROWS: Final = 20
@@ -339,7 +338,7 @@ class QueuedScheduler:
         self._queue.requeue_unschedulable(pod, _rejecting_plugins(evaluation))
         if to_evict:
             victim_rows = np.array(to_evict, dtype=np.int64)
-            self._state.set_leaving(victim_rows, _PREEMPTED)
+            self._state.set_leaving(victim_rows, PREEMPTED)
             try:
                 self._evict(victim_rows)
             except K8slabError as error:

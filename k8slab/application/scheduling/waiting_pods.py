@@ -13,6 +13,7 @@ from k8slab.application.runtime.ledger import Ledger, state_of
 from k8slab.domain.models import Pod, PodPhase
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.domain.ports.extended_state import journal_of
+from k8slab.domain.state_codes import BOUND_EVENT
 from k8slab.policies import Policy, plugins
 from k8slab.policies.node_plugins.inputs import TIME, reads_lifetimes
 from k8slab.policies.node_plugins.plugin import NodeFilter
@@ -20,7 +21,6 @@ from k8slab.policies.snapshot import filter_classes
 
 # No built-in filter accepts a node because of these events.
 _NO_HELP: Final = frozenset(map(EVENT_TYPES.index, ("POD_ADDED", "PHASE", "READY", "RESTARTED")))
-_BOUND: Final = EVENT_TYPES.index("BOUND")
 
 
 class WaitingPods:
@@ -59,7 +59,7 @@ class WaitingPods:
                 self.failed.clear()
             self._version = state.version
             if not self._custom:
-                self._no_help = _NO_HELP if self._binding_can_help(state) else _NO_HELP | {_BOUND}
+                self._no_help = _NO_HELP if self._binding_can_help(state) else _NO_HELP | {BOUND_EVENT}
 
     def _binding_can_help(self, state: ClusterStatePort) -> bool:
         """Return whether a binding can meet a pending pod's affinity, even out its spread, or end a nomination."""

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.cli.console import print_message
-from k8slab.errors import OutputError
+from k8slab.errors import K8slabError, OutputError
 from k8slab.files.csv_writer import csv_line
 from k8slab.files.output import AppendLog, OutputFolder
 from k8slab.units import joined
@@ -104,6 +104,21 @@ def saved_on_interrupt(output: OutputFolder, tables: str, later_files: Sequence[
         output.commit()
         without = f", without {joined(missing)}" if missing else ""
         print_message(f"{tables} are saved in {output.folder}{without}")
+        raise
+
+
+@contextmanager
+def partial_result_saved(
+    output: OutputFolder, tables: str, errors: tuple[type[K8slabError], ...] = (K8slabError,), **options: Any
+) -> Iterator[None]:
+    """If one of the `errors` leaves a partial result, publish its tables with `options`. `tables` describes them."""
+    try:
+        yield
+    except errors as error:
+        if error.partial is not None:
+            error.partial.write_tables(output, **options)
+            output.commit()
+            print_message(f"{tables} are saved in {output.folder}")
         raise
 
 

@@ -28,7 +28,7 @@ from k8slab.domain.notices import Notice, collected_warnings, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
-from k8slab.validation import check_integer
+from k8slab.validation import check_integer, error_context
 
 # The allowed types of each key. An error message names the first type.
 Keys = Mapping[str, tuple[type, ...]]
@@ -96,10 +96,8 @@ def _windowing(document: Mapping[str, Any], file: str) -> Windowing | None:
             raise InputError(f"{file}, input {name!r}: window cuts job traces, and this input has no trace")
         if "load" in document and "load_factor" in table:
             raise InputError(f"{file}, input {name!r}: load_factor would change the suite's load; give only one")
-    try:
+    with error_context(file):
         return Windowing.of(document["window"], document.get("load"))
-    except InputError as error:
-        raise InputError(f"{file}: {error}") from error
 
 
 def _selected_logs(tables: Mapping[str, Mapping[str, Any]], selection: str, file: str) -> list[str]:
@@ -154,11 +152,8 @@ def _checked_part(name: str, table: Any, file: str) -> str:
 def _read_input(name: str, table: Mapping[str, Any], file: str) -> SuiteInput:
     """Read the files of an input. Errors and warnings name the input."""
     options = {key: value for key, value in table.items() if key in _COMPARE_OPTIONS or key in _REPLAY_OPTIONS}
-    try:
-        with collected_warnings() as messages:
-            instance = _read_files(table, Path(file).parent)
-    except InputError as error:
-        raise InputError(f"{file}, input {name!r}: {error}") from error
+    with error_context(f"{file}, input {name!r}"), collected_warnings() as messages:
+        instance = _read_files(table, Path(file).parent)
     notices = [Notice("reading-warning", message) for message in messages]
     emit_warnings(input_notice(name, notice) for notice in notices)
     return SuiteInput(table.get("part", REPORT), instance, options, notices)

@@ -30,7 +30,7 @@ from k8slab.domain.notices import Notice, collected_warnings, emit_warnings, war
 from k8slab.domain.resources import CPU, GPU, is_gpu
 from k8slab.errors import InputError
 from k8slab.units import counted, duration_ns, format_duration, joined, shortened
-from k8slab.validation import check_positive
+from k8slab.validation import check_positive, error_context
 
 Log = Trace | str | os.PathLike[str]
 
@@ -189,14 +189,12 @@ class Windowing:
 
     def cut(self, log: SourceLog) -> dict[str, SuiteInput]:
         """Return the windows of a log by name. Errors and warnings name the log."""
-        try:
+        with error_context(f"log {log.name!r}"):
             with collected_warnings() as messages:
                 capacity = _capacity(log)
                 if self.load is not None:
                     log = _without_oversized_jobs(log, capacity)
             windows, left_out = self._windows(log, capacity)
-        except InputError as error:
-            raise InputError(f"log {log.name!r}: {error}") from error
 
         warned = [Notice("machine-size", message) for message in messages]
         if left_out:

@@ -14,7 +14,7 @@ from k8slab.datasets.traces.parents import COLUMN as PARENTS
 from k8slab.datasets.traces.pods import ListedPods, pod_groups
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import Codes, Names
-from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.instants import DAY_NS, SECOND_NS
 from k8slab.domain.job_columns import DEPENDS_ON, GANG, JOB, STAGE, WORKFLOW
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 DOUBTFUL_BLOCKS: Final = "doubtful-blocks"
 MIN_BLOCKS: Final = 5
-_DAY_NS: Final = 86_400 * SECOND_NS
 # A pause of this length ends a user's session, as in Zakay and Feitelson, "On Identifying User Session Boundaries in
 # Parallel Workload Logs", JSSPP 2012.
 _SESSION_GAP_S: Final = 3600.0
@@ -204,7 +203,7 @@ class Blocks:
         texts = []
         if left_out := int((self.numbers >= self.count).sum()):
             texts.append(f"resampling leaves out {counted(left_out, 'job')} of the last, incomplete block")
-        if self.block_ns % _DAY_NS and self.block_ns * self.count > _DAY_NS:
+        if self.block_ns % DAY_NS and self.block_ns * self.count > DAY_NS:
             texts.append(f"blocks of {block} do not keep the daily cycle; whole days do")
         correlation = max(map(self._correlation, work_seconds(self.trace).values()))
         # Two standard errors of the autocorrelation of independent blocks.

@@ -16,6 +16,7 @@ from k8slab.experiments.suites.scaling import MAX_REPLICAS
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.units import Quantity, cpu_milli, duration_ns
+from k8slab.validation import error_context
 
 # The baselines need spare replicas above the peak.
 _MAX_PEAK_REPLICAS: Final = MAX_REPLICAS // 2
@@ -76,10 +77,8 @@ def suite_from_loads(
     for name, given in loads.items():
         if not isinstance(name, str) or name in (TUNE, REPORT, ALL, ""):
             raise InputError(f"loads: {name!r} cannot be the name of a load; expected text that is no name of a part")
-        try:
+        with error_context(f"load {name!r}"):
             load = _scaled(given, replica_milli, startup_ns)
-        except InputError as error:
-            raise InputError(f"load {name!r}: {error}") from error
         inputs[name] = LoadInput(TUNE if name in for_tuning else REPORT, load)
     tuning = {name: item for name, item in inputs.items() if item.part == TUNE}
     suite = LoadSuite(

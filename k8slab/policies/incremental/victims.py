@@ -26,7 +26,7 @@ import numpy as np
 from k8slab import kernels
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import LEAVING, Codes32, NodeColumns, PodColumns, to_read
+from k8slab.domain.columns import PREEMPTED, Codes32, NodeColumns, PodColumns, to_read
 from k8slab.domain.devices import SLICING_LABEL, device_requests
 from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
@@ -57,7 +57,6 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, DryRunCache, NodeRecords, SearchScratch
     from k8slab.policies.resident.preemptors import FilteredPod
 
-_PREEMPTED: Final = LEAVING.index("preempted")
 _NODE_EVENTS: Final = {code for code, event_type in enumerate(EVENT_TYPES) if event_type.startswith("NODE_")}
 # The minimum number of nodes or pods that can be added before the arrays are rebuilt.
 _RESERVE: Final = 64
@@ -256,7 +255,7 @@ class VictimFinder:
     def _has_terminating_victims(self, node: int, priority: int) -> bool:
         state = self._state
         bound = self._state.pods_on(node)
-        return bool(((state.pod_priority[bound] < priority) & (state.pod_leaving[bound] == _PREEMPTED)).any())
+        return bool(((state.pod_priority[bound] < priority) & (state.pod_leaving[bound] == PREEMPTED)).any())
 
     def _matches_anti_affinity(self, pod: PodColumns) -> bool:
         """Return whether the anti-affinity of any known pod spec, bound or not, selects this pod."""

@@ -11,8 +11,8 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.admission.quota import ResourceQuota
 from k8slab.domain.admission.scopes import OPERATORS, SCOPES, ScopeSelector
-from k8slab.errors import InputError
 from k8slab.limits import MAX_INT32, MIN_INT32
+from k8slab.validation import error_context
 
 # Quotas with this scope count only PersistentVolumeClaims.
 _CLAIM_SCOPE: Final = "VolumeAttributesClass"
@@ -59,11 +59,9 @@ def _quota(item: ApiObject) -> Quota | None:
         ScopeSelector(entry.choice("scopeName", SCOPES), entry.choice("operator", OPERATORS), entry.texts("values"))
         for entry in expressions
     )
-    try:
+    with error_context(item):
         quota = SelectingQuota(name=item.name, hard=hard, scopes=scopes, selectors=selectors)
         quota.rule()
-    except InputError as error:
-        raise InputError(f"{item}: {error}") from error
     return quota
 
 

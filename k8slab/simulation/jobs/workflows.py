@@ -20,8 +20,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Names
 from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, NOMINAL_PODS, WORKFLOW
 from k8slab.domain.pod_facts import NO_WORKFLOWS
-from k8slab.domain.ports import EVENT_TYPES
-from k8slab.domain.state_codes import SUCCEEDED
+from k8slab.domain.state_codes import FINISHED_EVENT, SUCCEEDED
 from k8slab.simulation.jobs.trace_pods import TracePods
 from k8slab.state.cluster_state import ClusterState
 
@@ -91,7 +90,7 @@ class Workflows:
         journal = self._state.journal.columns(copy=False)
         end = int(journal["time_ns"].searchsorted(now_ns, side="right"))
         span = slice(*sorted((self._journal_rows, end)))
-        succeeds = (journal["verb"][span] == EVENT_TYPES.index("FINISHED")) & (journal["value"][span] == SUCCEEDED)
+        succeeds = (journal["verb"][span] == FINISHED_EVENT) & (journal["value"][span] == SUCCEEDED)
         pods = journal["pod_row"][span][succeeds]
         change = np.subtract if end > self._journal_rows else np.add
         change.at(self._left_us, self.rows(pods), self._work_us_by_row.take(pods, mode="clip"))

@@ -25,7 +25,7 @@ from k8slab.application.workloads.controller import WorkloadSpec
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints
 from k8slab.domain.devices import device_capacity
-from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.instants import HOUR_NS
 from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import is_gpu
@@ -37,7 +37,6 @@ from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns, format_amount
 
 _DRAW_BATCH: Final = 64
-_HOUR_NS: Final = 3600 * SECOND_NS
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
 TIMED_OUT: Final = "the node did not register in time"
 
@@ -77,7 +76,7 @@ class PriceSteps(NamedTuple):
         step = np.searchsorted(self.at_ns, times_ns, side="right") - 1
         # For each price step, the sum of price times duration over all earlier steps.
         before_step = np.append(0.0, np.cumsum(np.diff(self.at_ns) * self.per_hour[:-1]))
-        return np.asarray((before_step[step] + (times_ns - self.at_ns[step]) * self.per_hour[step]) / _HOUR_NS)
+        return np.asarray((before_step[step] + (times_ns - self.at_ns[step]) * self.per_hour[step]) / HOUR_NS)
 
 
 class _LaunchSampler:

@@ -19,7 +19,7 @@ from k8slab.application.node_autoscaling.karpenter.controller import Karpenter
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.instants import HOUR_NS, SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.serial_numbers import serial_numbers
@@ -32,7 +32,6 @@ from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.replacements import GroupReplacements, is_being_removed
 from k8slab.simulation.runtime.world import JoinWatcher, World
 
-_HOUR_NS: Final = 3600 * SECOND_NS
 # The interval at which the cloud controller looks for unready nodes without a machine.
 _MONITOR_NS: Final = 5 * SECOND_NS
 _UNREADY: Final = (NODE_STATES.index(NodeState.UNKNOWN), NODE_STATES.index(NodeState.NOT_READY))
@@ -152,7 +151,7 @@ class SpotInterrupter:
         fault = self._fault
         world = self._world
         offering = _offering(labels)
-        per_ns = fault.rate_of(*offering) / _HOUR_NS
+        per_ns = fault.rate_of(*offering) / HOUR_NS
         if not (per_ns and fault.reclaims(labels)):
             return NEVER
         rng = world.streams.generator(f"faults/{fault.name}/{name}")

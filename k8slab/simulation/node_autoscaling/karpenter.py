@@ -54,7 +54,7 @@ from k8slab.simulation.node_autoscaling.instance_types import (
 from k8slab.simulation.runtime.fast_forward import attach_cloud
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
-from k8slab.validation import check_positive, is_integer
+from k8slab.validation import check_positive, check_unique, error_context, is_integer
 
 if TYPE_CHECKING:
     from k8slab.application.node_autoscaling.karpenter.controller import KarpenterConfig
@@ -103,7 +103,7 @@ class NodeBudget:
             if reason not in REASONS:
                 raise UnknownName("reason", reason, REASONS, f"In {self}.")
         self._active_time()  # An error of the duration already names this budget.
-        try:
+        with error_context(self):
             # As in the NodePool schema: not negative, and at most 100%. In a pool of 100 nodes, a count and a
             # percentage both allow the number that is written.
             number = self.rule().allowed(100)
@@ -111,8 +111,6 @@ class NodeBudget:
                 raise InputError('expected 0 or more, or "0%" to "100%"')
             if self.schedule is not None:
                 Cron.parse(str(self.schedule))
-        except InputError as error:
-            raise InputError(f"{self}: {error}") from error
 
     def __str__(self) -> str:
         return f"budget of {self.nodes!r} nodes"
@@ -530,12 +528,10 @@ class Karpenter:
 
         groups: list[NodeGroup] = []
         for pool in sorted(self._pools(), key=lambda pool: (-pool.weight, pool.name)):
-            try:
+            with error_context(f"{self}: {pool}"):
                 allowed = resolved(pool.instance_types or list(types.values()))
                 groups += pool.groups(allowed, resolved(pool.drifted_types or ()))
                 check_groups(groups)
-            except InputError as error:
-                raise InputError(f"{self}: {pool}: {error}") from error
         return tuple(groups)
 
     def config(self) -> KarpenterConfig:
@@ -671,10 +667,8 @@ def parse_pools(entries: Sequence[NodePool | Mapping[str, Any]], where: str) -> 
             raise InputError(f"{where}: {error}") from error
     if not pools:
         raise InputError(f"{where}: no node pools; expected at least one")
-    names = [entry.name for entry in pools]
-    for name in names:
-        if names.count(name) > 1:
-            raise InputError(f"{where}: two node pools are named {name!r}; expected unique names")
+    with error_context(where):
+        check_unique((entry.name for entry in pools), "node pools")
     return tuple(pools)
 
 

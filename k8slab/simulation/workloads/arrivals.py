@@ -9,13 +9,10 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.limits import BURSTS, PODS
 from k8slab.simulation.distributions import Duration
 from k8slab.units import duration_ns
-
-DAY_NS: Final = 86_400 * SECOND_NS
 
 
 class ArrivalProcess(Protocol):

@@ -3,7 +3,7 @@
 import pytest
 
 import k8slab
-from k8slab.analysis.explain.fit import listed
+from k8slab.units import listed
 from tests.support.simulation.small_inputs import nodes, pods
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")

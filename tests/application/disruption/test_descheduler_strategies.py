@@ -9,8 +9,7 @@ import pytest
 import k8slab
 from k8slab.application.disruption.descheduler_cycle import Cycle, _has_volume_claim
 from k8slab.application.disruption.descheduler_strategies import STRATEGIES
-from k8slab.application.disruption.evictor import DELETED
-from k8slab.domain.columns import Codes, Taint, Toleration
+from k8slab.domain.columns import DELETED, Codes, Taint, Toleration
 from k8slab.domain.disruption import descheduler_policy as names
 from k8slab.domain.disruption.descheduler_policy import PodScope, Protections, Strategy
 from k8slab.domain.models import NODE_STATES, NodeState

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.analysis.explain.fit import listed
 from k8slab.datasets import Cluster
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
@@ -34,7 +33,7 @@ from k8slab.simulation.distributions import table_of
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 from k8slab.simulation.schedulers import constant_ns
-from k8slab.units import counted, duration_ns, format_duration, joined
+from k8slab.units import counted, duration_ns, format_duration, joined, listed
 
 # A change, followed by the stronger forms that are tested if it removes too little.
 Steps = tuple[Change, ...]

@@ -35,7 +35,6 @@ from k8slab.simulation.workloads.usage_input import GivenUsage
 from k8slab.simulation.workloads.usage_series import Track
 from k8slab.simulation.workloads.workload_usage import WorkloadUsage
 
-DAY_NS: Final = 86_400 * SECOND_NS
 # Longer than any history, so that no Job finishes and frees its room.
 _JOB_DURATION: Final = "3650d"
 # A replay advances by so much between two looks at its pods.

@@ -9,10 +9,10 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.instants import DAY_NS, SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.sizing.measurements import Series
-from k8slab.operations.plans.sizing.replay import DAY_NS, Window
+from k8slab.operations.plans.sizing.replay import Window
 
 _GRID_NS: Final = 300 * SECOND_NS
 _MAX_GRID_POINTS: Final = 10_000

@@ -25,7 +25,6 @@ from k8slab.domain.pod_spec import ZONE, PodSpec, Requirement
 from k8slab.domain.resources import unit_of
 from k8slab.domain.selectors import node_value_matches
 from k8slab.domain.taints import EFFECTS, taint_text
-from k8slab.errors import InputError
 from k8slab.simulation.adoption.node_autoscalers.drift import has_drifted
 from k8slab.simulation.adoption.node_autoscalers.node_claims import (
     drifted_by_provider,
@@ -55,6 +54,7 @@ from k8slab.simulation.node_autoscaling.karpenter import (
 from k8slab.simulation.node_autoscaling.node_labels import node_labels, pod_specs
 from k8slab.simulation.workloads.specs import Part
 from k8slab.units import amount
+from k8slab.validation import error_context
 
 _OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt", "Gte", "Lte")
 _ON_DEMAND: Final = "on-demand"
@@ -169,7 +169,7 @@ class _PoolReader:
         min_values = self._min_values(pool, types)
         drifted = self._drifted_nodes(pool, requirements, rows)
         drifted_types = list({item.name: item for item in drifted.values()}.values())
-        try:
+        with error_context(pool):
             converted = NodePool(
                 name=pool.name,
                 instance_types=types,
@@ -184,8 +184,6 @@ class _PoolReader:
             self._assign(current, converted.groups(types), list(choices))
             self._assign_drifted(drifted, converted.groups([], drifted_types))
             return self._with_bounds(converted, pool, types, [row for row in rows if row not in self.group_of_row])
-        except InputError as error:
-            raise InputError(f"{pool}: {error}") from error
 
     def _assign_drifted(self, drifted: Mapping[int, InstanceType], groups: Sequence[NodeGroup]) -> None:
         """Put each drifted node into the group of its instance type."""

@@ -4,10 +4,10 @@ import pandas as pd
 import pytest
 
 import k8slab
+from k8slab.domain.instants import DAY_NS
 from k8slab.operations.plans.sizing.autoscaled import with_sync_period
 from k8slab.operations.plans.sizing.cpu_shortage import CpuShortage
 from k8slab.operations.plans.sizing.replay import (
-    DAY_NS,
     Scaling,
     Window,
     _follow,

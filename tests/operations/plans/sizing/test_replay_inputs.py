@@ -7,6 +7,7 @@ import pandas as pd
 import pytest
 
 import k8slab
+from k8slab.domain.instants import DAY_NS
 from k8slab.operations.plans.sizing.assumed_usage import sampled
 from k8slab.operations.plans.sizing.autoscaled import (
     _constant_usage,
@@ -16,7 +17,7 @@ from k8slab.operations.plans.sizing.autoscaled import (
 )
 from k8slab.operations.plans.sizing.cpu_shortage import CpuShortage
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series
-from k8slab.operations.plans.sizing.replay import DAY_NS, adopt_for_replay, replay_inputs
+from k8slab.operations.plans.sizing.replay import adopt_for_replay, replay_inputs
 from k8slab.simulation import RecordedUsage
 from k8slab.simulation.pod_autoscaling.horizontal import ScalingBehavior
 from k8slab.simulation.runtime.assembly import assemble
