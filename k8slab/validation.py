@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from numbers import Integral, Real
 from typing import Any, Final, TypeGuard
@@ -53,9 +53,9 @@ def check_seed(seed: object) -> int:
     return check_integer(seed, "seed", 0, MAX_SEED)
 
 
-def check_unique(names: Iterable[Hashable], plural: str, remedy: str = "expected unique names") -> None:
+def check_unique(names: Iterable[object], plural: str, remedy: str = "expected unique names") -> None:
     """Raise InputError for the first name that occurs more than once. `plural` says what is named, such as "faults"."""
-    for name, count in Counter(names).items():
+    for name, count in Counter(map(str, names)).items():
         if count > 1:
             raise InputError(f"two {plural} are named {name!r}; {remedy}")
 

@@ -11,6 +11,7 @@ from k8slab.validation import check_positive, check_unique, error_context
 
 def test_first_repeated_name_is_reported_with_the_remedy():
     check_unique(iter("abc"), "faults")
+    check_unique([["a"], ["b"]], "faults")
     with pytest.raises(InputError, match=r"^two faults are named 'a'; expected unique names$"):
         check_unique(iter("abba"), "faults")
     with pytest.raises(InputError, match=r"^two namespaces are named 'b'; merge them$"):

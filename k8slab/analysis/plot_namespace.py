@@ -12,6 +12,7 @@ from matplotlib.axes import Axes
 
 from k8slab._suggestions import SuggestsNames
 from k8slab.analysis.style import caveats
+from k8slab.units import format_duration
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -42,6 +43,9 @@ class PlotNamespace(SuggestsNames):
         """Return the settings of the result, by which a legend tells it from others on the same axes."""
         manifest = self._result.manifest() if hasattr(self._result, "manifest") else {}
         values = {key: value.get("name") if isinstance(value, dict) else value for key, value in manifest.items()}
+        until_ns = values.pop("until_ns", None)
+        if until_ns and not getattr(self._result, "to_completion", False):  # There, the end is a result.
+            values["until"] = format_duration(until_ns)
         settings = [f"{key}={value}" for key, value in values.items() if isinstance(value, str | int | float)]
         rows = self._result.input_summary.rows if hasattr(self._result, "input_summary") else []
         rows = [row for row in rows if values.get(row.get("setting", "")) is None]

@@ -102,3 +102,15 @@ def test_every_plot_with_a_label_tells_two_results_apart(plots):
             looks[artist in before].add(str(artist.get_color() if artist in ax.lines else artist.get_edgecolor()))
         assert all(looks.values()), plot
         assert not looks[True] & looks[False] - {"(0.0, 0.0, 0.0, 0.0)"}, plot
+
+
+def test_legend_gives_the_length_of_a_run_only_if_it_is_a_setting():
+    def legend(*ends):
+        ax = new_axes()
+        for duration_s, until in zip((10, 20), ends, strict=True):
+            pods = k8slab.Workload.from_frame({"count": [2], "cpu": 1, "memory": "1Gi", "duration_s": duration_s})
+            k8slab.Simulation(CLUSTER, pods, queue="fcfs").run(until).plot.cdf(ax=ax)
+        return legend_of(ax)
+
+    assert legend("completion", "completion") == ["fcfs", "fcfs (2)"]
+    assert legend("1m", "2m") == ["fcfs (until=1m)", "fcfs (until=2m)"]

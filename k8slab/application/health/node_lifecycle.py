@@ -333,7 +333,8 @@ class NodeLifecycleController:
         if set(desired) != set(taints):
             self._state.update_node(row, taints=desired)
             added = [taint.key for taint in desired if taint not in taints]
-            self._emit("TaintAdded" if added else "TaintRemoved", row, ", ".join(added), now_ns)
+            event = "TaintAdded" if added else "TaintRemoved"
+            emit_event(self._sink, now_ns, self.name, event, ", ".join(added), node=row)
             self._update_timers(row, now_ns)
         return True
 
@@ -423,7 +424,7 @@ class NodeLifecycleController:
         cleared = tuple(no_execute_taints("True", taints))
         if cleared != taints:
             self._state.update_node(row, taints=cleared)
-            self._emit("TaintRemoved", row, "", now_ns)
+            emit_event(self._sink, now_ns, self.name, "TaintRemoved", "", node=row)
             self._update_timers(row, now_ns)
 
     def _queue(self, zone: str) -> EvictionQueue:
@@ -561,10 +562,7 @@ class NodeLifecycleController:
         for zone, state in disruption.states.items():
             if self._states.get(zone) is not state:
                 rate = f", {disruption.rates[zone]:g} nodes/s" if zone in disruption.rates else ""
-                self._emit("ZoneState", -1, f"{zone or 'no zone'}: {state.value}{rate}", now_ns)
-
-    def _emit(self, event: str, row: int, detail: str, now_ns: int) -> None:
-        emit_event(self._sink, now_ns, self.name, event, detail, node=row)
+                emit_event(self._sink, now_ns, self.name, "ZoneState", f"{zone or 'no zone'}: {state.value}{rate}")
 
 
 def _no_execute(taints: Taints) -> Taints:

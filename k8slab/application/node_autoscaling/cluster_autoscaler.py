@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
@@ -419,7 +419,5 @@ class ClusterAutoscaler:
             self.decisions.cooldowns.append(Cooldown(trigger, now_ns, now_ns + span_ns))
         self._cooldown_until_ns = max(self._cooldown_until_ns, now_ns + span_ns)
 
-    def _record(
-        self, action: str, group: str, nodes: int, pods: int, reason: str, now_ns: int, node_row: Any = -1
-    ) -> None:
-        emit_node_scaling(self._sink, now_ns, self.name, action, group, reason, nodes=nodes, pods=pods, node=node_row)
+    def _record(self, action: str, group: str, nodes: int, pods: int, reason: str, now_ns: int, node: int = -1) -> None:
+        emit_node_scaling(self._sink, now_ns, self.name, action, group, reason, nodes=nodes, pods=pods, node=node)

@@ -15,6 +15,7 @@ from k8slab.domain.disruption.budgets import IntOrPercent, scaled_value
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.errors import InputError
+from k8slab.validation import error_context
 
 Kind = Literal["Deployment", "StatefulSet", "Job", "DaemonSet"]
 # Node taints that every DaemonSet pod tolerates (AddOrUpdateDaemonPodTolerations).
@@ -78,10 +79,8 @@ class Strategy:
             return
         given = dict(zip(("maxSurge", "maxUnavailable"), self._given_limits(kind), strict=True))
         for name, value in given.items():
-            try:
+            with error_context(f"{where}: {name}"):
                 amount = scaled_value(value, 100, round_up=True)
-            except InputError as error:
-                raise InputError(f"{where}: {name}: {error}") from None
             if amount < 0 or (name == "maxUnavailable" and isinstance(value, str) and amount > 100):
                 raise InputError(f"{where}: {name} is {value!r}; expected 0 or more, and at most 100% unavailable")
         nonzero = sum(scaled_value(value, 100, round_up=True) > 0 for value in given.values())

@@ -19,8 +19,8 @@ from k8slab.domain.api_parsing import describe, parse_match_labels, parse_select
 from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import Owner, Selector
 from k8slab.domain.selectors import selects
-from k8slab.errors import InputError
 from k8slab.limits import MAX_INT32
+from k8slab.validation import error_context
 
 # The kind and name of a pod's controller, and the pod's labels.
 _OwnedPod = tuple[str, str, Mapping[str, str]]
@@ -166,10 +166,8 @@ def _budget_spec(obj: ApiObject) -> BudgetSpec:
         # `describe` quotes only numbers and short words. Any other value is invalid, and may be secret.
         if describe(value) != repr(value):
             obj.spec.fail(key, value, "a number, a percentage or a policy name")
-    try:
+    with error_context(obj):
         return BudgetSpec(*settings.values())
-    except InputError as error:
-        raise InputError(f"{obj}: {error}") from None
 
 
 @once_per_object

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
 from k8slab.datasets.tables.extra_rows import drop_total_rows, find_text_rows
 from k8slab.datasets.tables.headings import LABEL, Layout, resource_named_by
 from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
@@ -80,7 +80,7 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
     A file that k8slab saved has a `Stamp`: a heading that records the number of rows, above a column of row numbers.
     Until the `Table` is built, the columns of the frame are numbered from 0, and its index holds the line numbers.
     """
-    header = mapping.header(text, name, layout.marks_header)
+    header = _header(text, layout, name, mapping)
     # In a saved file every name is meant as written, even " a", "#1" or "Total".
     saved = _is_as_saved(text, header, layout)
     headings = header.cells if saved else [cell.strip() for cell in header.cells]
@@ -125,6 +125,14 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
     if _EMPTY_LABEL in text:
         _restore_empty_labels(table)
     return table
+
+
+def _header(text: str, layout: Layout, name: str, mapping: ColumnMapping) -> Header:
+    """Find the header. The further headings of logs, such as "server", can also be cells, so they cannot move it."""
+    usual = mapping.header(text, name, layout.knows)
+    further = usual if layout.complete is None else mapping.header(text, name, layout.marks_header)
+    is_moved = further.line != usual.line and sum(map(layout.knows, usual.cells)) > 1
+    return usual if is_moved or holds_data(further.cells) else further
 
 
 def _is_as_saved(text: str, header: Header, layout: Layout) -> bool:

@@ -72,8 +72,11 @@ def read_job_labels(reader: FrameReader, workflows: Codes[str] | None) -> dict[s
     if GANG in labels and WORKFLOW in labels:
         labels[GANG] = _gangs_within_workflows(reader, labels[GANG], labels[WORKFLOW])
     # The parents refer to other names if a count has numbered the pods, or if several workflows use one name.
-    if stages is not None and stages != job_names(labels, reader.names):
-        labels[STAGE] = Codes.of(stages)
+    if stages is not None:
+        renamed = {stage for stage, name in zip(stages, job_names(labels, reader.names), strict=True) if stage != name}
+        parents = {parent for cell in labels[DEPENDS_ON].values for parent in cell.split(SEPARATOR)}
+        if renamed and (WORKFLOW in labels or renamed & parents):
+            labels[STAGE] = Codes.of(stages)
     return labels
 
 

@@ -52,7 +52,8 @@ def _read_instants(table: Table, series: Ints, *, keeps_start: bool) -> tuple[Nu
     cells = table.cells("time")
     first = str(cells.values.iloc[0])
     dates = [text for text in table.unknown if squash(text) == "date" and "time" not in table.stated]
-    if len(dates) == 1 and re.match(r"\d\d?:\d\d", first):
+    is_stated = "time" in table.stated_units
+    if len(dates) == 1 and not (is_stated and table.units["time"] != times.CLOCK) and re.match(r"\d\d?:\d\d", first):
         days = table.unknown_column(dates[0]).values.astype(str)
         if re.fullmatch(r"\w+[-/. ]\w+[-/., ]+\d+", str(days.iloc[0])):
             cells = replace(cells, values=days + " " + cells.values.astype(str))
@@ -61,7 +62,6 @@ def _read_instants(table: Table, series: Ints, *, keeps_start: bool) -> tuple[Nu
     if epoch := re.fullmatch(r"([12]\d+)(?:\.\d+)?", first):
         unit = unit or _EPOCH_UNITS.get(len(epoch[1]), "")
     option = table.unit_option("time")
-    is_stated = "time" in table.stated_units
     (seconds,), are_dates, notices = times.read_times([cells], unit, option, is_guess=not is_stated, series=series)
     if notices and not (unit or are_dates):
         with suppress(InputError):  # This succeeds if the times fall back because they pass midnight.

@@ -54,7 +54,11 @@ def add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated:
             columns[Column("pod")] = key
     is_machine = key is not None and MACHINE.fullmatch(words[key]) is not None
 
-    if "age" in found and ELAPSED.fullmatch(words[columns[found["age"]]]) and not {"age", "time"} & set(stated):
+    # The elapsed time is the age of a job, but the time of the run for pods.
+    is_elapsed = (
+        "age" in found and ELAPSED.fullmatch(words[columns[found["age"]]]) and key != columns.get(Column("job"), -1)
+    )
+    if is_elapsed and not {"age", "time"} & set(stated):
         del columns[found.pop("age")]
     # "epoch" comes last, because it can also count the epochs of a training.
     timed = [at for form in (_TIME, ELAPSED, "epoch") for at, word in enumerate(words) if re.fullmatch(form, word)]

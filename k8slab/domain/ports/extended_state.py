@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Protocol, TypeGuard
+from typing import Protocol, TypeGuard
 
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import NO_ROWS, Ints
 from k8slab.domain.attempts import Attempts, Moment
 from k8slab.domain.columns import Codes, Tolerations
 from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import ClusterStatePort, StateReadPort
-
-_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
 class ExtendedStatePort(ClusterStatePort, Protocol):
@@ -83,7 +81,7 @@ def move_reservations(state: StateReadPort) -> tuple[Ints, Ints]:
     """Return the pods for which moves have reserved room on a live node, and these nodes."""
     reserved = getattr(state, "reserved_nodes", None)
     if not reserved:
-        return _NO_ROWS, _NO_ROWS
+        return NO_ROWS, NO_ROWS
     pods, nodes = np.array([[*reserved], [*reserved.values()]], dtype=np.int64)
     return pods[state.node_alive[nodes]], nodes[state.node_alive[nodes]]
 

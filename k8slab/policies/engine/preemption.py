@@ -16,7 +16,7 @@ import numpy.typing as npt
 
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import PlacedPods, PodColumns, to_read
+from k8slab.domain.columns import Codes32, PlacedPods, PodColumns, to_read
 from k8slab.domain.devices import default_allocation, request_limits
 from k8slab.domain.node_autoscaling.disruption_labels import POD_ANNOTATION_LABELS
 from k8slab.domain.pod_spec import PLAIN
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
 # Memory limit for cached dry runs. The oldest entries are evicted first.
 CACHE_BYTES: Final = int(os.environ.get("K8SLAB_PREEMPTION_BYTES", 2**27))
 _CACHE_BYTES_PER_NODE: Final = 40
-Codes32 = npt.NDArray[np.int32]
 
 
 def may_preempt(run: PlacementRun) -> Mask:

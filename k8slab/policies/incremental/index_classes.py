@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import NO_ROWS, Ints, Mask
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.incremental.node_classes import (
@@ -20,8 +20,6 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
     pass
-
-_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
 class IndexClasses(PodClassIndex):
@@ -123,7 +121,7 @@ class IndexClasses(PodClassIndex):
         # A new spec can make the pods of known classes depend on other pods.
         self.version += 1
         self._depends_on_others.clear()
-        labels = selector_label_keys(self._policy, self._state.node_columns(), pods.take(_NO_ROWS))
+        labels = selector_label_keys(self._policy, self._state.node_columns(), pods.take(NO_ROWS))
         if labels == self._labels:
             return False
         self._labels = labels

@@ -141,7 +141,7 @@ def checked_weights(weights: Mapping[str, float] | None, parts: Sequence[Part]) 
     for tenant, weight in weights.items():
         if tenant not in tenants:
             raise UnknownName("tenant", str(tenant), sorted(tenants))
-        check_positive(weight, f"the weight of tenant {tenant!r}")
+        check_positive(weight, f"tenant_weights[{tenant!r}]")
     return {tenant: float(weight) for tenant, weight in weights.items()}
 
 

@@ -18,7 +18,7 @@ from k8slab.application.jobs.queue_policy import dominant_share
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.scheduling_pass import QueueParts
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import NO_ROWS, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.state_codes import SUCCEEDED
@@ -45,8 +45,7 @@ MODES: Final = {
 EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "FINISHED", "UNBOUND"))], dtype=np.int8)
 # From this many request classes per node on, scoring all nodes for each pod costs less than updating the index.
 SCAN_CLASSES_PER_NODE: Final = 1.0
-_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
-NO_CHOOSER: Final = Chooser(address=0, scores=np.zeros(0), draw=np.zeros(0), message=_NO_ROWS, devices=_NO_ROWS)
+NO_CHOOSER: Final = Chooser(address=0, scores=np.zeros(0), draw=np.zeros(0), message=NO_ROWS, devices=NO_ROWS)
 
 
 class _InitialOrder(NamedTuple):

@@ -26,7 +26,7 @@ from k8slab.application.node_autoscaling.karpenter.pools import (
     UNLIMITED,
     PoolConfig,
 )
-from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
+from k8slab.domain.api_parsing import as_instance, check_field_types, expect_integer, expect_list
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.manifest_taints import taints_as_text
@@ -268,16 +268,10 @@ class NodePool:
         return self.replicas is None and 0 < _duration_or_never(self, "consolidate_after", 0) < NEVER
 
     def _budget(self, value: NodeBudget | Mapping[str, Any]) -> NodeBudget:
-        if isinstance(value, NodeBudget):
-            return value
-        if not isinstance(value, Mapping):
+        if not isinstance(value, NodeBudget | Mapping):
             raise InputError(f"{self}: budgets contains {value!r}; expected a NodeBudget or a mapping of its arguments")
-        known = [entry.name for entry in fields(NodeBudget)]
-        for key in value:
-            if key not in known:
-                raise UnknownName("key", str(key), known, f"In {self}, budgets.")
         try:
-            return NodeBudget(**value)
+            return as_instance(NodeBudget, value, f"{self}, budgets")
         except UnknownName:
             raise
         except InputError as error:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import NO_ROWS, Ints
 from k8slab.simulation.runtime.history import Resizes
 from k8slab.simulation.workloads.availability import READINESS_EVENTS, Excerpt, PodIntervals, joined_intervals
 from k8slab.simulation.workloads.serving import hang_intervals, injected_hangs
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 # By event code, the position in READINESS_EVENTS, or -1.
 _KIND: Final = np.array([READINESS_EVENTS.index(name) if name in READINESS_EVENTS else -1 for name in EVENT_TYPES])
 _BOUND: Final = READINESS_EVENTS.index("BOUND")
-_NO_ROWS: Final = np.zeros(0, dtype=np.int64)
 
 
 class Excerpts:
@@ -37,7 +36,7 @@ class Excerpts:
         self._first_recent = 0
         self._first_resize = 0
         # What the last excerpt covers, and how much of the journal and of the table `faults` it accounts for.
-        self._nodes = self._owners = _NO_ROWS
+        self._nodes = self._owners = NO_ROWS
         self._last: Excerpt | None = None
         self._version = self._faults = 0
 
@@ -69,7 +68,7 @@ class Excerpts:
         recent = self._first_recent + np.flatnonzero(np.isin(recent_pods, pods) | (recent_pods < 0))
         rows = np.append(np.sort(since_binding), recent)
 
-        node, start_ns, end_ns = (_NO_ROWS,) * 3 if world.parts.node_faults is None else world.parts.node_faults.down
+        node, start_ns, end_ns = (NO_ROWS,) * 3 if world.parts.node_faults is None else world.parts.node_faults.down
         overlaps = (end_ns >= from_ns) & (start_ns < until_ns)
         outages = node[overlaps], start_ns[overlaps], end_ns[overlaps]
         self._version = world.state.version

@@ -26,6 +26,7 @@ from k8slab.simulation.workloads.load_times import median_step, with_gaps_of_tab
 from k8slab.simulation.workloads.load_units import as_cores, named_as_cores, warn_if_rounded
 from k8slab.simulation.workloads.usage_tracks import Samples
 from k8slab.units import Quantity, counted, format_cpu, format_duration, parse_quantity
+from k8slab.validation import error_context
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -331,10 +332,8 @@ class RecordedLoad:
             series = named_as_cores(series) if "value" in (units or {}) else series
             if "repeats" in options:
                 series.attrs[_HAS_RULE] = True
-            try:
+            with error_context(f"workload {name!r}"):
                 load = loads[name] = cls(series, cpu_per_unit=cpu_per_unit, gaps=rule)
-            except InputError as error:
-                raise InputError(f"workload {name!r}: {error}") from None
             # A series that starts within its first step has no gap. Its first value holds from time 0.
             load.times_ns[1:] += start_ns
             load.duration_ns += start_ns

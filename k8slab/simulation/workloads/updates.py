@@ -27,7 +27,7 @@ from k8slab.simulation.distributions import Duration
 from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.specs import GRACE_KEY, Deployment, Part, grace_label, normalize_tolerations
 from k8slab.units import Quantity, amount, duration_ns, format_duration
-from k8slab.validation import check_integer
+from k8slab.validation import check_integer, error_context
 
 # When an applied manifest replaces the earlier template, whose pods run by then.
 _APPLIED_NS: Final = 60 * SECOND_NS
@@ -257,11 +257,9 @@ class Updater:
         specs: dict[str, WorkloadSpec] = {}
         # Apply all updates to copies of the specs now, so that a mistake is reported before the run.
         for update in self._due:
-            try:
+            with error_context(update):
                 spec = specs.get(update.workload) or workloads.spec(workloads.owner(update.workload))
                 specs[update.workload] = _updated(spec, update, workloads)
-            except InputError as error:
-                raise InputError(f"{update}: {error}") from None
 
     def next_ns(self, now_ns: int) -> int | None:
         times = [duration_ns(self._due[0].at)] if self._due else []

@@ -235,3 +235,31 @@ def test_replicas_share_the_cpu_of_a_log_with_elapsed_times(heading, names):
 def test_epoch_is_the_time_only_without_another():
     assert read(log(epoch=[1, 2], elapsed_s=[0, 90])).seconds.tolist() == [0, 90]
     assert read(log(epoch=[1_773_740_460, 1_773_740_465])).clock == "date"
+
+
+@pytest.mark.parametrize("amount", ["0.6", ""])
+def test_cells_with_the_headings_of_logs_do_not_replace_the_usual_header(amount):
+    samples = read(f"pod,cpu,a,b\nweb,0.5,x,y\nserver,{amount},app,vm\nserver,0.7,app,vm\n")
+    assert list(samples.names) == ["web", "server"]
+
+
+def test_row_of_data_is_no_header_of_a_log():
+    rows = "web,0,ui,0.5\napp,0,server,0.6\nweb,60,ui,0.7\n"
+    listed = read(f"who,when,role,load\n{rows}", columns=["pod", "time", "container", "cpu"])
+    assert sorted(listed.seconds.tolist()) == [0, 0, 60]
+    # Without usual headings, those of a log still find the header below a title.
+    titled = read("Usage by service,,\nservice,t,cpu_millicores\nweb,0,500\nweb,60,700\n")
+    assert (list(titled.names), titled.seconds.tolist()) == (["web"], [0, 60])
+
+
+def test_stated_unit_keeps_the_times_apart_from_a_column_of_days():
+    table = log(date=["2024-01-01", "2024-01-02"], time=["10:00:00", "10:01:00"])
+    assert read(table, units={"time": "s"}).seconds.tolist() == [36_000, 36_060]
+    first, second = read(table).seconds
+    assert second - first == 86_460
+
+
+@pytest.mark.parametrize(("key", "clock", "seconds"), [("job", "age", [30, 90]), ("pod", "run", [100, 160])])
+def test_elapsed_time_beside_another_time_is_the_age_only_of_a_job(key, clock, seconds):
+    samples = read({key: "a", "time": [100, 160], "elapsed": [30, 90], "cpu": [1, 2]})
+    assert (samples.clock, samples.seconds.tolist()) == (clock, seconds)

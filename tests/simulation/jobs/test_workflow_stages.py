@@ -171,3 +171,11 @@ def test_card_names_the_call_that_gives_workflows(format, heading, text):
     assert f"columns={{'workflow': '{heading}'}}" in str(plain.card)
     assert "columns=" not in str(named.card)
     assert len(times(named.workload(NODES))) == 1
+
+
+@pytest.mark.parametrize(("counts", "has_stages"), [([2, 1], True), ([1, 2], False)])
+def test_count_adds_the_label_of_stages_only_if_a_child_waits_for_that_row(counts, has_stages):
+    table = {"pod": ["map", "reduce"], "count": counts, "depends_on": [None, "map"], "duration_s": 10, "cpu": 1}
+    pods = Workload.from_frame(table | {"memory": "1Gi"})
+    assert ("k8slab.io/stage" in pods.labels) == has_stages
+    assert Simulation(NODES, pods).run("completion").until_ns == 20 * 10**9
