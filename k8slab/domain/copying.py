@@ -1,7 +1,8 @@
-"""A deep copy in which the memo can replace functions."""
+"""Copies with changes: a mapping without some keys, and a deep copy in which the memo can replace functions."""
 
 from __future__ import annotations
 
+from collections.abc import Container, Mapping
 from copy import deepcopy
 from functools import partial
 from itertools import islice
@@ -9,6 +10,11 @@ from types import BuiltinFunctionType, FunctionType
 from typing import Any, TypeVar
 
 _T = TypeVar("_T")
+
+
+def without_keys(mapping: Mapping[str, _T], keys: Container[str]) -> dict[str, _T]:
+    """Return the entries of a mapping that have none of the keys."""
+    return {key: value for key, value in mapping.items() if key not in keys}
 
 
 def deepcopy_replacing(value: _T, memo: dict[int, Any]) -> _T:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from k8slab._versions import versions as versions
 from k8slab.datasets.json_values import from_json
+from k8slab.domain.copying import without_keys
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_json
 from k8slab.files.inputs import forget_input
@@ -192,7 +193,7 @@ def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mappin
         if policy is None:
             continue
         actual = json_round_trip(policy.arguments())
-        recorded = _without(entry, "summary")
+        recorded = without_keys(entry, ["summary"])
         if recorded not in (actual, _with_merged_arguments(actual)):
             changed = _changed_code(actual, recorded)
             if changed:
@@ -208,7 +209,7 @@ def _with_merged_arguments(entry: Mapping[str, Any]) -> dict[str, Any]:
     def merged(plugin: Mapping[str, Any]) -> Mapping[str, Any]:
         if not isinstance(plugin.get("arguments"), dict) or "code_sha256" not in plugin:
             return plugin
-        return {**_without(plugin, "arguments"), **plugin["arguments"], "code_sha256": plugin["code_sha256"]}
+        return {**without_keys(plugin, ["arguments"]), **plugin["arguments"], "code_sha256": plugin["code_sha256"]}
 
     earlier = {**entry, **{key: [merged(plugin) for plugin in entry[key]] for key in ("filters", "scores")}}
     if entry["post_filter"]:
@@ -222,8 +223,8 @@ def _changed_code(actual: Mapping[str, Any], recorded: Mapping[str, Any]) -> str
     """Return the first plugin whose code differs, or None if the policies differ in any other way."""
     actual_plugins = _plugins(actual)
     recorded_plugins = _plugins(recorded)
-    actual_settings = [_without(plugin, "code_sha256") for plugin in actual_plugins]
-    recorded_settings = [_without(plugin, "code_sha256") for plugin in recorded_plugins]
+    actual_settings = [without_keys(plugin, ["code_sha256"]) for plugin in actual_plugins]
+    recorded_settings = [without_keys(plugin, ["code_sha256"]) for plugin in recorded_plugins]
     if actual_settings != recorded_settings:
         return None
     differing = [
@@ -367,10 +368,6 @@ def _from_arguments(kind: Any, arguments: Mapping[str, Any]) -> Any:
 def describe_policy(policy: Policy) -> dict[str, Any]:
     """Return a policy's manifest entry: all of its settings, and its summary for the report."""
     return {**json_round_trip(policy.arguments()), "summary": policy.summary}
-
-
-def _without(entry: Mapping[str, Any], omitted: str) -> dict[str, Any]:
-    return {key: value for key, value in entry.items() if key != omitted}
 
 
 def json_round_trip(value: Any) -> Any:

@@ -220,3 +220,15 @@ def test_texts_of_experiments_give_conflicts_and_a_short_wait():
     assert re.search(r"wait time from \d+ms to 0s", removed.text)
     assert "were busy 0 to 3 % of the time" in removed.text
     assert re.search("The mean wait is 0s with .*, against 20ms", removed.focus("cpu_requested_mean").text)
+
+
+@pytest.mark.parametrize(("max_words", "named"), [(200, 2), (10, 1)])
+def test_text_without_room_names_only_the_first_loss_that_is_not_clearly_different(max_words, named, monkeypatch):
+    def trial(variant, seed):
+        harm = (variant == "fast") * [1, 30, 1][seed]
+        return {"wait_mean": 100 - 50 * (variant == "fast"), "false_alarms": harm, "downtime_percent": harm}
+
+    monkeypatch.setattr("k8slab.analysis.sweeps.text.MAX_WORDS", max_words)
+    result = k8slab.sweep(trial, {"variant": ["base", "fast"]}, seeds=3, **QUIET)
+    assert "to the downtime (not clearly different)" in result.text
+    assert result.text.count("(not clearly different)") == named

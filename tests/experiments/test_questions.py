@@ -156,7 +156,8 @@ def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypat
     arguments = f"{command} --metric {metric} --baseline {baseline} --seeds 1 --workers 1 --no-report -o out".split()
     assert "verdict" in CliRunner().invoke(app, arguments).stdout
     answer = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)["answer"]
-    assert answer.startswith(f"Against {baseline}, with one seed:\n")
+    hedge = "" if command == "replay" else " (any difference may be chance)"  # A replay of one trace is exact.
+    assert answer.startswith(f"Against {baseline}, with one seed{hedge}:\n")
     assert k8slab.load("out").leading_metrics == [metric]
 
 

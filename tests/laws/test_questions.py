@@ -151,7 +151,9 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     opening, finding, *_ = result.text.splitlines()
     assert re.match(rf"Against (design=)?{name}, ", opening)
     is_found = expected["distinguishable"].any() or "Averaged over" in finding
-    assert is_found == bool(re.search(r"\b(high|low)(er|est) with", finding) and "may be chance" not in finding)
+    assert is_found == bool(
+        re.search(r"\b(high|low)(er|est) with", finding) and "may be chance" not in opening + finding
+    )
     assert_levels_belong_to_the_named_variants(finding.partition("Averaged over")[0], means_by_key, name)
     assert typeset(result.text) in html.unescape(report).replace("\u00a0", " ")
 

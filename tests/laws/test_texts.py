@@ -24,8 +24,8 @@ PLAIN_OUTCOMES = {r"^(wait|jct|pending|recovery)_(mean|p95|max)$": 10, "requeste
 def check_chance(result):
     """The verdict on chance is that of a table. For a full grid, it is the table of effects."""
     is_grid = "\n" in result.text
-    # A grid's further sentences are about other parameters and metrics.
-    verdict = result.text.splitlines()[1].partition(". ")[0] if is_grid else result.text
+    # A grid's first line can hedge the whole text. Its further sentences are about other parameters and metrics.
+    verdict = " ".join(result.text.splitlines()[:2]).partition(". ")[0] if is_grid else result.text
     tables = [result.effects(name) if is_grid else result.differences(metric=name) for name in result.leading_metrics]
     passed = [table["distinguishable"].any() for table in tables]
     if re.search("may be chance|Too few seeds|differs clearly|no clear effect", verdict):

@@ -69,7 +69,8 @@ def usage(x):
             yield f"{resource} within the node", exceeds(settled[f"{resource}_used_percent"].to_numpy(), 100, 0.01)
     if "nodes_overloaded_percent" in x.metric:
         # Throttling needs a CPU limit or an overloaded node.
-        is_limited = any("limits" in part for part in services(x.study))
+        is_resized = "actions" in x.study and (x.frames.right_sizing.action == "resize").any()  # That sets limits too.
+        is_limited = is_resized or any("limits" in part for part in services(x.study))
         is_harmed = x.metric["memory_evictions"] > 0 or (x.metric["cpu_throttled_percent"] > 1e-6 and not is_limited)
         yield "harm needs an overloaded node", exceeds(int(is_harmed), int(x.metric["nodes_overloaded_percent"] > 0))
         yield "overload is a share", exceeds(x.metric["nodes_overloaded_percent"], 100)

@@ -232,9 +232,7 @@ class SelfHealer:
             If the two repositories do not share a `ClusterState`.
         """
         self._require_draining().begin(node.node_id, reason, self._clock.now())
-        stored = self._ledger.nodes.get_node(node.node_id)
-        if stored is not None:
-            update(node, stored)
+        update(node, self._ledger.nodes.get_node(node.node_id) or node)
 
     def continue_drains(self) -> None:
         """Retry the evictions that are due, and finish pods whose grace period has ended.
@@ -282,9 +280,7 @@ class SelfHealer:
             If the two repositories do not share a `ClusterState`.
         """
         self._require_draining().end(node.node_id, self._clock.now())
-        stored = self._ledger.nodes.get_node(node.node_id)
-        if stored is not None:
-            update(node, stored)
+        update(node, self._ledger.nodes.get_node(node.node_id) or node)
 
     def _require_draining(self) -> NodeDrainer:
         if self.draining is None:

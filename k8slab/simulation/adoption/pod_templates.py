@@ -7,7 +7,6 @@ admission, and new pods get it too. The result of a dry run on the API server, i
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +17,7 @@ from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.requests import pod_total
+from k8slab.domain.copying import without_keys
 from k8slab.simulation.adoption.mutations import (
     CONTAINER_LISTS,
     before_resize,
@@ -204,7 +204,7 @@ def _with_additions(
         if model.spec.get(key) and not is_in_template and not is_node_pin:
             spec[key] = model.spec.get(key)
 
-    added_selector = _without(model.spec.pairs("nodeSelector") or {}, earlier.spec.pairs("nodeSelector") or {})
+    added_selector = without_keys(model.spec.pairs("nodeSelector") or {}, earlier.spec.pairs("nodeSelector") or {})
     if added_selector:
         spec["nodeSelector"] = {**added_selector, **(template.spec.pairs("nodeSelector") or {})}
 
@@ -214,12 +214,8 @@ def _with_additions(
 
     if not admission.has_limit_ranges(template.namespace):  # The input may lack the LimitRange.
         spec["containers"] = [_with_defaults(item, model, earlier) for item in template.spec.items("containers")]
-    labels = _without(model.labels, {*earlier.labels, *template.labels, *_PER_POD_LABELS, *HASH_LABELS})
+    labels = without_keys(model.labels, {*earlier.labels, *template.labels, *_PER_POD_LABELS, *HASH_LABELS})
     return templates.with_metadata(replace(template, content={**template.content, "spec": spec}), labels)
-
-
-def _without(values: Mapping[str, Any], keys: Container[str]) -> dict[str, Any]:
-    return {key: value for key, value in values.items() if key not in keys}
 
 
 def _with_defaults(container: Fields, model: ApiObject, earlier: ApiObject) -> dict[str, Any]:
@@ -231,7 +227,7 @@ def _with_defaults(container: Fields, model: ApiObject, earlier: ApiObject) -> d
     if name in in_earlier and name in in_model:
         named = {*_named_resources(in_earlier[name]), *_named_resources(container)}
         for kind in ("requests", "limits"):
-            defaults = _without(in_model[name].inside("resources", kind).content, named)
+            defaults = without_keys(in_model[name].inside("resources", kind).content, named)
             resources[kind] = {**container.inside("resources", kind).content, **defaults}
     return {**container.content, "resources": resources}
 

@@ -14,6 +14,7 @@ from k8slab.datasets import Workload
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes, Toleration
+from k8slab.domain.copying import without_keys
 from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.kueue.config import PRIORITY_LABEL
 from k8slab.domain.pod_spec import PodSpec
@@ -87,7 +88,7 @@ def without_constraint(simulation: RunInputs, constraint: str, workloads: Sequen
         return replace(part, spec=_relaxed_manifest(part.spec, kind))
 
     def change_update(update: WorkloadUpdate) -> WorkloadUpdate:
-        labels = update.labels and _without(update.labels, label)
+        labels = update.labels and without_keys(update.labels, [label])
         changed = replace(update, labels=labels, spec=update.spec and _relaxed_manifest(update.spec, kind))
         # The rollout takes place even if the constraint was the only change.
         return update if changed == update else replace(changed, restart=True)
@@ -168,17 +169,13 @@ def _relaxed_manifest(spec: Mapping[str, Any], kind: Constraint) -> dict[str, An
     if kind is Constraint.SPREAD and spec.get("topologySpreadConstraints"):
         # Only a hard constraint may have minDomains.
         relaxed["topologySpreadConstraints"] = [
-            {**_without(rule, "minDomains"), "whenUnsatisfiable": "ScheduleAnyway"}
+            {**without_keys(rule, ["minDomains"]), "whenUnsatisfiable": "ScheduleAnyway"}
             for rule in spec["topologySpreadConstraints"]
         ]
     affinity = spec.get("affinity") or {}
     if (key := _AFFINITY_KEYS.get(kind)) and affinity.get(key):
-        relaxed["affinity"] = {**affinity, key: _without(affinity[key], _REQUIRED)}
+        relaxed["affinity"] = {**affinity, key: without_keys(affinity[key], [_REQUIRED])}
     return relaxed
-
-
-def _without(fields: Mapping[str, Any], key: str) -> dict[str, Any]:
-    return {name: value for name, value in fields.items() if name != key}
 
 
 def _without_label(pods: Workload, chosen: Mask, key: str) -> Workload:
@@ -186,7 +183,7 @@ def _without_label(pods: Workload, chosen: Mask, key: str) -> Workload:
         return pods
     column = pods.labels[key]
     if chosen.all():
-        return replace(pods, labels=_without(pods.labels, key))
+        return replace(pods, labels=without_keys(pods.labels, [key]))
     return replace(pods, labels={**pods.labels, key: Codes(np.where(chosen, -1, column.codes), column.values)})
 
 
