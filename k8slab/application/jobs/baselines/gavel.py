@@ -12,10 +12,11 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.application.jobs.planning import ActiveJob, Bid, Capacity, Division, NodeCapacity, nodes_for
-from k8slab.domain.arrays import Floats
 
+Floats = npt.NDArray[np.float64]
 # The node label that selects a GPU type, as pairs of key and value.
 GpuType = tuple[tuple[str, str], ...]
 # The cost of the jobs' mean GPU time in the program. It is small, so it only decides among equally fair solutions.
