@@ -131,7 +131,8 @@ def _header(text: str, layout: Layout, name: str, mapping: ColumnMapping) -> Hea
     """Find the header. The further headings of logs, such as "server", can also be cells, so they cannot move it."""
     usual = mapping.header(text, name, layout.knows)
     further = usual if layout.complete is None else mapping.header(text, name, layout.marks_header)
-    is_moved = further.line != usual.line and sum(map(layout.knows, usual.cells)) > 1
+    known = mapping.width or sum(layout.knows(cell) or mapping.names(cell) for cell in usual.cells)
+    is_moved = further.line != usual.line and known > 1
     return usual if is_moved or holds_data(further.cells) else further
 
 

@@ -39,6 +39,11 @@ _MEASURED: Final = "usage|used|workingset|mean|average|avg|util(?:i[sz]ation)?"
 _AMOUNT: Final = re.compile("(?:(cpu|(?=nanocores))|memory|mem|ram)(?:in)?(.*)")
 
 
+def name_fields(stated: Collection[str]) -> list[str]:
+    """Return the fields that can name the rows, in order of preference. Those that the user has mapped come first."""
+    return sorted(NAME_FIELDS, key=lambda field: field not in stated)
+
+
 def add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated: Collection[str]) -> None:
     """Add the position of each missing column that a log has. `stated` are the fields that the user has mapped."""
     found = {field_of(column.name): column for column in columns}
@@ -55,10 +60,9 @@ def add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated:
     is_machine = key is not None and MACHINE.fullmatch(words[key]) is not None
 
     # The elapsed time is the age of a job, but the time of the run for pods.
-    is_elapsed = (
-        "age" in found and ELAPSED.fullmatch(words[columns[found["age"]]]) and key != columns.get(Column("job"), -1)
-    )
-    if is_elapsed and not {"age", "time"} & set(stated):
+    is_by_job = next((field for field in name_fields(stated) if field in found), "") == "job"
+    is_elapsed = "age" in found and ELAPSED.fullmatch(words[columns[found["age"]]])
+    if is_elapsed and not is_by_job and not {"age", "time"} & set(stated):
         del columns[found.pop("age")]
     # "epoch" comes last, because it can also count the epochs of a training.
     timed = [at for form in (_TIME, ELAPSED, "epoch") for at, word in enumerate(words) if re.fullmatch(form, word)]

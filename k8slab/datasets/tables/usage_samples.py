@@ -28,7 +28,7 @@ from k8slab.datasets.tables.usage import (
     settled_columns,
     states_unit,
 )
-from k8slab.datasets.tables.usage_logs import COUNTER, MACHINE, NAME_FIELDS, add_log_columns
+from k8slab.datasets.tables.usage_logs import COUNTER, MACHINE, add_log_columns, name_fields
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY, column_of
@@ -125,7 +125,7 @@ def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping =
     is_frame = isinstance(source, pd.DataFrame)
     table = frame_table(source, _LAYOUT, mapping) if is_frame else read_table(source, _LAYOUT, WHAT, mapping)
     # Of several columns that can name the rows or give their times, a mapped one is preferred.
-    key = first_column(table, *sorted(NAME_FIELDS, key=lambda name: name not in mapping.columns))
+    key = first_column(table, *name_fields(mapping.columns))
     timed = "time" if mapping.columns.get("time", "") != "" else first_column(table, "age", "time")
     is_log = key not in table.stated and _LAYOUT.match(table.headings.get(key, "")) != Column(key)
     columns = {

@@ -263,3 +263,14 @@ def test_stated_unit_keeps_the_times_apart_from_a_column_of_days():
 def test_elapsed_time_beside_another_time_is_the_age_only_of_a_job(key, clock, seconds):
     samples = read({key: "a", "time": [100, 160], "elapsed": [30, 90], "cpu": [1, 2]})
     assert (samples.clock, samples.seconds.tolist()) == (clock, seconds)
+
+
+@pytest.mark.parametrize("columns", [{"pod": "who", "cpu": "load"}, ["pod", "cpu", "", ""]])
+def test_cells_with_the_headings_of_logs_do_not_replace_a_mapped_header(columns):
+    samples = read("who,load,a,b\nweb,0.5,x,y\nserver,,app,vm\nserver,0.7,app,vm\n", columns=columns)
+    assert list(samples.names) == ["web", "server"]
+
+
+@pytest.mark.parametrize(("columns", "seconds"), [({"job": "job"}, [30, 90]), (None, [100, 160])])
+def test_elapsed_time_is_the_age_if_a_mapped_job_names_the_rows_in_place_of_the_pod(columns, seconds):
+    assert read(log(job="j", time=[100, 160], elapsed=[30, 90]), columns=columns).seconds.tolist() == seconds
