@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from functools import partial
 
-from k8slab.domain.ports import IntentPort
+from k8slab.domain.ports import CommandPort
 from k8slab.domain.ports.storage import StoredPartPort
 
 
-def replicate(target: object, name: str, intents: IntentPort, *methods: str) -> None:
+def replicate(target: object, name: str, commands: CommandPort, *methods: str) -> None:
     """Turn methods into commands, which the leader calls and all members apply to their own instance.
 
     Their effect must depend only on their arguments and on what snapshots hold. The names and parameters of the
@@ -25,11 +25,11 @@ def replicate(target: object, name: str, intents: IntentPort, *methods: str) -> 
     5
     """
     for method in methods:
-        intents.register(f"{name}.{method}", getattr(target, method))
-        setattr(target, method, partial(intents.decide, f"{name}.{method}"))
+        commands.register(f"{name}.{method}", getattr(target, method))
+        setattr(target, method, partial(commands.decide, f"{name}.{method}"))
 
 
-def keep_in_snapshots(intents: IntentPort, *parts: StoredPartPort) -> None:
+def keep_in_snapshots(commands: CommandPort, *parts: StoredPartPort) -> None:
     """Include the stored forms of controllers in snapshots, each after those that it depends on."""
     for part in parts:
-        intents.keep(part.kind, part.export, part.restore)
+        commands.keep(part.kind, part.export, part.restore)

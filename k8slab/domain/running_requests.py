@@ -16,7 +16,6 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
-from k8slab.domain.ports.extended_state import is_extended
 from k8slab.domain.ports.state import StateReadPort
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.errors import InputError
@@ -66,8 +65,6 @@ def running_request_table(state: StateReadPort, pod_rows: Ints) -> Ints:
 
 def _labels(state: StateReadPort) -> dict[str, Codes[str]]:
     """Return the label column of each resource for which some pod has a running request."""
-    if not is_extended(state):
-        return {}
     return {name: labels for name, key in RUNNING_LABELS.items() if (labels := state.pod_label(key)) is not None}
 
 

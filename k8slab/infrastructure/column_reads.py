@@ -14,7 +14,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.entity_columns import request_of, used_of
 from k8slab.domain.instants import from_ns, to_ns
 from k8slab.domain.models import Node, Pod
-from k8slab.domain.ports import IntentPort
+from k8slab.domain.ports import CommandPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.infrastructure.entity_view import EntityView
@@ -72,15 +72,15 @@ def ids_of(entities: Sequence[Pod] | Sequence[Node]) -> list[str]:
 class ColumnReads:
     """Implements `ColumnReadsPort`, which documents the methods.
 
-    intents : the channel for replicated commands, or None without Raft peers
+    commands : the channel for replicated commands, or None without Raft peers
     """
 
-    def __init__(self, view: EntityView, intents: IntentPort | None = None) -> None:
+    def __init__(self, view: EntityView, commands: CommandPort | None = None) -> None:
         self.state = view.state
         self._view = view
-        self._intents = intents
-        if intents is not None:
-            intents.register("nodes.heartbeats", self._store_heartbeats)
+        self._commands = commands
+        if commands is not None:
+            commands.register("nodes.heartbeats", self._store_heartbeats)
 
     def pods(self, rows: Ints) -> list[Pod]:
         return self._view.pods_at(rows)
@@ -107,13 +107,13 @@ class ColumnReads:
         return self._view.records.heartbeats.read(rows, saved_ns)
 
     def store_heartbeats(self, rows: Ints, at_ns: int) -> None:
-        if self._intents is None:
+        if self._commands is None:
             self._store_heartbeats(rows, at_ns)
         elif len(rows) > _SINGLE_HEARTBEATS:
-            self._intents.decide("nodes.heartbeats", rows, at_ns)
+            self._commands.decide("nodes.heartbeats", rows, at_ns)
         else:
             for node in self._view.nodes_at(rows):
-                self._intents.decide("save_node", replace(node, last_heartbeat=from_ns(at_ns)), False)
+                self._commands.decide("save_node", replace(node, last_heartbeat=from_ns(at_ns)), False)
 
     def _store_heartbeats(self, rows: Ints, at_ns: int) -> None:
         self._read_heartbeats(rows)

@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 import numpy as np
 
-from k8slab.domain.ports import IntentPort
+from k8slab.domain.ports import CommandPort
 from k8slab.domain.row_map import RowMap
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
@@ -37,16 +37,16 @@ class Compactor:
     ----------
     state : ClusterState
         The state to compact.
-    intents : IntentPort or None
+    commands : CommandPort or None
         Replicates the compaction, if there are peers.
     """
 
-    def __init__(self, state: ClusterState, intents: IntentPort | None) -> None:
+    def __init__(self, state: ClusterState, commands: CommandPort | None) -> None:
         self._state = state
-        self._intents = intents
+        self._commands = commands
         self._holders: list[RowHolder] = [EntityView(state)]
-        if intents is not None:
-            intents.register("compact", self._compact)
+        if commands is not None:
+            commands.register("compact", self._compact)
 
     def register(self, holder: RowHolder) -> None:
         """Notify a component before each compaction."""
@@ -59,10 +59,10 @@ class Compactor:
             objects = int(np.count_nonzero(state.pod_alive)) + state.node_count
             if len(state.journal) < max(MIN_JOURNAL_ROWS, JOURNAL_ROWS_PER_OBJECT * objects):
                 return
-            if self._intents is None:
+            if self._commands is None:
                 self._compact()
             else:
-                self._intents.decide("compact")
+                self._commands.decide("compact")
 
     def _compact(self) -> None:
         rows = RowMap(np.flatnonzero(self._state.pod_alive).tolist())

@@ -156,7 +156,7 @@ class DefaultPreemption:
         filters: Sequence[Filter],
         snapshot: SchedulingSnapshot,
         pod: int,
-        judged: Evaluation,
+        evaluation: Evaluation,
         draw: Callable[[int], int] = lambda count: 0,
     ) -> Preemption:
         """Find the node whose victims have the lowest cost, without changing anything.
@@ -169,7 +169,7 @@ class DefaultPreemption:
             The snapshot on which the pod was evaluated.
         pod : int
             The pod's index in `snapshot.pods`.
-        judged : Evaluation
+        evaluation : Evaluation
             The evaluation that found no feasible node.
         draw : callable, optional
             Maps a count to an index below it. It picks the start of the search and breaks ties. By default always 0.
@@ -178,7 +178,6 @@ class DefaultPreemption:
         -------
         Preemption
         """
-        evaluation = judged  # the parameter keeps its released name
         problem = _ineligibility_reason(snapshot, pod, evaluation)
         if problem:
             return Preemption(STATUS[UNSCHEDULABLE], f"preemption: {problem}", eligible=False)

@@ -9,7 +9,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.state_codes import LEAVING_EVENT
+from k8slab.domain.state_codes import TERMINATING_EVENT
 
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.history import History
@@ -34,7 +34,7 @@ def abandoned_ns(world: World, history: History) -> Ints:
     for row in np.flatnonzero(np.isin(faults["detail"], ("down", "partition"))).tolist():
         outages[faults["node_row"].item(row)].append((faults["start_ns"].item(row), faults["end_ns"].item(row)))
     journal = state.journal.columns(copy=False)
-    entries = np.flatnonzero((journal["verb"] == LEAVING_EVENT) & (journal["value"] != 0))
+    entries = np.flatnonzero((journal["verb"] == TERMINATING_EVENT) & (journal["value"] != 0))
     evicted_ns = dict(zip(journal["pod_row"][entries].tolist(), journal["time_ns"][entries].tolist(), strict=True))
     for pod in world.jobs.owned_job_pods(np.fromiter(evicted_ns, np.int64)).tolist():
         for start_ns, end_ns in outages[state.pod_last_node.item(pod)]:

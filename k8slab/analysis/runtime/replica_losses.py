@@ -16,7 +16,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.state_codes import BOUND_EVENT, LEAVING_EVENT
+from k8slab.domain.state_codes import BOUND_EVENT, TERMINATING_EVENT
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED
 from k8slab.simulation.workloads.serving import hang_intervals
@@ -105,7 +105,7 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
     journal = world.state.journal.columns(copy=False)
     event = journal["verb"]
     is_release = np.isin(event, _RELEASES)
-    is_eviction = is_release | ((event == LEAVING_EVENT) & (journal["value"] != 0))
+    is_eviction = is_release | ((event == TERMINATING_EVENT) & (journal["value"] != 0))
     # `rows` selects the journal entries that bind or evict these pods. The stable sort groups the entries by pod, and
     # keeps those of each pod in order of time.
     of_all_pods = np.flatnonzero(is_eviction | (event == BOUND_EVENT))

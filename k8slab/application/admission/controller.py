@@ -38,7 +38,7 @@ from k8slab.domain.columns import NEVER, PodColumns
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PLAIN, PodSpec
-from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort, IntentPort
+from k8slab.domain.ports import Change, ClusterStatePort, CommandPort, EventSinkPort
 from k8slab.domain.resources import CPU, MEMORY, PODS, unit_of
 from k8slab.domain.row_map import RowMap
 from k8slab.domain.run_tables import emit_event
@@ -351,9 +351,9 @@ class AdmissionController:
         self._terminating = rows.rekey(self._terminating)
         self._pod_cache.clear()
 
-    def join(self, intents: IntentPort) -> None:
+    def join(self, commands: CommandPort) -> None:
         """Include in Raft snapshots what a compacted journal no longer records."""
-        intents.keep("DeletionTimes", self._export, self._restore)
+        commands.keep("DeletionTimes", self._export, self._restore)
 
     def _export(self) -> dict[str, Any]:
         version, deleted_ns = self._checkpoint

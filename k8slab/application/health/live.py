@@ -20,11 +20,11 @@ from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import NodeState, Pod
 from k8slab.domain.ports import (
     ClusterStatePort,
+    CommandPort,
     ControllerPort,
     EventSinkPort,
     HealthSourcePort,
     HeartbeatPort,
-    IntentPort,
     PodRepositoryPort,
 )
 from k8slab.domain.ports.column_reads import ColumnReadsPort
@@ -155,12 +155,12 @@ class LiveHealth:
             if state.node_state[row] == UNKNOWN or any(taint.key == UNREACHABLE for taint in state.node_taints(row)):
                 self._lifecycle.changed(row, now_ns)
 
-    def join(self, intents: IntentPort) -> None:
+    def join(self, commands: CommandPort) -> None:
         """Replicate the controllers. Heartbeats and failure reports stay local to the member that polls."""
-        replicate(self, "containers", intents, "exited")
-        replicate(self.prober, "prober", intents, *PodProber.EVENT_TYPES)
-        replicate(self._monitor, "node-health", intents, *NodeHealthMonitor.EVENT_TYPES)
-        replicate(self._lifecycle, "node-lifecycle", intents, *NodeLifecycleController.EVENT_TYPES)
+        replicate(self, "containers", commands, "exited")
+        replicate(self.prober, "prober", commands, *PodProber.COMMANDS)
+        replicate(self._monitor, "node-health", commands, *NodeHealthMonitor.COMMANDS)
+        replicate(self._lifecycle, "node-lifecycle", commands, *NodeLifecycleController.COMMANDS)
 
     def exited(self, rows: Ints, reason: str, now_ns: int) -> None:
         """Handle the exit of these pods' containers."""

@@ -43,7 +43,7 @@ class NodeHealthMonitor:
     before_failure: Callable[[int], object] | None = None
     # Suspicions are local to the member that receives heartbeats; only the resulting changes are replicated.
     # Raft logs store the name of the method, so it cannot change.
-    EVENT_TYPES: Final = ("judge",)
+    COMMANDS: Final = ("judge",)
 
     def __init__(
         self,

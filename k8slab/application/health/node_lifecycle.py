@@ -129,7 +129,7 @@ class NodeLifecycleController:
     watches_pods = False
     watches_nodes = False
     # Replicated methods.
-    EVENT_TYPES: Final = ("changed", "run_once")
+    COMMANDS: Final = ("changed", "run_once")
 
     def __init__(
         self,

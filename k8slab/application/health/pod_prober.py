@@ -68,8 +68,8 @@ class PodProber:
     rank: int = Rank.KUBELET
     watches_pods = False
     watches_nodes = False
-    # Replicated methods.
-    EVENT_TYPES: Final = ("fall_ill", "get_well", "run_once")
+    # The methods that are replicated commands. Raft logs store these names.
+    COMMANDS: Final = ("fall_ill", "get_well", "run_once")
 
     def __init__(
         self,
@@ -94,10 +94,10 @@ class PodProber:
         self._unhealthy: dict[int, tuple[int, int]] = {}
         self._sequence = 0
 
-    def fall_ill(self, pod_rows: Ints, now_ns: int, well_ns: int = NEVER) -> None:
-        """Make these pods fail their probes from now until `well_ns`, or until they are restarted."""
+    def fall_ill(self, pod_rows: Ints, now_ns: int, healthy_ns: int = NEVER) -> None:
+        """Make these pods fail their probes from now until `healthy_ns`, or until they are restarted."""
         for row in self._running(pod_rows, now_ns):
-            self._unhealthy[row] = now_ns, well_ns
+            self._unhealthy[row] = now_ns, healthy_ns
             self._plan_transitions(row, now_ns)
 
     def get_well(self, pod_rows: Ints, now_ns: int) -> None:
@@ -107,7 +107,7 @@ class PodProber:
                 self._unhealthy[row] = self._unhealthy[row][0], now_ns
                 self._plan_transitions(row, now_ns)
 
-    def fail_until(self, row: int, now_ns: int, well_ns: int) -> None:
+    def fail_until(self, row: int, now_ns: int, healthy_ns: int) -> None:
         """Move the end of a pod's current failure, or begin a failure. Unlike `fall_ill`, it is not replicated."""
         if not self._running(np.array([row]), now_ns):
             return
@@ -115,7 +115,7 @@ class PodProber:
         is_failing = since_ns >= self._state.pod_runs_ns[row] and until_ns >= now_ns
         earlier_plan = self._plan.get(row)
         planned = len(self._due)
-        self._unhealthy[row] = since_ns if is_failing else now_ns, well_ns
+        self._unhealthy[row] = since_ns if is_failing else now_ns, healthy_ns
         self._plan_transitions(row, now_ns)
         # If no probe notices a new failure, the pod still becomes ready again after the earlier one.
         if not is_failing and earlier_plan is not None and len(self._due) == planned:
@@ -191,9 +191,9 @@ class PodProber:
             return
         state = self._state
         start_ns = int(state.pod_runs_ns[row])
-        unhealthy_ns, well_ns = self._unhealthy[row]
+        unhealthy_ns, healthy_ns = self._unhealthy[row]
         history = ContainerHistory(
-            int(state.pod_started[row]), start_ns, start_ns + self._startup(row), unhealthy_ns, well_ns
+            int(state.pod_started[row]), start_ns, start_ns + self._startup(row), unhealthy_ns, healthy_ns
         )
         outcome = predict_probe_outcome(probes, history)
         self._sequence += 1

@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.overcommit import physical_size_in
-from k8slab.domain.ports.extended_state import ExtendedStatePort
+from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU
 from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import InputError
@@ -38,7 +38,7 @@ class JobInputs(OrderInputs):
     def __init__(
         self,
         inputs: OrderInputs,
-        state: ExtendedStatePort,
+        state: ClusterStatePort,
         cpu_usage: Callable[[Ints], Ints],
         cpu_demand: Callable[[Ints], Ints],
     ) -> None:

@@ -51,7 +51,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.scale_down import (
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.ports.extended_state import move_reservations
+from k8slab.domain.reservations import move_reservations
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.trial import DRAINED, Drains

@@ -41,7 +41,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import Expansio
 from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import GroupSize, cluster_capacity_limit, min_limit
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.ports.extended_state import move_reservations
+from k8slab.domain.reservations import move_reservations
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.packing import EquivalentPods, fit_new_node, pack_on_new_nodes

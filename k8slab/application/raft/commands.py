@@ -37,7 +37,7 @@ class _Call(threading.local):
 
 
 class CommandLog:
-    """Replicates state mutations as commands in the Raft log. Implements `IntentPort`.
+    """Replicates state mutations as commands in the Raft log. Implements `CommandPort`.
 
     Only the leader proposes commands, and only after it has applied its whole log, including an entry of its own
     term. A command is therefore based on the same state that every member has when it applies that command, and no
@@ -89,9 +89,9 @@ class CommandLog:
         """Return the timestamp of the command being applied, or else the current time."""
         return self._clock.now() if self._at_ns is None else self._at_ns
 
-    def register(self, verb: str, act: Callable[..., Any]) -> None:
+    def register(self, name: str, handler: Callable[..., Any]) -> None:
         """Register the function that applies commands of this name."""
-        self._handlers[verb] = act
+        self._handlers[name] = handler
 
     def keep(self, part: str, take: Callable[[], Any], put: Callable[[Any], object]) -> None:
         """Register a part of the state for snapshots, with functions that copy and restore it.
@@ -102,18 +102,18 @@ class CommandLog:
 
     # -- proposing -----------------------------------------------------------------------
 
-    def decide(self, verb: str, *arguments: Any, **named: Any) -> Any:
-        """Commit a command, apply it and return its result. See `IntentPort`."""
+    def decide(self, name: str, /, *arguments: Any, **named: Any) -> Any:
+        """Commit a command, apply it and return its result. See `CommandPort`."""
         # Check under the lock, so that a command being applied is known to belong to this thread.
         with self._lock:
             if self._at_ns is not None:
-                return self._handlers[verb](*arguments, **named)
+                return self._handlers[name](*arguments, **named)
         with self.deciding():
             if self._at_ns is not None:  # Nested in a command that is being applied.
-                return self._handlers[verb](*arguments, **named)
+                return self._handlers[name](*arguments, **named)
             request_id = (self._consensus.member_id, next(self._serials))
             command = Command(
-                intent=verb, arguments=arguments, named=named, at_ns=self._clock.now(), by=request_id, **self._header
+                intent=name, arguments=arguments, named=named, at_ns=self._clock.now(), by=request_id, **self._header
             )
             # An earlier member with this ID may have used the same serial numbers. Its commands are all applied.
             self._outcomes.clear()
@@ -122,7 +122,7 @@ class CommandLog:
             if request_id not in self._outcomes:
                 self._leader_term = 0
                 raise NotCommitted(
-                    f"member {request_id[0]!r} could not commit {verb!r}: it lost leadership or cannot reach a "
+                    f"member {request_id[0]!r} could not commit {name!r}: it lost leadership or cannot reach a "
                     "majority. "
                     "The command may still take effect, so check the state before retrying"
                 )

@@ -6,7 +6,7 @@ from collections import Counter
 
 from k8slab.application.workloads.restorable import DeploymentTable, RestorableWorkloads
 from k8slab.application.workloads.spec import WorkloadSpec
-from k8slab.domain.ports import ClusterStatePort, EventSinkPort, IntentPort
+from k8slab.domain.ports import ClusterStatePort, CommandPort, EventSinkPort
 from k8slab.domain.replicas import replicate
 
 
@@ -17,9 +17,9 @@ class ReplicatedWorkloads(RestorableWorkloads):
     cluster state.
     """
 
-    def __init__(self, state: ClusterStatePort, sink: EventSinkPort, commands: IntentPort) -> None:
+    def __init__(self, state: ClusterStatePort, sink: EventSinkPort, commands: CommandPort) -> None:
         super().__init__(state, sink)
-        self._intents = commands
+        self._commands = commands
         commands.register("deploy", super().add)
         commands.register("scale", super().scale)
         replicate(self, "workloads", commands, "change", "delete", "set_rollout")
@@ -35,10 +35,10 @@ class ReplicatedWorkloads(RestorableWorkloads):
 
     def add(self, spec: WorkloadSpec) -> int:
         """Add a workload on all members and return its number."""
-        owner: int = self._intents.decide("deploy", spec)
+        owner: int = self._commands.decide("deploy", spec)
         return owner
 
     def scale(self, owner: int, replicas: int) -> None:
         """Set the replica count on all members. An unchanged count proposes no command."""
         if self.replicas(owner) != replicas:
-            self._intents.decide("scale", owner, replicas)
+            self._commands.decide("scale", owner, replicas)

@@ -10,7 +10,7 @@ import numpy as np
 
 from k8slab.application.health.healing_events import healing_event
 from k8slab.domain.models import SelfHealingEvent
-from k8slab.domain.ports import IntentPort, StateReadPort
+from k8slab.domain.ports import CommandPort, StateReadPort
 from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import replicate
 from k8slab.domain.run_tables import TABLES
@@ -34,9 +34,9 @@ class ControllerRows:
         self.recorded = 0
         self._rows: dict[str, deque[dict[str, Any]]] = {name: deque(maxlen=ROWS_KEPT) for name in TABLES}
 
-    def join(self, intents: IntentPort) -> None:
+    def join(self, commands: CommandPort) -> None:
         """Replicate emitted rows across a Raft cluster."""
-        replicate(self, "rows", intents, "emit", "store")
+        replicate(self, "rows", commands, "emit", "store")
 
     def recent(self, table: str) -> list[dict[str, Any]]:
         """Return the last 1,000 rows of a table, oldest first."""

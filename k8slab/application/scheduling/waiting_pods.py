@@ -12,7 +12,6 @@ import numpy as np
 from k8slab.application.runtime.ledger import Ledger, state_of
 from k8slab.domain.models import Pod, PodPhase
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.ports.extended_state import journal_of
 from k8slab.domain.state_codes import BOUND_EVENT
 from k8slab.policies import Policy, plugins
 from k8slab.policies.node_plugins.inputs import TIME, reads_lifetimes
@@ -50,7 +49,7 @@ class WaitingPods:
         if not pending_ids:
             return
         state = self._state
-        seen = self._entities() if state is None else (journal_of(state), state.objects)
+        seen = self._entities() if state is None else (state.journal, state.objects)
         if seen != self._seen or any(map(_may_read_clock, self._custom)):
             self.failed.clear()
         self._seen = seen

@@ -16,7 +16,7 @@ from k8slab.domain.health.detectors import FailureDetector, FixedTimeout, LeaseM
 from k8slab.domain.health.node_lifecycle.taint_eviction import EvictionTimer
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.restart_backoff import BackoffEntry
-from k8slab.domain.ports import IntentPort, StateReadPort
+from k8slab.domain.ports import CommandPort, StateReadPort
 from k8slab.domain.replicas import keep_in_snapshots
 from k8slab.errors import StateConflict
 
@@ -59,12 +59,12 @@ class StoredHealing:
         ]
         self.parts = [Part("Healing", Healing, self._export, self._restore), *self._memory]
 
-    def join(self, intents: IntentPort) -> None:
+    def join(self, commands: CommandPort) -> None:
         """Include the health controllers in Raft snapshots, with what a process on a database derives again."""
         live = self._live
-        intents.keep("CustomDetector", self._custom_detector, self._restore_custom_detector)
-        keep_in_snapshots(intents, *self.parts)
-        intents.keep(
+        commands.keep("CustomDetector", self._custom_detector, self._restore_custom_detector)
+        keep_in_snapshots(commands, *self.parts)
+        commands.keep(
             "NodeLifecycle",
             lambda: live.health and live.health.lifecycle.export(),
             lambda memory: live.health.lifecycle.restore(memory) if live.health else None,

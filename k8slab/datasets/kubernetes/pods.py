@@ -29,7 +29,7 @@ from k8slab.domain.api_parsing import (
     parse_selector,
     parse_spread_constraint,
 )
-from k8slab.domain.columns import LEAVING, NOT_STARTED, Toleration, Tolerations
+from k8slab.domain.columns import NOT_STARTED, TERMINATING_STATES, Toleration, Tolerations
 from k8slab.domain.pod_spec import (
     HOST_NETWORK_USERS_FEATURE,
     RESTART_ALL_FEATURE,
@@ -62,7 +62,7 @@ _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 _STATUS_FIELDS: Final = ("containerStatuses", "initContainerStatuses", "resources", "allocatedResources")
 _LARGEST_WEIGHT: Final = 100
-_NOT_TERMINATING, _DELETED, _PREEMPTED = range(len(LEAVING))
+_NOT_TERMINATING, _DELETED, _PREEMPTED = range(len(TERMINATING_STATES))
 # All readers share this cache: a controller's next pod has the spec of its running pods, but another reader parses it.
 _SPECS: Final[ResultsByContent[PodSpec]] = ResultsByContent()
 
@@ -104,7 +104,7 @@ def priority(pod: ApiObject) -> int:
 
 
 def termination_code(pod: ApiObject) -> int:
-    """Return whether and why a pod is terminating, as an index into `LEAVING`."""
+    """Return whether and why a pod is terminating, as an index into `TERMINATING_STATES`."""
     if not pod.metadata.get("deletionTimestamp"):
         return _NOT_TERMINATING
     # Like kube-scheduler, use only the first DisruptionTarget condition.

@@ -8,20 +8,20 @@ from typing import Any, Protocol
 from k8slab.domain.ports.clocks import TimePort
 
 
-class IntentPort(TimePort, Protocol):
+class CommandPort(TimePort, Protocol):
     """Replicates commands that change the cluster: the leader orders them, and every member applies them.
 
     While a command is applied, `now()` returns its timestamp, so that all members record the same time.
     """
 
-    def register(self, verb: str, act: Callable[..., Any]) -> None:
+    def register(self, name: str, handler: Callable[..., Any]) -> None:
         """Register the handler of a command.
 
         Parameters
         ----------
-        verb : str
+        name : str
             The name of the command.
-        act : callable
+        handler : callable
             Applies the command. It must behave identically on every member.
         """
 
@@ -40,7 +40,7 @@ class IntentPort(TimePort, Protocol):
             Replaces the state with a copy that `take` returned.
         """
 
-    def decide(self, verb: str, *arguments: Any, **named: Any) -> Any:
+    def decide(self, name: str, /, *arguments: Any, **named: Any) -> Any:
         """Commit a command and apply it on this member.
 
         A call from within a handler runs as part of the command that is being applied. Exceptions from the handler
@@ -48,7 +48,7 @@ class IntentPort(TimePort, Protocol):
 
         Parameters
         ----------
-        verb : str
+        name : str
             The name of a registered command.
         *arguments, **named
             The arguments of its handler.

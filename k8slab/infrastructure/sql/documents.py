@@ -32,7 +32,7 @@ class _PodRow(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
 
     bound       : whether the pod holds resources on `pod.node_id`
     owner       : the number of its Deployment, or -1
-    terminating : an index into `LEAVING`
+    terminating : an index into `TERMINATING_STATES`
     extended    : the requests for other resources, by name
     devices     : the units that it holds of each device of its node
     """

@@ -228,7 +228,7 @@ def count_pods(now_ns, count, rules, metrics, pods, counts):
             continue
         p = pods.row[i]
         phase, ready_ns, start_ns = pods.phase[p], pods.ready_ns[p], pods.started_ns[p]
-        ignored = not pods.alive[p] or pods.leaving[p] != 0 or phase == pods.failed
+        ignored = not pods.alive[p] or pods.terminating[p] != 0 or phase == pods.failed
         ready = ready_ns <= now_ns
         counts.matched[h] += 1
         counts.serving[h] += pods.alive[p] and phase == pods.running and ready

@@ -40,7 +40,7 @@ class HpaPods(NamedTuple):
     row, owner : int64[n], int32[n]  state row and workload, in any order
     target     : int64[owners]  autoscaler of each workload, -1 for none
     pending, running, failed : codes used in `phase`
-    phase, leaving : int8[P]  phase, and nonzero if the pod is terminating
+    phase, terminating : int8[P]  phase, and nonzero if the pod is terminating
     alive      : bool[P]
     ready_ns, unready_ns, started_ns : int64[P]  as in k8slab.state
     request    : int64[P, R]  in each resource's unit; 0 means no request
@@ -56,7 +56,7 @@ class HpaPods(NamedTuple):
     running: int
     failed: int
     phase: Bytes
-    leaving: Bytes
+    terminating: Bytes
     alive: Mask
     ready_ns: Ints
     unready_ns: Ints

@@ -1,8 +1,8 @@
 """Choose a node with array plugins, which are Python functions that the kernel calls through a C callback.
 
 The kernel writes a request to `ArrayCalls.message`, and calls Python. It applies the answers as
-`Policy.judge` does, which is its reference. An interpreted kernel that reaches `choose_by_calls` is compiled and starts
-again, before any plugin was called.
+`Policy.evaluate_snapshot` does, which is its reference. An interpreted kernel that reaches `choose_by_calls` is
+compiled and starts again, before any plugin was called.
 
 N nodes of the index, M node rows that the plugins see, R resources, K scores and n pods.
 """

@@ -23,7 +23,7 @@ from k8slab.kernels._numba.jit import inlined_kernel
 from k8slab.kernels._numba.jit import no_refcount_kernel as kernel
 from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.scheduling.gpu_fit import allocate, request_limit
-from k8slab.kernels.trials.nominees import Nominees, refusals_with_nominees
+from k8slab.kernels.trials.nominees import Nominees, rejections_with_nominees
 from k8slab.kernels.trials.tables import Tables, count_bound_pod, count_domains
 
 Codes = npt.NDArray[np.int32]
@@ -107,7 +107,7 @@ class DeviceSearch(NamedTuple):
 class ConstraintSearch(NamedTuple):
     """The inter-pod constraints of a search. The preemptor is the only incoming pod of `nominees`.
 
-    ignored : the bits of `trials.placement.refusals` that do not apply
+    ignored : the bits of `trials.placement.rejections` that do not apply
     """
 
     tables: Tables
@@ -500,7 +500,9 @@ def _count_pod(constraints: ConstraintSearch | None, pod: int, sign: int) -> Non
 @kernel
 def _meets_constraints(constraints: ConstraintSearch, node: int) -> bool:
     count_domains(constraints.tables, constraints.nominees.incoming_class[0])
-    return not refusals_with_nominees(constraints.tables, constraints.nominees, np.int64(0), node, constraints.ignored)
+    return not rejections_with_nominees(
+        constraints.tables, constraints.nominees, np.int64(0), node, constraints.ignored
+    )
 
 
 @inlined_kernel

@@ -4,7 +4,7 @@ A node must pass the filters both with the pods that are nominated to it and wit
 whose priority is at least that of the incoming pod count. They are added to the tables and then
 removed again, so the caller must leave space for all of them in the tables' undo log.
 
-A node's "refusals" are the BY_ bits of the filters that reject the node. They are 0 if the node is feasible.
+A node's "rejections" are the BY_ bits of the filters that reject the node. They are 0 if the node is feasible.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.scheduling.inter_pod import ANTI_AFFINITY
 from k8slab.kernels.scheduling.scan import SELECTOR_KEY
-from k8slab.kernels.trials.placement import BY_ANTI_AFFINITY, IS_PORT, node_refusals
+from k8slab.kernels.trials.placement import BY_ANTI_AFFINITY, IS_PORT, node_rejections
 from k8slab.kernels.trials.tables import COUNTER, Tables, add_pod, count_domains, undo
 
 
@@ -43,7 +43,7 @@ class Nominees(NamedTuple):
 
 
 @no_refcount_kernel
-def skipped_refusals(tables: Tables, nominees: Nominees, pod: int) -> int:
+def skipped_rejections(tables: Tables, nominees: Nominees, pod: int) -> int:
     """Return BY_ANTI_AFFINITY if InterPodAffinity skips an incoming pod, and otherwise 0.
 
     As in kube-scheduler, the anti-affinity of a nominated pod does not reactivate the filter.
@@ -59,13 +59,13 @@ def skipped_refusals(tables: Tables, nominees: Nominees, pod: int) -> int:
 
 
 @no_refcount_kernel
-def refusals_with_nominees(tables: Tables, nominees: Nominees, pod: int, node: int, ignored: int) -> int:
-    """Return a node's `node_refusals` with its nominated pods, or else without them. Call `count_domains` first.
+def rejections_with_nominees(tables: Tables, nominees: Nominees, pod: int, node: int, ignored: int) -> int:
+    """Return a node's `node_rejections` with its nominated pods, or else without them. Call `count_domains` first.
 
     ignored : the bits to leave out
     """
     c = nominees.incoming_class[pod]
-    alone: int = node_refusals(tables, c, node) & ~ignored
+    alone: int = node_rejections(tables, c, node) & ~ignored
     mark = tables.log.size[0]
     for other in range(nominees.first[node], nominees.first[node + 1]):
         counts = nominees.is_pending[other] and nominees.priority[other] >= nominees.incoming_priority[pod]
@@ -74,25 +74,25 @@ def refusals_with_nominees(tables: Tables, nominees: Nominees, pod: int, node: i
     if tables.log.size[0] == mark:
         return alone
     count_domains(tables, c)
-    together: int = node_refusals(tables, c, node) & ~ignored
+    together: int = node_rejections(tables, c, node) & ~ignored
     undo(tables, mark)
     count_domains(tables, c)
     return together if together else alone
 
 
 @no_refcount_kernel
-def next_feasible(tables: Tables, nominees: Nominees, begin: int, refusals: Ints) -> int:
+def next_feasible(tables: Tables, nominees: Nominees, begin: int, rejections: Ints) -> int:
     """Return the first incoming pod from `begin` on that has a feasible node, or else their number.
 
-    refusals : int64[N]  output: the result of `refusals_with_nominees` for the last pod that was tried
+    rejections : int64[N]  output: the result of `rejections_with_nominees` for the last pod that was tried
     """
     for pod in range(begin, nominees.incoming_class.shape[0]):
-        skipped = skipped_refusals(tables, nominees, pod)
+        skipped = skipped_rejections(tables, nominees, pod)
         count_domains(tables, nominees.incoming_class[pod])
         is_feasible = False
-        for node in range(refusals.shape[0]):
-            refusals[node] = refusals_with_nominees(tables, nominees, pod, node, skipped)
-            is_feasible |= refusals[node] == 0
+        for node in range(rejections.shape[0]):
+            rejections[node] = rejections_with_nominees(tables, nominees, pod, node, skipped)
+            is_feasible |= rejections[node] == 0
         if is_feasible:
             return pod
     return int(nominees.incoming_class.shape[0])

@@ -40,7 +40,7 @@ SPREAD_MET, SKEWED, MISSING_KEY = range(3)
 NO_DOMAIN = -1
 # The column of an ANTI_AFFINITY row that is 1 if the row stands for a host port.
 IS_PORT = 2
-# The bits of `refusals`.
+# The bits of `rejections`.
 BY_STATIC_FILTER, BY_RESOURCES, BY_DEVICES, BY_PORTS = 1, 2, 4, 8
 BY_SKEW, BY_MISSING_KEY, BY_AFFINITY, BY_ANTI_AFFINITY = 16, 32, 64, 128
 # The outcomes of a drain other than a pod that does not fit, as in `policies.trials.trial`.
@@ -150,7 +150,7 @@ def find_feasible(tables: Tables, c: int, feasible: Mask) -> None:
 
 
 @no_refcount_kernel
-def node_refusals(tables: Tables, c: int, node: int) -> int:
+def node_rejections(tables: Tables, c: int, node: int) -> int:
     """Return the BY_ bits of the filters that reject a node for a class. Call `count_domains` first."""
     found: int = _conflicts(tables, c, node)
     found |= 0 if _is_allowed(tables, c, node) else BY_STATIC_FILTER
@@ -164,10 +164,10 @@ def node_refusals(tables: Tables, c: int, node: int) -> int:
 
 
 @no_refcount_kernel
-def refusals(tables: Tables, c: int, node: int) -> int:
-    """Call `count_domains`, and return the result of `node_refusals`."""
+def rejections(tables: Tables, c: int, node: int) -> int:
+    """Call `count_domains`, and return the result of `node_rejections`."""
     count_domains(tables, c)
-    return int(node_refusals(tables, c, node))
+    return int(node_rejections(tables, c, node))
 
 
 # -- placement ---------------------------------------------------------------------------

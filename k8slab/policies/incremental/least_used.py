@@ -18,7 +18,6 @@ from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, SPEC_LABEL, device_requests
 from k8slab.domain.pod_spec import PodSpec, Selector
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.ports.extended_state import journal_of
 from k8slab.domain.selectors import selector_mask
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.filtering import passing_nodes
@@ -49,7 +48,7 @@ class LeastUsedScan:
         self._decided = 0
         # By class of pods, the nodes that pass `_NODE_FILTERS`, as of `_version` of `_journal`.
         self._allowed: dict[Hashable, Mask] = {}
-        self._journal = journal_of(state)
+        self._journal = state.journal
         self._version = state.version
         # The state's distinct specs, with the selectors of their anti-affinity, and whether any has a held adjustment.
         self._specs: tuple[PodSpec, ...] = ()
@@ -95,7 +94,7 @@ class LeastUsedScan:
     def _classes(self, nodes: NodeColumns, pods: PodColumns) -> tuple[Mask, Ints]:
         """Return the allowed nodes of each class, bool[C, N], and the class of each pod, int64[P]."""
         state = self._state
-        journal = journal_of(state)
+        journal = state.journal
         if journal is not self._journal or not _NODE_EVENTS.isdisjoint(state.record(self._version).event_type.tolist()):
             self._allowed.clear()
         self._journal = journal

@@ -16,15 +16,15 @@ from k8slab.kernels.scheduling.inter_pod import ANTI_AFFINITY
 from k8slab.kernels.scheduling.preemption import ConstraintSearch
 from k8slab.kernels.scheduling.scan import SELECTOR_KEY
 from k8slab.kernels.trials import placement
-from k8slab.kernels.trials.nominees import next_feasible, skipped_refusals
+from k8slab.kernels.trials.nominees import next_feasible, skipped_rejections
 from k8slab.kernels.trials.tables import COUNTER, Tables
 from k8slab.policies.plugins import NodeResourcesFit
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.nominees import prepare_nominees
 from k8slab.policies.resident.tables import ResidentTables
-from k8slab.policies.trials.compiled import REFUSAL_BITS
+from k8slab.policies.trials.compiled import REJECTION_BITS
 
-# The refusals that no eviction resolves, and the refusals that the dry run checks without the tables.
+# The rejections that no eviction resolves, and the rejections that the dry run checks without the tables.
 _UNRESOLVABLE: Final = placement.BY_MISSING_KEY | placement.BY_AFFINITY
 _WITHOUT_TABLES: Final = placement.BY_STATIC_FILTER | placement.BY_RESOURCES | placement.BY_DEVICES
 
@@ -51,21 +51,21 @@ def filter_pod(policy: Policy, state: ClusterStatePort, tables: ResidentTables, 
     if _spreads_over_terminating_pods(state, pod) or _has_shared_port(arrays, nominees.incoming_class[0]):
         return None
     # By node, a bit for each reason for which it rejects the pod. The kernel returns the first pod that fits.
-    refusals = np.empty(len(tables.nodes), dtype=np.int64)
-    fits = next_feasible(arrays, nominees, 0, refusals) == 0
+    rejections = np.empty(len(tables.nodes), dtype=np.int64)
+    fits = next_feasible(arrays, nominees, 0, rejections) == 0
     # The first filter that rejects a node decides whether evictions can help there.
-    undecided = (refusals & placement.BY_STATIC_FILTER) == 0
+    undecided = (rejections & placement.BY_STATIC_FILTER) == 0
     potential = np.zeros_like(undecided)
     for plugin in policy.filters:
-        if type(plugin) in REFUSAL_BITS:
-            plugin_refusals = refusals & REFUSAL_BITS[type(plugin)]
+        if type(plugin) in REJECTION_BITS:
+            plugin_rejections = rejections & REJECTION_BITS[type(plugin)]
             if type(plugin) is NodeResourcesFit:
                 is_unresolvable = _exceeds_allocatable(plugin, state, pod)
             else:
-                is_unresolvable = (plugin_refusals & _UNRESOLVABLE) > 0
-            potential |= undecided & (plugin_refusals > 0) & ~is_unresolvable
-            undecided &= plugin_refusals == 0
-    ignored = _WITHOUT_TABLES | skipped_refusals(arrays, nominees, 0)
+                is_unresolvable = (plugin_rejections & _UNRESOLVABLE) > 0
+            potential |= undecided & (plugin_rejections > 0) & ~is_unresolvable
+            undecided &= plugin_rejections == 0
+    ignored = _WITHOUT_TABLES | skipped_rejections(arrays, nominees, 0)
     return FilteredPod(fits, np.flatnonzero(potential), ConstraintSearch(arrays, nominees, ignored))
 
 

@@ -11,7 +11,6 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.ports.extended_state import is_extended
 from k8slab.kernels.trials import placement
 from k8slab.kernels.trials import tables as changes
 from k8slab.policies import plugins
@@ -20,7 +19,7 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.resident.tables import ResidentTables, TemplateResults
 from k8slab.policies.trials.trial import Drains, Trial
 
-REFUSAL_BITS: Final[dict[type, int]] = {
+REJECTION_BITS: Final[dict[type, int]] = {
     plugins.NodeResourcesFit: placement.BY_RESOURCES,
     plugins.GpuDeviceFit: placement.BY_DEVICES,
     plugins.NodePorts: placement.BY_PORTS,
@@ -71,7 +70,6 @@ class CompiledTrial(Trial):
             return
         arrays = self._arrays(len(pods))
         if self._tables.has_devices:
-            assert is_extended(self._state), "only the extended port has devices"
             amounts = self._state.pod_devices.amounts[pods]
             # The kernel expects the GPUs of these pods in the log entries that it is about to write.
             held = arrays.gpus.held[self.checkpoint() :][: len(pods)]
@@ -93,9 +91,9 @@ class CompiledTrial(Trial):
         # The bits of the filters before PodTopologySpread. A node is skewed only if none of them rejects it first.
         earlier = 0
         for item in takewhile(lambda item: type(item) is not plugins.PodTopologySpread, self._policy.filters):
-            earlier |= placement.BY_STATIC_FILTER if is_static(item) else REFUSAL_BITS.get(type(item), 0)
-        refusals = placement.refusals(self._tables.arrays(), self._class_of(pod), int(node))
-        return bool(refusals & placement.BY_SKEW and not refusals & earlier)
+            earlier |= placement.BY_STATIC_FILTER if is_static(item) else REJECTION_BITS.get(type(item), 0)
+        rejections = placement.rejections(self._tables.arrays(), self._class_of(pod), int(node))
+        return bool(rejections & placement.BY_SKEW and not rejections & earlier)
 
     def _place(self, pods: Ints, among: Ints | None, *, stops: bool) -> Ints:
         classes = self._tables.classes_of(pods)

@@ -27,7 +27,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, allowed_disruptions
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.ports.extended_state import move_reservations
+from k8slab.domain.reservations import move_reservations
 from k8slab.domain.state_codes import NODE_ADDED_EVENT
 
 # Pod events that restart a node's consolidate_after timer.

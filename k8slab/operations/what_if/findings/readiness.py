@@ -60,19 +60,19 @@ class Readiness:
         self.final.update(map(self._workload_of.__getitem__, self._ready))
 
         # Replay the other events one by one. `value` is the time at which a pod becomes ready (READY), or at which its
-        # containers start again (RESTARTED). Both are ignored once the pod is leaving.
+        # containers start again (RESTARTED). Both are ignored once the pod is terminating.
         columns = (journal[name][selected[first_other:]].tolist() for name in ("time_ns", "verb", "pod_row", "value"))
-        leaving: set[int] = set()
+        terminating: set[int] = set()
         for now_ns, code, row, value in zip(*columns, strict=True):
             self._advance(now_ns)
             event = EVENT_TYPES[code]
             if event == "BOUND":
-                leaving.discard(row)
+                terminating.discard(row)
                 self._set(row, now_ns + state.pod_startup_ns.item(row), now_ns)
             elif event in _ENDS:
-                leaving.add(row)
+                terminating.add(row)
                 self._set(row, NEVER, now_ns)
-            elif row in leaving:
+            elif row in terminating:
                 continue
             elif event == "READY":
                 self._set(row, value, now_ns)
