@@ -118,12 +118,10 @@ def sweep_command(
         table["seed"] = seed
     plan = scenario_plan(table, source, folder, grid, seeds)
     question = Question().updated(metric or None, _baseline(baseline or [], plan.grid), better)
-    # Programs load the folder of a command with only --metric, and expect the default tables.
-    saved = question if baseline or better else None
     with result_folder(out, (*SWEEP_FILES, JOURNAL, REPORT)) as output:
         with nullcontext() if scheduler is None else connect(scheduler) as client:
             try:
-                result = question.ask(run_plan(plan, output, client, workers, progress=True, question=saved))
+                result = question.ask(run_plan(plan, output, client, workers, progress=True, question=question))
             except UnknownName as error:
                 raise InputError(f"{error} (The runs are stored, and will not be repeated.)") from error
         report = None

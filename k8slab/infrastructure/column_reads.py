@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
 from functools import cached_property
 from typing import Any, Final, TypeVar, overload
 
@@ -12,7 +11,7 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.entity_columns import request_of, used_of
-from k8slab.domain.instants import from_ns, to_ns
+from k8slab.domain.instants import to_ns
 from k8slab.domain.models import Node, Pod
 from k8slab.domain.ports import CommandPort
 from k8slab.domain.resources import CPU, MEMORY
@@ -25,8 +24,6 @@ Entity = TypeVar("Entity", Pod, Node)
 _POD_AMOUNTS: Final = np.dtype([("saved", np.float64, 2), ("units", np.int64, 2), ("limit", np.float64, 2)])
 _NODE_AMOUNTS: Final = np.dtype([("saved", np.float64, 2), ("units", np.int64, 2), ("capacity", np.float64, 2)])
 _UNITS_PER_AMOUNT: Final = np.array([1000, 2**20])
-# Up to this many heartbeats are replicated one by one, with the command that members of release 0.5 also know.
-_SINGLE_HEARTBEATS: Final = 16
 
 
 class LazyEntities(Sequence[Entity]):
@@ -109,11 +106,8 @@ class ColumnReads:
     def store_heartbeats(self, rows: Ints, at_ns: int) -> None:
         if self._commands is None:
             self._store_heartbeats(rows, at_ns)
-        elif len(rows) > _SINGLE_HEARTBEATS:
+        elif len(rows):
             self._commands.decide("nodes.heartbeats", rows, at_ns)
-        else:
-            for node in self._view.nodes_at(rows):
-                self._commands.decide("save_node", replace(node, last_heartbeat=from_ns(at_ns)), False)
 
     def _store_heartbeats(self, rows: Ints, at_ns: int) -> None:
         self._read_heartbeats(rows)

@@ -10,8 +10,8 @@ from k8slab._results import separate_copy
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime.reporter import Frames
 from k8slab.analysis.runtime.result_names import (
+    CORE_FRAMES,
     DISPLACED,
-    FIRST_FRAMES,
     RESERVED_FRAMES,
 )
 from k8slab.errors import UnknownName
@@ -105,7 +105,7 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         if name == "jobs":
             return self.jobs
         # A custom reporter may have taken any name but these, so the custom reporters must run first.
-        if name not in FIRST_FRAMES and name not in RESERVED_FRAMES and self._complete is not None:
+        if name not in CORE_FRAMES and name not in RESERVED_FRAMES and self._complete is not None:
             self._complete()
         # Listing the names runs the custom reporters, which may add the frame.
         if name not in self._cache and name not in list(self):

@@ -11,8 +11,7 @@ from numbers import Integral, Real
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab._user_code.attributes import is_used_by_own_code
-from k8slab.analysis.runtime.hooks import later_hook, uncover_own_members
+from k8slab.analysis.runtime.hooks import find_hook, uncover_own_members
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, PluginError
@@ -194,7 +193,7 @@ def assumptions_of(reporter: Reporter, run: RunRecord) -> list[str]:
 def check_reporter_inputs(simulation: Simulation) -> None:
     """Call `Reporter.check_inputs` of each custom reporter."""
     for reporter in simulation.reporters:
-        if hook := later_hook(reporter, "check_inputs"):
+        if hook := find_hook(reporter, "check_inputs"):
             hook(simulation)
 
 
@@ -206,15 +205,12 @@ def notices_of(reporter: Reporter, run: RunRecord) -> list[Notice]:
 
 def _listed_by(reporter: Reporter, name: str, run: RunRecord, kind: type | UnionType, what: str) -> list[Any]:
     """Call a hook that returns a list, and check the type of its items."""
-    hook = later_hook(reporter, name)
+    hook = find_hook(reporter, name)
     if hook is None:
         return []
     result = hook(run)
     if isinstance(result, list | tuple) and all(isinstance(item, kind) for item in result):
         return list(result)
-    # A reporter for an earlier release may have a helper of this name that takes the run too.
-    if is_used_by_own_code(type(reporter), name):
-        return []
     raise InputError(f"it returned {result!r:.80}; expected a list of {what}")
 
 

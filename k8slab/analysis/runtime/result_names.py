@@ -1,7 +1,7 @@
 """Which names of frames and metrics belong to k8slab, and which a custom reporter may use.
 
-The lists are those of release 0.2.0, the first with custom reporters, and never grow. A built-in result with any other
-name gives way to a custom one of that name, and remains available as "k8slab.NAME".
+A built-in result with any other name gives way to a custom one of that name, and remains available as "k8slab.NAME".
+The reference promises this, so a name that is added to these lists would break users' reporters.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ RESERVED_FRAMES: Final = frozenset({
     "get", "items", "keys", "values", "job_outcomes", "share_curves", "jobs", "job_segments",
 })  # fmt: skip
 # These are taken only in the runs that have them.
-FIRST_FRAMES: Final = frozenset({
+CORE_FRAMES: Final = frozenset({
     "autoscaling", "availability", "descheduled", "descheduling", "detections", "detectors", "disruptions", "events",
     "faults", "healing", "health", "node_groups", "node_intervals", "node_scaling", "nodes", "pods", "right_sizing",
     "rollouts", "scaling", "utilization", "kueue_queues", "kueue_jobs", "kueue_events", "kueue_usage",
@@ -36,7 +36,7 @@ RESERVED_METRICS: Final = frozenset({
     "healing_told", "health_told", "faults_told",
 })  # fmt: skip
 # These are taken only in the runs that have them.
-FIRST_METRICS: Final = frozenset({
+CORE_METRICS: Final = frozenset({
     "pods_arrived", "pods_evicted", "pods_requeued", "pods_descheduled", "cpu_requested_mean", "cpu_used_mean",
     "memory_requested_mean", "memory_used_mean", "gpu_requested_mean", "gpu_used_mean", "nodes_launched",
     "nodes_removed", "jobs_submitted", "jobs_completed", "jobs_unfinished", "jobs_without_quota", "makespan",

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from k8slab.application.jobs.queue_policy import PAPERS
 
-# Before release 0.4.0, these counted resources in total. The list never grows.
+# In the results that `_EARLIER_RELEASES` stored, these queues counted resources in total.
 _BY_NODE: Final = ("conservative", "optimus", "gavel-las", "themis")
 _EARLIER_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0")
 

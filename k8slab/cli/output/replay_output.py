@@ -53,8 +53,7 @@ def print_replay_json(
     by_queue = comparison.kueue_frames.get("kueue_queues")
     if by_queue is not None:
         document["kueue_queues"] = by_queue
-    # With Kueue, the released document has this key even without --explain.
-    if explanations or by_queue is not None:
+    if explanations:
         document["explanations"] = explanations
     print_json(**document, **remedies_document(remedies), files=files)
 

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.datasets.tables.added_cells import skip_unreadable
 from k8slab.datasets.tables.cells import NO_VALUE, cell_text
+from k8slab.datasets.tables.headings import LIMIT_COLUMNS
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import Codes
@@ -25,6 +25,8 @@ from k8slab.errors import InputError, QuantityError
 from k8slab.units import Quantity, amount, counted, format_amount, parse_quantity
 
 LIMIT: Final = 2**53  # float64 counts exactly up to here, and no cluster has 8 PiB in one node
+# How tables and cgroup files write that there is no limit.
+_NO_LIMIT: Final = frozenset({"inf", "infinity", "max", "unlimited"})
 
 
 def read_quantities(
@@ -35,10 +37,8 @@ def read_quantities(
     `suffix` is the Kubernetes suffix of the unit that the heading states: "Gi" for "Memory (GiB)", and "" for
     "Memory (bytes)". It is None if the heading states no unit. With `rows`, the other cells count as empty.
 
-    Raises QuantityError with the row of an unreadable cell, unless the column is in `Table.added`.
+    Raises QuantityError with the row of an unreadable cell.
     """
-    expected = 'a quantity of 0 or more, such as 2, "500m" or "1.5Gi"'
-    skip_unreadable(table, column, lambda cell: _check_cell(table, column, cell, resource, suffix), expected)
     # Each distinct cell is read once. `codes` has the position in `cells` for each row, or -1 for an empty cell.
     if rows is None:
         codes, cells = table.frame[column].factorize()
@@ -47,7 +47,8 @@ def read_quantities(
         codes[rows], cells = table.frame[column].iloc[rows].factorize()
     heading = table.headings[column]
     # Every row needs CPU and memory, so a text such as "n/a" is an error there. Elsewhere it counts as an empty cell.
-    is_optional = resource not in (CPU, MEMORY) or column in table.added
+    is_limit = column in LIMIT_COLUMNS.values()
+    is_optional = resource not in (CPU, MEMORY) or is_limit
     states_base_unit = suffix == ""
 
     quantities: list[Quantity] = []
@@ -57,6 +58,8 @@ def read_quantities(
     doubtful: dict[int, tuple[Any, str, float]] = {}
     # An Index would widen float32, and its 0.1 would no longer be a tenth.
     for code, cell in enumerate(np.asarray(cells) if cells.dtype == np.float32 else cells):
+        if is_limit and str(cell).strip().lower() in _NO_LIMIT:
+            continue
         if isinstance(cell, str):
             if is_optional and cell.strip().lower() in NO_VALUE:
                 continue
@@ -116,15 +119,6 @@ def _quantity(table: Table, column: str, cell: Any, resource: str, suffix: str |
     if isinstance(cell, str):
         return table.numbers.quantity(cell, resource, suffix or "")
     return parse_quantity(cell) * parse_quantity(f"1{suffix}") if suffix else cell
-
-
-def _check_cell(table: Table, column: str, cell: Any, resource: str, suffix: str | None) -> None:
-    """Raise ValueError unless a cell is empty or a possible amount."""
-    if isinstance(cell, str) and cell.strip().lower() in NO_VALUE:
-        return
-    quantity = _quantity(table, column, cell, resource, suffix)
-    if parse_quantity(quantity) < 0 or amount(resource, quantity) >= LIMIT:
-        raise ValueError(cell)
 
 
 def is_implausible(table: Table, resource: str, value: float | Floats) -> Any:

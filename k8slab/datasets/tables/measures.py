@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
 
-from k8slab.datasets.tables.added_cells import skip_unreadable
 from k8slab.datasets.tables.cells import NumberFormat
-from k8slab.datasets.tables.column import MISSING, Numbers
+from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.files import read_table
-from k8slab.datasets.tables.headings import AddedColumn, Layout
+from k8slab.datasets.tables.headings import HeadingPattern, Layout
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import MAX_SECONDS, read_times, since_first_time_of_day
 from k8slab.datasets.tables.usage import first_column
@@ -50,7 +49,7 @@ _POWER: Final = Layout(
         GPU_COLUMNS[1]: f"gpu(?:max|peak){_WATTS}",
     },
     ("saved",),
-    added=(AddedColumn(EMPTY_COLUMN, f"empty{_WATTS}"),),
+    patterns=(HeadingPattern(EMPTY_COLUMN, f"empty{_WATTS}"),),
 )
 _INTENSITY: Final = "(?:(?:carbon|co2e?)?intensity)?(?:g(?:co[2₂](?:eq?)?)?(?:per)?kwh)?"
 _CARBON: Final = Layout(
@@ -102,7 +101,6 @@ def read_power_curves(source: TableSource) -> CheckedTable:
     import pandas as pd
 
     table = _open(source, _POWER, "the power table", ("node_type", "idle_watts", "max_watts"))
-    skip_unreadable(table, EMPTY_COLUMN, _check_watts, "watts, 0 or more")
     frame = pd.DataFrame({"node_type": _names(table, "node_type")})
     for column in (*CURVE_COLUMNS.values(), *GPU_COLUMNS, EMPTY_COLUMN):
         if column in table.headings:
@@ -189,7 +187,7 @@ def _open(source: TableSource, layout: Layout, what: str, required: tuple[str, .
 
 
 def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
-    known = table.layout.key, *table.layout.fields, *table.added
+    known = table.layout.key, *table.layout.fields, *(further.name for further in table.layout.patterns)
     unused = [heading for column, heading in table.headings.items() if column not in known]
     table.report_columns([*unused, *table.unknown], remedy)
     emit_warnings(table.notices)
@@ -217,11 +215,6 @@ def _amounts(
 
 def _watts(text: str, numbers: NumberFormat) -> float:
     return float(numbers.number(text.removesuffix("W")))
-
-
-def _check_watts(cell: object) -> None:
-    if str(cell).strip().lower() not in MISSING and not 0 <= _watts(str(cell), NumberFormat()) < np.inf:
-        raise ValueError(cell)
 
 
 def _bytes_per_second(text: str, numbers: NumberFormat) -> float:

@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.datasets.tables.added_cells import skip_cells
 from k8slab.datasets.tables.amounts import read_quantities
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Mask, Numbers, without_placeholders
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.files import read_table
-from k8slab.datasets.tables.headings import REQUESTS, Layout, squash
+from k8slab.datasets.tables.headings import USAGE, Layout, squash
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.usage_columns import settle_column
 from k8slab.domain.notices import Notice
@@ -78,7 +77,7 @@ def read_usage(source: str | PathLike[str] | pd.DataFrame) -> Usage:
 
 def usage_table(source: str | PathLike[str] | pd.DataFrame) -> Table:
     """Return the cells of a file or a frame. Raises InputError if it is no table."""
-    return read_table(source, REQUESTS, WHAT) if isinstance(source, str | PathLike) else frame_table(source, REQUESTS)
+    return read_table(source, USAGE, WHAT) if isinstance(source, str | PathLike) else frame_table(source, USAGE)
 
 
 def has_usage_columns(table: Table, resources: Iterable[str] = ()) -> bool:
@@ -171,19 +170,13 @@ def first_column(table: Table, *columns: str) -> str:
 
 
 def _amounts(table: Table, column: str, resource: str) -> list[Fraction | None]:
-    """Return a column as exact cores or bytes, with None for empty and skipped cells."""
+    """Return a column as exact cores or bytes, with None for empty cells."""
     found = read_quantities(table, column, resource, _suffix(table, column))
     values = [parse_quantity(quantity) for quantity in found.values]
     # An empty cell has the code -1, which selects the appended NaN.
     amounts = np.array([*map(float, values), np.nan])[found.codes]
-    codes = found.codes
-    if column in table.added:
-        is_too_small = _is_too_small(table, column, resource, amounts)
-        skip_cells(table, column, is_too_small, "at least 1Mi, in bytes or with a unit as in 512Mi")
-        codes = np.where(is_too_small, -1, codes)
-    else:
-        _check_amounts(table, column, resource, amounts)
-    return [None if code < 0 else values[code] for code in codes.tolist()]
+    _check_amounts(table, column, resource, amounts)
+    return [None if code < 0 else values[code] for code in found.codes.tolist()]
 
 
 def read_amounts(table: Table, column: str, resource: str) -> Numbers:
@@ -242,7 +235,7 @@ def _plain_numbers(table: Table, column: str) -> Numbers | None:
         numbers: Numbers = as_printed(cells).astype(np.float64).to_numpy()
     except (TypeError, ValueError):
         return None
-    return None if np.isinf(numbers).any() or (column in table.added and (numbers < 0).any()) else numbers
+    return None if np.isinf(numbers).any() else numbers
 
 
 def _is_too_small(table: Table, column: str, resource: str, amounts: Numbers) -> Mask:

@@ -144,8 +144,6 @@ def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping =
         table.frame[key] = table.headings[key] = UNNAMED
     # docker stats lists containers under the heading NAME, with their CPU in percent.
     is_docker = key == "name" and CPU in columns.values() and CPU not in table.stated and _in_percent(table, CPU)
-    if not is_log:  # An earlier release skipped the headings of logs in such a table.
-        table.added |= {name for name in columns.values() if not _LAYOUT.knows(table.headings[name])} - table.stated
     columns = settled_columns(table, key, _with_percentages(table, key, columns))
     # `kubectl top pods --containers` has the headings POD and NAME.
     container = first_column(table, "container", "name") if key == "pod" else first_column(table, "container")

@@ -100,9 +100,6 @@ class TraceFormat:
         Regular expressions that identify such a file: of its first row, joined by commas, and of its name.
     is_unquoted : bool
         Whether such a file is split at each separator, so that a quotation mark is an ordinary character.
-    is_added : bool
-        Whether the format is newer than the reader of plain tables. For compatibility, such a file is still read as a
-        plain table if its usual or mapped headings give the times of the jobs.
     submits_at_start : bool
         Whether the submit time of a workflow's task is its recorded start, which includes its wait.
     """
@@ -122,7 +119,6 @@ class TraceFormat:
     shape: str = ""
     file_name: str = ""
     is_unquoted: bool = False
-    is_added: bool = False
     submits_at_start: bool = False
 
     def matches(self, headings: list[str]) -> bool:

@@ -404,23 +404,14 @@ class _Reader:
 
         # Take the first published format that matches, else a table of pods, else a plain table of jobs.
         published = [name for name, format in FORMATS.items() if format.matches(headings)]
-        # A table that earlier releases could read as a plain table is not taken for a format that was added later.
-        if self._has_times(headings):
-            published = [name for name in published if not FORMATS[name].is_added]
         # A mapping makes each row a job, unless it has a field that only pods have.
         needs_pods = self.columns.keys() & {"pod", "gang"} or "arrival" in {*self.columns, *self.units}
         is_mapped = self.mapping and (self.units or self.columns.keys() != {WORKFLOW_FIELD})
         is_listed = needs_pods or (_lists_pods(headings) and not is_mapped)
         self.format = next(iter(published), "workload" if is_listed else "table")
-        # An earlier release read such a file with a header row as a plain table, so its parents must cause no error.
+        # The published trace names parents that it lacks.
         self.repair_dependencies |= self.format == "alibaba-2018"
         return self.format
-
-    def _has_times(self, headings: list[str]) -> bool:
-        """Whether the usual headings and `columns` give the times that a plain table needs."""
-        fields = {match[0] for match in map(match_heading, headings) if match}
-        fields |= {name for name, heading in self.columns.items() if heading}
-        return bool(fields & {"submit", "start"} and fields & {"duration", "end"})
 
 
 def _lists_pods(headings: list[str]) -> bool:

@@ -313,20 +313,20 @@ class PhiAccrual:
         return mean, np.maximum(np.where(count > 1, deviation, expected / 4), floor)
 
 
-def _set_time(detector: object, name: str, released: Any, standard: _Time | None) -> None:
+def _set_time(detector: object, name: str, given_ns: Any, standard: _Time | None) -> None:
     """Set the field `{name}_ns` from the argument of that name, or from the argument `name`."""
     where = f"{type(detector).__name__}, {name}"
     if standard is not None:
-        if released != getattr(type(detector), f"{name}_ns", None):  # the default
+        if given_ns != getattr(type(detector), f"{name}_ns", None):  # the default
             raise InputError(f"{where}: got both {name} and {name}_ns; expected one of them")
         value = duration_ns(standard, where, least_ns=1)
-    elif is_number(released) and not isinstance(released, np.timedelta64):
-        if 0 < released < MILLISECOND_NS:
-            warn_of_input(f'{where}: {released:g} means {released:g} ns. For seconds, pass "{released:g}s".')
+    elif is_number(given_ns) and not isinstance(given_ns, np.timedelta64):
+        if 0 < given_ns < MILLISECOND_NS:
+            warn_of_input(f'{where}: {given_ns:g} means {given_ns:g} ns. For seconds, pass "{given_ns:g}s".')
         # Deadlines must be integers, also for a number such as 20e9.
-        value = math.ceil(released) if math.isfinite(released) else released
+        value = math.ceil(given_ns) if math.isfinite(given_ns) else given_ns
     else:
-        value = duration_ns(released, where, least_ns=1)
+        value = duration_ns(given_ns, where, least_ns=1)
     object.__setattr__(detector, f"{name}_ns", value)
 
 

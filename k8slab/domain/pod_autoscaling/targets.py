@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from k8slab.domain.api_parsing import expect_list
+
 
 def workloads_scaled_by(autoscaler: object) -> tuple[str, ...]:
     """Return the names in the `scaled_workloads` of a built-in autoscaler or of a custom controller."""
     declared = getattr(autoscaler, "scaled_workloads", ())
-    names = tuple(declared) if isinstance(declared, list | tuple) else (declared,)
-    # A controller that was written for an earlier release may use this attribute for other values.
-    return tuple(name for name in names if isinstance(name, str))
+    if isinstance(declared, str):
+        return (declared,)
+    where = f"{type(autoscaler).__name__}.scaled_workloads"
+    return expect_list(declared or (), where, "names of workloads", str)

@@ -16,7 +16,7 @@ import numpy as np
 from k8slab import limits
 from k8slab.analysis.sweeps.labels import Label
 from k8slab.application.jobs.progress import Checkpoints
-from k8slab.application.jobs.queue_policy import QueuePolicy
+from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.runtime.settings import SETTINGS
@@ -24,12 +24,6 @@ from k8slab.simulation.runtime.settings import SETTINGS
 ERROR: Final = "error"
 RESERVED: Final = ("seed", ERROR)
 _MAX_LABEL_WIDTH: Final = 60
-# The strings that mark any parameter as a queue. This set never grows: released programs may use a later queue's name
-# for their own values, and their sweeps must be analyzed as before.
-_QUEUE_NAMES: Final = frozenset({
-    "kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf", "srtf", "srsf", "tiresias", "priority", "conservative",
-    "optimus", "gavel-las", "themis",
-})  # fmt: skip
 
 
 def checked_grid(grid: Mapping[str, Iterable[Any]], seeds: int) -> dict[str, dict[Label, Any]]:
@@ -72,7 +66,7 @@ def _compares_queues(name: str, labeled: Mapping[Label, Any]) -> bool:
 
 
 def _is_queue(value: object) -> bool:
-    is_name = type(value) is str and value in _QUEUE_NAMES
+    is_name = type(value) is str and value in QUEUES
     return is_name or isinstance(value, QueuePolicy)
 
 

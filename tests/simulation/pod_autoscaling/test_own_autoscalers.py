@@ -33,7 +33,7 @@ class Threshold:
 
 
 class Undeclared(Threshold):
-    scaled_workloads = 0  # A released program may use the name for something else.
+    scaled_workloads = None
 
 
 def simulation(*autoscalers, controllers=(), requests=None, **settings):
@@ -57,6 +57,9 @@ def test_autoscalers_need_the_name_of_a_workload():
     with pytest.raises(InputError, match="scaled_workloads = "):
         simulation(Undeclared())
     misspelled = Threshold()
+    misspelled.scaled_workloads = [3]
+    with pytest.raises(InputError, match=r"Threshold\.scaled_workloads.*names of workloads"):
+        simulation(misspelled)
     misspelled.scaled_workloads = ["wbe"]
     with pytest.warns(InputWarning, match="unknown workload .wbe."):
         simulation(misspelled).check()

@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from k8slab.datasets.tables.added_cells import skip_unreadable
 from k8slab.datasets.tables.cells import NO_VALUE, cell_text, split_price
 from k8slab.datasets.tables.headings import PRICE, SPOT_PRICE, squash
+from k8slab.datasets.tables.prices.optional_cells import skip_unreadable
 from k8slab.datasets.tables.prices.spot_column import merged_spot_prices
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice

@@ -12,9 +12,9 @@ from functools import cache
 from statistics import fmean
 from typing import Final
 
-from k8slab.datasets.tables.added_cells import skip_unreadable
 from k8slab.datasets.tables.cells import NO_VALUE, cell_text, split_price
 from k8slab.datasets.tables.headings import PRICE, SPOT_PRICE, squash
+from k8slab.datasets.tables.prices.optional_cells import skip_unreadable
 from k8slab.datasets.tables.table import Table
 from k8slab.errors import InputError
 

@@ -155,27 +155,14 @@ def _from_table(baseline: Baseline, source: Any) -> Measurements:
 
 
 def _from_refused_table(baseline: Baseline, source: Any, error: InputError) -> Measurements:
-    """Read a table that `RecordedUsage` has refused with `error` as plain rows, ignoring its times.
-
-    Earlier releases read such tables, whatever their times were. If the table is invalid as plain rows too, `error` is
-    raised, unless the table has no times and so was never meant as a history.
-    """
+    """Read a table without times that `RecordedUsage` has refused with `error`. For any other, raise `error`."""
     try:
         table = tables.usage_table(source)
     except InputError:
         raise error from None
-    if not (isinstance(source, pd.DataFrame) or tables.has_usage_columns(table)):
+    if tables.has_times(table) or not (isinstance(source, pd.DataFrame) or tables.has_usage_columns(table)):
         raise error
-    has_times = tables.has_times(table)
-    try:
-        found = _from_rows(baseline, tables.usage_rows(table))
-    except InputError:
-        if has_times:
-            raise error from None
-        raise
-    if has_times:
-        found.unevaluated.append(Notice("not-replayed", f"The usage over time was not replayed: {error}"))
-    return found
+    return _from_rows(baseline, tables.usage_rows(table))
 
 
 def _changes_over_time(usage: RecordedUsage) -> bool:
