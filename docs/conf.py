@@ -15,7 +15,6 @@ import re
 import shutil
 import sys
 from importlib import import_module
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +28,10 @@ from k8slab._suggestions import is_built_member
 from k8slab.facade import LEAST_USED
 
 DOCS = Path(__file__).parent
+sys.path.append(str(DOCS))  # for api_links and internal_names
+
+from internal_names import internal_members, is_internal_export  # noqa: E402
+
 GENERATED = DOCS / "_generated"
 # The link at the start of each table row or list item of these pages is a child of the page.
 SECTIONS = ("index", "start", "guides", "examples", "reference", "internals")
@@ -80,24 +83,6 @@ ORCHESTRATOR_ARGUMENTS = (
     "k8slab.domain.ports.storage.ElectionPort",
     "k8slab.application.disruption.budgets.Budget",
 )
-# Members that only the package itself uses, by the start of the module that defines their class. The site omits them.
-INTERNAL_MEMBERS = {
-    "k8slab.experiments": ("from_saved", "of", "trials", "write_tables"),
-    "k8slab.experiments.runtime.run": (
-        "built_in_metrics", "custom_metrics", "custom_sections", "deliveries", "diagnosis", "end_notices",
-        "failed_work", "input_sentences", "input_summary", "journal_entries", "kueue_outcomes", "nodes_text",
-        "reporter_sentences", "reports_jobs", "usage_sentences", "wait_checks", "wait_evidence", "wait_tables",
-        "waiting_kind",
-    ),
-    "k8slab.experiments.runtime.simulation": ("continues_dump", "manual_actions", "with_manual_actions"),
-    "k8slab.operations": ("tables", "untested_findings"),
-    "k8slab.policies.policy": ("checks_fit", "for_nodes", "for_pod", "for_pods", "map_profiles", "profile_indices"),
-    "k8slab.simulation": (
-        "build", "drain_classifier", "hpa", "limit_amounts", "ns", "ns_range", "pod_labels", "pod_spec", "reader",
-        "rule", "rules", "sized",
-    ),
-    "k8slab.simulation.health": ("check", "draw"),
-}  # fmt: skip
 # The members that classes inherit from these are documented elsewhere.
 UNDOCUMENTED_BASES = (
     "BaseException", "tuple", "str", "int", "dict", "Mapping", "Env", "VectorEnv",
@@ -109,7 +94,6 @@ gc.set_threshold(100_000)
 
 project = "k8slab"
 release = k8slab.__version__
-sys.path.append(str(DOCS))  # for api_links
 extensions = ["sphinx.ext.autodoc", "sphinx.ext.autosummary", "numpydoc", "myst_nb", "sphinx_copybutton", "api_links"]
 default_role = "literal"
 myst_heading_anchors = 4
@@ -189,9 +173,8 @@ def write_reference(title: str, page: str, paths: list[str], seen: set[int]) -> 
             continue
         seen.add(id(value))
         members = f"\n   :members:\n   :inherited-members: {', '.join(UNDOCUMENTED_BASES)}"
-        internal = [names for start, names in INTERNAL_MEMBERS.items() if value.__module__.startswith(start)]
-        if internal:
-            members += f"\n   :exclude-members: {', '.join(chain(*internal))}"
+        if internal := internal_members(value):
+            members += f"\n   :exclude-members: {', '.join(internal)}"
         directive = f"autoclass:: {path}{members}" if inspect.isclass(value) else f"autofunction:: {path}"
         # Names that differ only in case would be one file on Windows and macOS.
         children.append(f"{path}-class" if inspect.isclass(value) else path)
@@ -211,7 +194,7 @@ def generate(app: Sphinx) -> None:
         contents = vars(import_module(module))
         defined = [name for name, value in contents.items() if getattr(value, "__module__", None) == module]
         names = [name for name in contents.get("__all__", defined) if not name.startswith("_")]
-        write_reference(module, module, [f"{module}.{name}" for name in names], seen)
+        write_reference(module, module, [f"{module}.{name}" for name in names if not is_internal_export(name)], seen)
     write_reference("Ports and budgets of the orchestrator", "arguments", list(ORCHESTRATOR_ARGUMENTS), seen)
     write_reference("Result classes", "results", list(RESULT_CLASSES), seen)
 

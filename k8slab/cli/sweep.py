@@ -127,7 +127,7 @@ def sweep_command(
         report = None
         if not no_report:
             with report_spinner():
-                report = output.write_text(REPORT, result.report())
+                report = output.write_text(REPORT, result.__k8slab_report__())
     if as_json:
         answer = result.answer()
         manifest = result.manifest()

@@ -411,7 +411,7 @@ def _write_answer(
             _print_plan(answer, report, verbose=verbose)
         else:
             _print_answer(answer, report, verbose=verbose)
-        printed.update(notice.message for notice in (*answer.unevaluated, *answer.caveats))
+        printed.update(map(str, answer.unevaluated), answer.caveats())
     return document
 
 
@@ -494,12 +494,12 @@ def _print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None
     others = [group for group in groups if not group.fails]
     _print_findings(console, "Findings that do not fail the check (see --fail-on)", others, verbose=verbose)
     _print_notices(console, "Refused or not evaluated", answer.unevaluated)
-    _print_notices(console, "Notices that could change the verdict", answer.caveats)
+    _print_notices(console, "Notices that could change the verdict", answer.caveats())
     listed = sections(answer)
     for section in listed:
         if verbose or not section.is_detail:
             _print_section(console, section)
-    if notes := answer.notes:
+    if notes := answer.__k8slab_notes__:
         console.print(plain("\n" + "\n".join(notes)))
     hint = "" if verbose or not any(section.is_detail for section in listed) else " (--verbose prints its tables)"
     if report is not None:
@@ -524,7 +524,7 @@ def _print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
             _print_section(console, section)
     if verbose:
         _print_notices(console, "Checks, bounds and alternatives", plan.notes)
-        _print_notices(console, "Notices that could change the plan", plan.caveats)
+        _print_notices(console, "Notices that could change the plan", plan.caveats())
     if commands := plan.commands:
         console.print(
             "\nCommands (save them as a script for bash; k8slab does not run them)", style="bold", highlight=False
@@ -532,7 +532,7 @@ def _print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
         console.print(plain("\n".join(commands)))
     console.print()
     if not verbose:
-        notices = [counted(len(plan.caveats), "notice")] if plan.caveats else []
+        notices = [counted(len(plan.caveats()), "notice")] if plan.caveats() else []
         hidden = joined(["the bounds", "the alternatives", "the limits", *notices])
         console.print(plain(f"--verbose prints {hidden}."), style="dim")
     if report is not None:

@@ -209,7 +209,7 @@ def test_share_changes_in_percentage_points_and_two_seeds_give_no_star():
 def test_card_and_report_show_the_lines_of_the_answer_and_the_grouped_table():
     result = swept(**LOADS)
     assert result._repr_html_().count("<br>") == result.text.count("\n") > 0
-    report = result.report()
+    report = result.__k8slab_report__()
     assert "white-space: pre-line" in report
     assert report.count('<th colspan="3" class="group">') == 2
 

@@ -136,7 +136,7 @@ def test_report_of_a_saved_backtest_has_replicas_and_no_column_of_zeros(backtest
     backtest.save(tmp_path / "out")
     loaded = k8slab.load(tmp_path / "out")
     pd.testing.assert_frame_equal(loaded.timeline, backtest.timeline)
-    report = loaded.report()
+    report = loaded.__k8slab_report__()
     assert 'alt="Serving replicas over time"' in report
     assert "p95 wait time (s)" in loaded.table().columns
     assert "p95 wait time (s)" not in report

@@ -56,7 +56,7 @@ def test_latex_of_the_first_start_wait_says_what_it_omits():
 def test_plot_and_report_have_the_total_wait():
     result = replay("srtf")
     assert 40 in result.cdf("total_wait").lines[0].get_xdata()
-    assert "Only the total wait includes" in result.report()
+    assert "Only the total wait includes" in result.__k8slab_report__()
 
 
 @pytest.mark.long

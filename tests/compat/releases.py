@@ -17,6 +17,7 @@ COMMITS = {
     "v0_13": "37ebb49f",
     "v0_14": "647eae29",
     "v0_15": "735889c7",
+    "v0_16": "4a69e2f9",
 }
 # Its files are directly in this folder.
 FIRST = "v0_1"

@@ -106,16 +106,12 @@ def test_time_without_a_unit_gets_the_heading_that_works():
 
 
 @pytest.mark.long
-def test_report_with_a_path_names_to_html(undrawn, tmp_path):
+def test_report_takes_the_recipe_of_its_inputs(undrawn, tmp_path):
     comparison = k8slab.compare(CLUSTER, PODS, ["best-fit"], seeds=1)
-    with pytest.warns(InputWarning, match=r"to_html\('out.html'\)"):
-        comparison.report("out.html")
-    assert "my_inputs" in comparison.report("cluster, workload = my_inputs()  # see inputs.html")
-    sweep = k8slab.sweep(lambda size, seed: {"twice": 2 * size}, {"size": [1]}, seeds=1, workers=1)
-    replay = k8slab.replay(PODS.with_times([0], [10**9]), CLUSTER, "fcfs")
-    for result in (sweep, replay):
-        with pytest.raises(InputError, match="to_html"):
-            result.report(tmp_path / "out.html")
+    path = comparison.to_html(tmp_path / "out.html", recipe="cluster, workload = my_inputs()")
+    assert "my_inputs" in path.read_text("utf-8")
+    with pytest.raises(AttributeError, match="did you mean 'to_html'"):
+        comparison.report()
 
 
 @pytest.mark.long

@@ -115,7 +115,7 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     zero, points = ax.lines
     assert list(zero.get_xdata()) == [0, 0]
     assert list(points.get_xdata()) == pytest.approx(expected["difference"].tolist(), abs=1e-6)
-    report = result.report()
+    report = result.__k8slab_report__()
     means_by_key = {tuple(map(str, row[:-1])): row[-1] for row in original.means(metric).to_numpy(object)}
     for row, label in zip(expected.to_dict("records"), ax.texts, strict=False):
         key = tuple(str(row[column]) for column in keys)

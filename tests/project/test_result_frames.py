@@ -27,6 +27,17 @@ def test_every_result_with_rows_has_to_frame():
     assert {result.__name__ for result in results if not hasattr(result, "to_frame")} == WITHOUT_ROWS.keys()
 
 
+@pytest.mark.long
+def test_every_result_with_rows_has_caveats_and_a_report():
+    results = [result for result in result_classes() if hasattr(result, "to_frame")]
+    # The first is a cluster, and only commands give the others.
+    others = {"PastCluster", "Conformance", "Reproduction", "SavedTables"}
+    for name in "caveats", "to_html":
+        lacking = {result.__name__ for result in results if not inspect.isfunction(getattr(result, name, None))}
+        assert lacking <= others, name
+    assert not [result for result in results for name in ("report", "cautions", "end_notices") if hasattr(result, name)]
+
+
 def test_every_result_with_trials_has_the_same_means():
     compared = [result for result in result_classes() if hasattr(result, "trials")]
     assert len(compared) >= 6

@@ -43,7 +43,7 @@ class Explorer(SuggestsNames):
     """An interactive view of nodes over time, in which each pod is a bar whose height is its request.
 
     The method `explore` of a run, replay, counterfactual or placement creates it. A notebook shows it as the result of
-    a cell, and `save` writes it to a file. It needs no server, extension or network.
+    a cell, and `to_html` writes it to a file. It needs no server, extension or network.
 
     Attributes
     ----------
@@ -81,7 +81,7 @@ class Explorer(SuggestsNames):
             data=_packed(json.dumps(self._data, separators=(",", ":"), allow_nan=False)),
         )
 
-    def save(self, path: str | Path) -> Path:
+    def to_html(self, path: str | Path) -> Path:
         """Write the view as one self-contained HTML file.
 
         Parameters
@@ -101,8 +101,10 @@ class Explorer(SuggestsNames):
         """
         return write_text(path, self.html)
 
+    save = to_html  # The manual lists both names.
+
     def __repr__(self) -> str:
-        return f"<Explorer of {self.title}. Show it in a trusted notebook, or call .save('explorer.html')>"
+        return f"<Explorer of {self.title}. Show it in a trusted notebook, or call .to_html('explorer.html')>"
 
     def _repr_html_(self) -> str:
         # A frame keeps BokehJS apart from the notebook's own scripts, such as MathJax.
@@ -123,7 +125,7 @@ def explore_runs(runs: Mapping[str, RunRecord | None], start: str | float | None
     if len(records) < len(runs):
         raise InputError(
             "a loaded comparison does not have the nodes of its runs. Run it again, and keep the view with "
-            ".explore().save('explorer.html')"
+            ".explore().to_html('explorer.html')"
         )
     window = _window(start, end, max(run.until_ns for run in records.values()))
     first, *others = records.values()

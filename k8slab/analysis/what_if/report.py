@@ -60,14 +60,14 @@ def notebook_view(answer: Answer) -> str:
 
 def page_content(answer: Answer, max_rows: int = _MAX_ROWS) -> dict[str, Any]:
     """Return the parts of an answer that its report and its notebook view share."""
-    important = (*answer.unevaluated, *answer.caveats)
+    important = {*map(str, answer.unevaluated), *answer.caveats()}
     return {
         "scope": answer.scope,
         "findings": finding_groups(answer)[:max_rows],
         "unevaluated": answer.unevaluated,
-        "caveats": answer.caveats,
-        "notes": answer.notes,
+        "caveats": answer.caveats(),
+        "notes": answer.__k8slab_notes__,
         "commands": answer.commands,
         "sections": [(section.head(max_rows), section.size) for section in sections(answer)],
-        "notices": [notice for notice in answer.notices if notice not in important],
+        "notices": [notice for notice in answer.notices if notice.message not in important],
     }

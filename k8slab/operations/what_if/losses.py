@@ -87,14 +87,14 @@ class LossAnswer(Answer):
         return " ".join([*sentences, *self._describe_unready_nodes()])
 
     @property
-    def notes(self) -> list[str]:
+    def __k8slab_notes__(self) -> list[str]:
         hint = [f"For remedies, ask about the loss of one {self.unit}."] if len(self.built_findings) else []
-        return [*super().notes, *hint]
+        return [*super().__k8slab_notes__, *hint]
 
     @property
     def text(self) -> str:
         said = self._describe_unready_nodes()
-        return " ".join([self.headline, *(sentence for sentence in self._caveats() if sentence not in said)])
+        return " ".join([self.headline, *(sentence for sentence in self._describe_limits() if sentence not in said)])
 
 
 def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAnswer]]) -> LossAnswer:

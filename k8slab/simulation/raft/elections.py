@@ -223,16 +223,19 @@ class Elections(Reported, SuggestsNames):
             f"{name} {time:,.4g} ms" if np.isfinite(time) else f"{name} past the horizon"
             for name, time in times.items()
         ]
+        return " ".join([f"Election time in {trials}: {', '.join(shown)}.", *self.caveats()])
+
+    def caveats(self) -> list[str]:
+        """Return the warnings that affect the numbers."""
         unfinished = int(np.isinf(self.time).sum())
-        horizon = f" {counted(unfinished, 'trial')} reached the horizon." if unfinished else ""
-        return f"Election time in {trials}: {', '.join(shown)}.{horizon}"
+        return [f"{counted(unfinished, 'trial')} reached the horizon."] if unfinished else []
 
     def __repr__(self) -> str:
         trials = len(self.time)
         median = self.quantile(0.5)
         return f"<Elections of {self.setup.members} members: {trials:,} trials, median {median:.4g}>"
 
-    def report(self) -> str:
+    def __k8slab_report__(self) -> str:
         """Return the report as one self-contained HTML page."""
         from k8slab.analysis.raft.report import elections_report
 

@@ -197,7 +197,7 @@ class Replication(Reported, SuggestsNames):
         size = f"{setup.members} members, {setup.clients} clients"
         return f"<Replication with {size}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
 
-    def report(self) -> str:
+    def __k8slab_report__(self) -> str:
         """Return the report as one self-contained HTML page."""
         from k8slab.analysis.raft.report import replication_report
 

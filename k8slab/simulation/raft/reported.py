@@ -12,8 +12,12 @@ class Reported(ABC):
     """A result that has a report."""
 
     @abstractmethod
-    def report(self) -> str:
+    def __k8slab_report__(self) -> str:
         """Return the report as one self-contained HTML page."""
+
+    def caveats(self) -> list[str]:
+        """Return the warnings that affect the numbers."""
+        return []
 
     def to_html(self, path: str | Path) -> Path:
         """Write the report as one self-contained HTML file.
@@ -28,4 +32,4 @@ class Reported(ABC):
         Path
             The file written.
         """
-        return write_text(path, self.report())
+        return write_text(path, self.__k8slab_report__())

@@ -86,7 +86,7 @@ def test_solver_is_called_once_for_each_run(tmp_path, undrawn):
     result.save(tmp_path)
     for copy in result, k8slab.load(tmp_path), pickle.loads(pickle.dumps(result)):
         assert [copy.placement(name, 2).node_rows.tolist() for name in ("solver", "milp")] == [[1, 0, 1]] * 2
-    assert "not measured: batch policy" in result.report()
+    assert "not measured: batch policy" in result.__k8slab_report__()
     assert calls == [3, 3, 3]
     with pytest.raises(InputError, match=r"Placement\.from_assignment"):
         k8slab.rerun(result.manifest(), NODES, PODS, policies=[solver])

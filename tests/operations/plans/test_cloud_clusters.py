@@ -6,7 +6,7 @@ import k8slab
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import budget, node
 from tests.support.kubernetes.eks import deployment, eks_node, price_list
-from tests.support.kubernetes.plan_text import said
+from tests.support.kubernetes.plan_text import caveat_notices, said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 SPOT = {"eks.amazonaws.com/capacityType": "SPOT"}
@@ -19,7 +19,7 @@ def ask(*objects):
 
 
 def messages(plan):
-    return {notice.code: notice.message for notice in plan.caveats}
+    return {notice.code: notice.message for notice in caveat_notices(plan)}
 
 
 @pytest.mark.long

@@ -10,6 +10,7 @@ from k8slab.errors import InputError
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.stranded import _matches, already_stranded
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, objects_of, what_if
+from tests.support.kubernetes.plan_text import caveat_notices
 
 # The warnings are the notices about what a dump lacks.
 pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
@@ -43,7 +44,7 @@ def test_invalid_accept_is_an_error(settings):
 def test_consolidation_is_ok_if_all_stranded_pods_are_accepted(accept, accepted):
     plan = what_if(CASE).consolidate(effort=0.1, survive="zone", accept=accept)
     assert (tuple(plan.already_stranded), plan.accepted, plan.ok) == (BOTH, accepted, accepted == BOTH)
-    assert sum(notice.code == "accepts-nothing" for notice in plan.caveats) == (0 if accepted else 2)
+    assert sum(notice.code == "accepts-nothing" for notice in caveat_notices(plan)) == (0 if accepted else 2)
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ import pytest
 import k8slab
 from tests.support.kubernetes import autoscaled
 from tests.support.kubernetes.cluster_objects import manifest, pod_spec
+from tests.support.kubernetes.plan_text import caveat_notices
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -103,7 +104,7 @@ def test_autoscaler_cannot_launch_the_node_that_its_own_pod_needs(cores, verdict
 def test_cost_without_a_catalog_is_called_an_estimate():
     answer = k8slab.ClusterWhatIf([*karpenter(), *PODS]).change(lose_zone="a", with_autoscalers=True)
     assert "At estimated prices, its nodes cost" in answer.text
-    assert any("available as spot capacity" in notice.message for notice in answer.caveats)
+    assert any("available as spot capacity" in notice.message for notice in caveat_notices(answer))
 
 
 @pytest.mark.long
@@ -113,7 +114,7 @@ def test_limit_of_a_node_pool_is_named_as_the_cause():
     (finding,) = cluster.change(apply=larger, with_autoscalers=True).findings.to_dict("records")
     assert "NodePool main (cpu: 8)" in finding["cause"]
     assert finding["remedy"] == "cpu: 16 in the limits of NodePool main"
-    assert any("NodePool main (cpu: 8)" in notice.message for notice in cluster.apply(larger).caveats)
+    assert any("NodePool main (cpu: 8)" in notice.message for notice in caveat_notices(cluster.apply(larger)))
 
 
 @pytest.mark.long

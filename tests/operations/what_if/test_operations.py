@@ -8,6 +8,7 @@ import k8slab
 from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.errors import InputError, UnknownName
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, running
+from tests.support.kubernetes.plan_text import caveat_notices
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
@@ -91,7 +92,7 @@ def test_unhealthy_node_without_its_taint_is_a_caveat():
     cluster = k8slab.ClusterWhatIf([node("a"), silent, *running("Deployment", "web", ["a"])])
     for answer in (cluster.drain("a"), cluster.cordon("a")):
         assert not answer.unevaluated
-        assert [notice.count for notice in answer.caveats if notice.code == "untainted-node"] == [1]
+        assert [notice.count for notice in caveat_notices(answer) if notice.code == "untainted-node"] == [1]
 
 
 @pytest.mark.long

@@ -8,6 +8,7 @@ from k8slab.operations.what_if.scope import describe_scope
 from tests.support.kubernetes.applications import cluster_of, named, scaled_object
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, running
 from tests.support.kubernetes.parsed import dump_of
+from tests.support.kubernetes.plan_text import caveat_notices
 
 pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("one_order")]
 
@@ -30,7 +31,7 @@ def with_sidecar(name, on):
 
 
 def caveat(answer, code):
-    return next((notice.message for notice in answer.caveats if notice.code == code), "")
+    return next((notice.message for notice in caveat_notices(answer) if notice.code == code), "")
 
 
 @pytest.mark.long
@@ -70,7 +71,7 @@ def test_pod_that_is_not_ready_matters_through_a_shared_budget(app, is_related):
 def test_not_evaluated_names_the_accept_that_passes_it(item, expected):
     answer = cluster_of().apply([named("ConfigMap", "harmless"), item])
     assert (answer.verdict, answer.accept_to_pass) == ("not evaluated", (expected,))
-    assert f"--accept {expected}" in " ".join(answer.notes)
+    assert f"--accept {expected}" in " ".join(answer.__k8slab_notes__)
 
 
 @pytest.mark.long

@@ -108,7 +108,7 @@ def test_safe_drain_names_its_outage_once_and_the_workload_that_loses_data():
     cache = running("Deployment", "cache", "a", pod_spec(volumes=[{"name": "data", "emptyDir": {}}]))
     answer = cluster_of(node("b"), *cache, *running("Deployment", "web", "ab")).drain("a")
     assert (answer.verdict, answer.headline.count("default/cache")) == ("safe", 1)
-    assert re.findall(r"default/[\w-]+", " ".join(answer.notes)) == ["default/cache"]
+    assert re.findall(r"default/[\w-]+", " ".join(answer.__k8slab_notes__)) == ["default/cache"]
 
 
 @pytest.mark.parametrize(("minimum", "numbers"), [(3, ["3", "2"]), (4, ["4", "3"])])

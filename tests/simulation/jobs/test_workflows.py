@@ -200,7 +200,7 @@ def test_stage_that_is_a_gang_is_reported_if_its_further_pods_wait(instances, co
     text = f"M1,{instances},j_1,1,Terminated,1,11,50,1"
     trace = load_trace(io.StringIO(text), "alibaba-2018", columns={"workflow": "job_name"})
     run = Simulation(NODE, trace.workload(NODE), queue="fcfs").run("completion")
-    assert [notice.code for notice in run.end_notices] == codes
+    assert [notice.code for notice in run.__k8slab_end_notices__] == codes
 
 
 def test_plugin_of_a_placement_gets_the_default_of_a_workflow_attribute():

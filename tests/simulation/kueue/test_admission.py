@@ -245,7 +245,7 @@ def test_replay_compares_configurations_and_can_be_loaded(tmp_path, monkeypatch)
     assert ["waits for quota" in text for text in output["explanations"]] == [True, False]
     report = (tmp_path / "replay" / "report.html").read_text()
     assert "InCohortReclamation" in report
-    assert k8slab.load("replay").report() == report
+    assert k8slab.load("replay").__k8slab_report__() == report
 
 
 @pytest.mark.long

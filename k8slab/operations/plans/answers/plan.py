@@ -39,7 +39,7 @@ _BEFORE_COMMANDS: Final = (
     "drain-blocker", "new-accelerators", "new-architecture", "node-autoscaler", "other-pending",
     "several-architectures", "stale-dump", "type-limit",
 )  # fmt: skip
-_WITHOUT_SCRIPT: Final = "See .notes and .caveats for bounds, alternatives and notices."
+_WITHOUT_SCRIPT: Final = "See .notes and .caveats() for bounds, alternatives and notices."
 # By the code of a notice in `given_up`, its subject in a few words.
 _LOSSES: Final = {
     "fewer-zones": "zones",
@@ -245,7 +245,12 @@ class Plan(Answer):
         return " ".join(self.headline_lines)
 
     @property
+    def __k8slab_notes__(self) -> list[str]:
+        return self.notes
+
+    @property
     def notes(self) -> list[str]:
+        """The checks, bounds and alternatives."""
         sentences = self._details()
         if self.orders and not self._is_harmful:
             sentences.insert(
@@ -343,7 +348,7 @@ class Plan(Answer):
 
     def __str__(self) -> str:
         failures = [*map(str, self.unevaluated), *self.explanations]
-        rest = "See .commands for the script, and .notes and .caveats for bounds, alternatives and notices."
+        rest = "See .commands for the script, and .notes and .caveats() for bounds, alternatives and notices."
         return "\n".join([*self.overview, *failures, rest if self._has_commands else _WITHOUT_SCRIPT])
 
     def _repr_html_(self) -> str:

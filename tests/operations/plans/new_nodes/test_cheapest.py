@@ -19,7 +19,7 @@ from tests.support.kubernetes.packed import (
     objects_of,
     what_if,
 )
-from tests.support.kubernetes.plan_text import said
+from tests.support.kubernetes.plan_text import caveat_notices, said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 SIX_CORES = case_of("xyz", app("web", 1000, "aabbcc"))
@@ -153,7 +153,7 @@ def test_invalid_options_are_an_error(options):
 def test_notices_name_protected_pods_missing_requests_and_abandoned_zones():
     volumes = {"volumes": [{"name": "data", "emptyDir": {}}]}
     plan = cheapest(case_of("xy", app("cache", 100, "a", spec=volumes), app("idle", 0, "b")))
-    assert {"drain-blocker", "no-requests", "fewer-zones"} <= {notice.code for notice in plan.caveats}
+    assert {"drain-blocker", "no-requests", "fewer-zones"} <= {notice.code for notice in caveat_notices(plan)}
     assert any("default/cache: it has local storage" in line for line in plan.commands)
 
 

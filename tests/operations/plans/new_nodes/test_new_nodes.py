@@ -16,7 +16,7 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec
 from tests.support.kubernetes.eks import ARCH, TYPE, deployment, eks_node, price_list
-from tests.support.kubernetes.plan_text import said
+from tests.support.kubernetes.plan_text import caveat_notices, said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 WEB = [eks_node("a"), *deployment("web", ["a"])]
@@ -38,7 +38,7 @@ def cheapest(objects, prices, **options):
 
 
 def codes(plan):
-    return {notice.code for notice in plan.caveats}
+    return {notice.code for notice in caveat_notices(plan)}
 
 
 def selecting(key, *values, operator="In"):

@@ -17,6 +17,7 @@ from k8slab.simulation import InstanceCatalogue
 from tests.support.kubernetes.cluster_objects import budget
 from tests.support.kubernetes.eks import deployment, eks_node, price_list
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, what_if
+from tests.support.kubernetes.plan_text import caveat_notices
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 SPOT = {"eks.amazonaws.com/capacityType": "SPOT"}
@@ -29,7 +30,7 @@ def ask(*objects):
 
 
 def codes(plan):
-    return {notice.code for notice in plan.caveats}
+    return {notice.code for notice in caveat_notices(plan)}
 
 
 def search_of(case, headroom=0.0):

@@ -19,6 +19,7 @@ from tests.support.kubernetes import autoscaled
 from tests.support.kubernetes.applications import autoscaler, named, stored
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, running
 from tests.support.kubernetes.parsed import dump_of
+from tests.support.kubernetes.plan_text import caveat_notices
 from tests.support.kubernetes.steady_states import baseline_of, evaluation_of
 
 pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("one_order")]
@@ -198,7 +199,7 @@ def test_stateful_set_grows_past_its_unready_pod_into_the_room_that_a_change_add
     # The Deployment fits only on b, and leaves room for 15 pods of 250m there.
     assert (answer.replicas, answer.count, answer.nodes.to_numpy().tolist()) == (1, 18, [["b", 15], ["a", 3]])
     assert "Insufficient cpu" in answer.limit
-    assert {"node-autoscaler", "not-ready"} <= set(codes(answer.caveats))
+    assert {"node-autoscaler", "not-ready"} <= set(codes(caveat_notices(answer)))
     assert "Secrets" in answer.scope.partition("Not checked")[2]
 
 

@@ -11,6 +11,7 @@ import k8slab
 from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.simulation import Descheduler
 from tests.support.kubernetes.cluster_objects import node, pod_spec, running
+from tests.support.kubernetes.plan_text import caveat_notices
 from tests.support.paths import ROOT
 
 with gzip.open(ROOT / "tests/recorded/descheduler/cases.jsonl.gz", "rt", encoding="utf-8") as lines:
@@ -182,7 +183,7 @@ def test_field_that_the_descheduler_ignores_is_a_caveat():
     with pytest.warns(InputWarning, match="ignores 1 field of its policy, and so does the simulation: ignorePvcPods"):
         answer = apply(policy("LowNodeUtilization", LOW, ignorePvcPods=True))
     assert answer.ok
-    assert "descheduler-ignored" in [notice.code for notice in answer.caveats]
+    assert "descheduler-ignored" in [notice.code for notice in caveat_notices(answer)]
 
 
 @pytest.mark.long

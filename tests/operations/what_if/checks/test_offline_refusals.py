@@ -11,6 +11,7 @@ from k8slab.operations.what_if.checks.object_counts import count_resources
 from k8slab.operations.what_if.checks.workloads import refusal
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running
 from tests.support.kubernetes.parsed import api_object, dump_of, parsed, reported
+from tests.support.kubernetes.plan_text import caveat_notices
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices that the tests read from the answer
 
@@ -128,7 +129,7 @@ def test_tiny_limit_is_unsafe_and_tiny_request_is_a_caveat():
     assert answer_to([node("a")], [sized(limits={"memory": "512m"})]).verdict == "unsafe"
     answer = answer_to([node("a")], [sized(requests={"memory": "512m"})])
     assert answer.ok
-    assert any("container main: memory 512m is 0.512 bytes" in notice.message for notice in answer.caveats)
+    assert any("container main: memory 512m is 0.512 bytes" in notice.message for notice in caveat_notices(answer))
 
 
 # -- Object counts --------------------------------------------------------------------------
