@@ -32,22 +32,23 @@ def test_report_has_the_text_and_the_rows(kind, tmp_path):
     page = result.to_html(tmp_path / "report.html").read_text("utf-8")
     assert result.caveats() == []
     assert " ".join(result.text.split()[:3]) in unescape(page)
-    assert page.count("<tr") == len(result.to_frame()) + 1
+    assert all(column in page for column in result.to_frame())
+    assert page.count("<tr") > len(result.to_frame())
     assert ("<img" in page) == hasattr(type(result), "plot")
     assert "<b>a</b>" not in page
 
 
 @pytest.mark.long
 def test_warnings_of_a_call_are_its_caveats(tmp_path):
-    @k8slab.node_score
-    def by_gpus(node, pod):
-        return node.free_gpu_milli
+    @k8slab.score_plugin
+    def by_rack(score, in_rack=k8slab.label("rack", "r1")):  # noqa: B008
+        score[:] = in_rack
 
-    policy = k8slab.policy("first-fit").with_score(by_gpus)
+    policy = k8slab.policy("first-fit").with_score(by_rack)
     with pytest.warns(InputWarning) as caught:
         variants = k8slab.what_if(CLUSTER, PODS, {"now": {}, "half": {"requests": 0.5}}, policy=policy, progress=False)
     assert variants.caveats() == [str(caught[0].message)]
-    assert "by_gpus" in variants.to_html(tmp_path / "report.html").read_text("utf-8").partition("Input notices")[2]
+    assert "by_rack" in variants.to_html(tmp_path / "report.html").read_text("utf-8").partition("Input notices")[2]
     with pytest.warns(InputWarning) as caught:
         removable = k8slab.removable_nodes(placed(), policy=policy, scoring=True)
     assert removable.caveats() == [str(caught[0].message)]

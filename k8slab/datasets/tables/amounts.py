@@ -40,12 +40,15 @@ def read_quantities(
     Raises QuantityError with the row of an unreadable cell.
     """
     # Each distinct cell is read once. `codes` has the position in `cells` for each row, or -1 for an empty cell.
-    if rows is None:
-        codes, cells = table.frame[column].factorize()
-    else:
-        codes = np.full(len(table.frame), -1)
-        codes[rows], cells = table.frame[column].iloc[rows].factorize()
     heading = table.headings[column]
+    try:
+        if rows is None:
+            codes, cells = table.frame[column].factorize()
+        else:
+            codes = np.full(len(table.frame), -1)
+            codes[rows], cells = table.frame[column].iloc[rows].factorize()
+    except TypeError:  # A frame or a Parquet file can hold lists.
+        raise QuantityError(f"{table.origin}: column {heading} holds lists; expected one amount in each cell") from None
     # Every row needs CPU and memory, so a text such as "n/a" is an error there. Elsewhere it counts as an empty cell.
     is_limit = column in LIMIT_COLUMNS.values()
     is_optional = resource not in (CPU, MEMORY) or is_limit

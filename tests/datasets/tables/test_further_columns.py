@@ -217,10 +217,10 @@ def test_cell_that_states_no_limit_gives_none(none):
     ("column", "message"),
     [
         ({"CPU Limits": ["2 (50%)", "0 (0%)"]}, r"row 0, column CPU Limits: .*2 \(50%\)"),
-        ({"memory_limit": [2048, 4096]}, "row 0.*memory_limit is 2048; expected at least the request of 1Gi"),
+        ({"memory_limit": [2048, 4096]}, "row 0.*memory_limit is 2048; expected at least the request of 1 GiB"),
         ({"cpu_limit": [2, -1]}, "row 1.*cpu_limit"),
         ({"cpu_limit": [2**63 - 1, 2]}, "row 0.*cpu_limit"),
-        ({"cpu_limit": [[1, 2], 2]}, "cpu_limit"),
+        ({"cpu_limit": [[1, 2], 2]}, "cpu_limit holds lists"),
         ({"cpu_limit": [True, False]}, "row 0.*cpu_limit"),
     ],
 )
