@@ -40,9 +40,9 @@ def test_report_has_the_text_and_the_rows(kind, tmp_path):
 
 @pytest.mark.long
 def test_warnings_of_a_call_are_its_caveats(tmp_path):
-    @k8slab.score_plugin
-    def by_rack(score, in_rack=k8slab.label("rack", "r1")):  # noqa: B008
-        score[:] = in_rack
+    @k8slab.node_score(in_rack=k8slab.label("rack") == "r1")
+    def by_rack(node, pod):
+        return 1.0 if node.in_rack else 0.0
 
     policy = k8slab.policy("first-fit").with_score(by_rack)
     with pytest.warns(InputWarning) as caught:
