@@ -34,13 +34,17 @@ def test_rerun_repeats_the_recorded_result_without_what_the_release_skipped(name
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("name", "nodes", "skipped"),
-    [("limits", "nodes", "limits"), ("accelerators", "accelerator_nodes", "accelerator counts and limits")],
+    ("name", "nodes", "columns", "skipped"),
+    [
+        ("limits", "nodes", None, "limits"),
+        # One of its limits is below the request, so the column must be skipped.
+        ("accelerators", "accelerator_nodes", {"cpu_limit": ""}, "accelerator counts"),
+    ],
 )
-def test_rerun_leaves_out_the_columns_that_release_0_3_skipped(name, nodes, skipped):
+def test_rerun_leaves_out_the_columns_that_release_0_3_skipped(name, nodes, columns, skipped):
     with warnings.catch_warnings(action="ignore"):
         cluster = k8slab.Cluster.load(FOLDER / f"{nodes}.csv")
-        workload = k8slab.Workload.load(FOLDER / f"{name}.csv")
+        workload = k8slab.Workload.load(FOLDER / f"{name}.csv", columns=columns)
     with pytest.warns(InputWarning, match=f"made without the {skipped} that the input contains"):
         again = k8slab.rerun(FOLDER / f"{name}.json", cluster, workload, workers=1, progress=False)
     assert again.frame["placed"].tolist() == [3]

@@ -24,8 +24,8 @@ Parts = dict[str, Any]
 
 _ARRAYS: Final = {
     "node_alive": "_node_alive", "node_state": "_node_state", "allocatable": "_allocatable", "requested": "_requested",
-    "unattributed": "_unattributed", "pod_alive": "_pod_alive", "pod_phase": "_pod_phase", "pod_node": "_pod_node",
-    "pod_last_node": "_pod_last_node", "pod_priority": "_pod_priority", "pod_terminating": "_pod_terminating",
+    "unattributed": "_foreign", "pod_alive": "_pod_alive", "pod_phase": "_pod_phase", "pod_node": "_pod_node",
+    "pod_last_node": "_pod_last_node", "pod_priority": "_pod_priority", "pod_terminating": "_pod_leaving",
     "pod_started_ns": "_pod_started", "pod_nominated": "_pod_nominated", "pod_owner": "_pod_owner",
     "pod_startup_ns": "_pod_startup", "pod_runs_ns": "_pod_runs", "pod_ready_ns": "_pod_ready",
     "pod_unready_ns": "_pod_unready", "pod_restarts": "_pod_restarts",
