@@ -12,6 +12,7 @@ import subprocess
 import sysconfig
 import tempfile
 import time
+from collections.abc import Mapping
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
@@ -26,6 +27,17 @@ from tests.compat.programs_v0_1_later import quietly
 
 STORED = Path(__file__).with_name("v0_16") / "stored"
 WORKFLOWS = {"workflow": "workflow"}
+
+
+def plain(value):
+    """JSON data, in which it does not matter whether a number is an integer."""
+    if isinstance(value, Mapping):
+        return {str(key): plain(one) for key, one in value.items()}
+    if isinstance(value, pd.Series | np.ndarray | np.generic):
+        return plain(value.tolist())
+    if isinstance(value, list | tuple):
+        return [plain(one) for one in value]
+    return round(value, 4) if isinstance(value, float) else value
 
 
 def opened(read):
@@ -308,4 +320,4 @@ PROGRAMS = {
     "decision time of a batch policy": slow_solver,
     **{name: partial(opened, read) for name, read in READERS.items()},
 }
-PROGRAMS = {name: partial(quietly, program) for name, program in PROGRAMS.items()}
+PROGRAMS = {name: lambda program=program: plain(quietly(program)) for name, program in PROGRAMS.items()}

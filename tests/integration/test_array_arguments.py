@@ -29,7 +29,7 @@ PODS = Workload.of(["p", "q"], REQUESTS)
 def apply_events(**arrays):
     state = NODES.new_state()
     PODS.add_to(state)
-    state.apply_events(verbs=[EVENT_TYPES.index("BOUND")] * 2, **arrays)
+    state.apply_events(event_types=[EVENT_TYPES.index("BOUND")] * 2, **arrays)
 
 
 def simulate(draw, times=(0, 1)):

@@ -3,7 +3,7 @@
 import pytest
 
 import k8slab
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 from k8slab.simulation import Deployment, LimitRange, Namespace, Quota
 from tests.support.simulation.overcommit import nodes
 
@@ -60,10 +60,9 @@ def test_table_gives_limits_in_the_units_of_its_headings(tmp_path):
     assert k8slab.Workload.from_frame(pods.to_frame()).specs[2].limits == (("memory", 3 * 2**30),)
 
 
-def test_limit_below_the_request_in_a_table_is_skipped():
-    with pytest.warns(InputWarning, match="row 0: cpu_limit is 1; expected at least the request of 2 cores"):
-        pods = k8slab.Workload.from_frame({"pod": ["a"], "cpu": 2, "memory": "1Gi", "cpu_limit": 1})
-    assert pods.specs[0] is None
+def test_limit_below_the_request_in_a_table_is_an_error():
+    with pytest.raises(InputError, match="cpu_limit is 1; expected at least the request of 2 cores"):
+        k8slab.Workload.from_frame({"pod": ["a"], "cpu": 2, "memory": "1Gi", "cpu_limit": 1})
 
 
 @pytest.mark.long

@@ -47,7 +47,6 @@ def test_queue_of_a_user_keeps_its_order_under_the_name_of_a_built_in_one():
     assert "SC 2017" not in result.runs["f1"].methods()
 
 
-def test_new_names_make_a_sweep_compare_queues_only_as_its_parameter_queue():
-    values = {"wfp3": "wfp3", "f1": "f1"}
-    assert queue_parameter({"formula": values}) is None
-    assert queue_parameter({"queue": values}) == "queue"
+def test_names_of_queues_make_a_sweep_compare_queues():
+    assert queue_parameter({"formula": {"wfp3": "wfp3", "f1": "f1"}}) == "formula"
+    assert queue_parameter({"formula": {"wfp3": "wfp3", "mine": "mine"}}) is None

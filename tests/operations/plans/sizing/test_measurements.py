@@ -54,13 +54,6 @@ def test_file_with_times_is_a_history(baseline, tmp_path):
     assert (requests_of(result), result.measured.history.names) == ([["main", 200, GIB]], ("db",))
 
 
-@pytest.mark.long
-def test_unreadable_times_give_requests_that_are_not_confirmed(baseline):
-    result = resized(baseline, pd.DataFrame({"workload": "db", "time": ["noon", "night"], "cpu": ["200m", "100m"]}))
-    assert requests_of(result) == [["main", 200, GIB]]
-    assert "was not replayed" in result.measured.unevaluated[0].message
-
-
 def test_saved_query_without_its_resource_is_an_error(baseline, tmp_path):
     pd.Series(reply(series([1, 2], pod=POD))).to_json(tmp_path / "cpu.json")
     with pytest.raises(InputError, match="which resource"):

@@ -90,11 +90,10 @@ def test_long_history_is_thinned_to_fifty_thousand_steps():
     assert set(np.diff(Measurements(history=history).times_ns)) == {2 * SECOND_NS}
 
 
-def test_file_with_unreadable_times_is_read_as_rows_and_not_replayed(baseline, tmp_path):
+def test_file_with_unreadable_times_is_an_error(baseline, tmp_path):
     (tmp_path / "usage.csv").write_text("workload,time,cpu\ndb,noon,200m\n")
-    measured = measure(baseline, tmp_path / "usage.csv")
-    assert rows_of(measured) == [("shop/db", 1, "", "cpu", [0.2])]
-    assert [notice.code for notice in measured.unevaluated] == ["not-replayed"]
+    with pytest.raises(InputError, match="line 2: time is 'noon'"):
+        measure(baseline, tmp_path / "usage.csv")
 
 
 @pytest.mark.parametrize(
