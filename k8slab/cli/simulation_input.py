@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -10,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.cli.console import warn
 from k8slab.errors import InputError
 from k8slab.files.archives import TAR_SUFFIXES
-from k8slab.files.text import STDIN, read_text, source_name
+from k8slab.files.text import STDIN, named_stream, read_text, source_name
 
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.scenario import Scenario
@@ -29,8 +28,7 @@ def load_simulation(paths: list[Path], overrides: dict[str, Any], catalogue: Pat
         return _continue_dump([*paths], overrides, catalogue)
     text = read_text(first, "the scenario")
     if _OBJECTS.search(text):
-        copy = io.BytesIO(text.encode())
-        copy.name = source_name(first)
+        copy = named_stream(text.encode(), source_name(first))
         return _continue_dump([copy, *others], overrides, catalogue)
     if others:
         raise InputError(f"{others[0]}: a TOML scenario takes no further files. Name them in the scenario instead")

@@ -7,7 +7,6 @@ The results of both are then joined.
 
 from __future__ import annotations
 
-import io
 import os
 import re
 from collections.abc import Collection, Sequence
@@ -49,7 +48,7 @@ from k8slab.files.chunks import ChunkStream, join, peek
 from k8slab.files.data_frames import is_frame
 from k8slab.files.json_records import holds_records
 from k8slab.files.loaders import is_records_file
-from k8slab.files.text import STDIN, decode, read_chunks
+from k8slab.files.text import STDIN, decode, named_stream, read_chunks
 from k8slab.units import counted
 
 T = TypeVar("T", Cluster, Workload)
@@ -222,9 +221,7 @@ def classify(source: Any) -> tuple[bool, Any]:
         raise InputError(f"{name} is empty. Check the command that wrote it.")
     # A Parquet file starts with PAR1. A spreadsheet is a ZIP archive, which starts with PK.
     is_table = content.startswith((b"PAR1", b"PK\x03\x04")) or not _MANIFEST_TEXT.search(decode(content, name))
-    copy = io.BytesIO(content)
-    copy.name = name
-    return is_table or holds_records(content), source if is_file else copy
+    return is_table or holds_records(content), source if is_file else named_stream(content, name)
 
 
 class _Inputs:

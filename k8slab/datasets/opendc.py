@@ -11,7 +11,7 @@ from k8slab import limits
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_json
-from k8slab.files.text import read_chunks, read_text, source_name
+from k8slab.files.text import read_chunks, read_text, source_name, text_start
 from k8slab.validation import is_number
 
 _SNIFFED_BYTES: Final = 4096
@@ -35,8 +35,7 @@ def is_topology(source: object) -> bool:
     if not str(source).lower().removesuffix(".gz").endswith(".json"):
         return False
     with closing(read_chunks(source, "a cluster")) as chunks:
-        # Without its zero bytes, ASCII text in UTF-16 is found too.
-        return looks_like_topology(next(chunks, b"")[:_SNIFFED_BYTES].replace(b"\0", b"").decode(errors="replace"))
+        return looks_like_topology(text_start(next(chunks, b""))[:_SNIFFED_BYTES])
 
 
 def read_topology(source: Any) -> tuple[dict[str, list[Any]], list[Notice]]:

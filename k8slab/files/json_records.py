@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Final
 
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents, parse_json
-from k8slab.files.text import decode
+from k8slab.files.text import decode, text_start
 from k8slab.limits import PODS
 
 if TYPE_CHECKING:
     import pandas as pd
 
-SNIFFED_BYTES: Final = 2**16
 _START: Final = re.compile(r"\s*(\[\s*)?(?=\{)")
 # Kubernetes objects and the errors of Prometheus can be flat too.
 _OTHER_KEYS: Final = frozenset({"apiVersion", "errorType"})
@@ -22,11 +21,11 @@ _OTHER_KEYS: Final = frozenset({"apiVersion", "errorType"})
 
 def holds_records(content: bytes) -> bool:
     """Return whether a file has a list or a sequence of objects, the first without lists and objects in it."""
+    start = text_start(content)
+    opening = _START.match(start)
+    if opening is None:
+        return False
     try:
-        start = decode(content[:SNIFFED_BYTES], "", errors="replace")
-        opening = _START.match(start)
-        if opening is None:
-            return False
         first, end = json.JSONDecoder().raw_decode(start, opening.end())
     except (ValueError, RecursionError):
         return False

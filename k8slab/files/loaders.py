@@ -11,12 +11,12 @@ from typing import Final
 
 from k8slab.errors import InputError
 from k8slab.files.chunks import peek
-from k8slab.files.json_records import SNIFFED_BYTES, holds_records
-from k8slab.files.text import read_chunks
+from k8slab.files.json_records import holds_records
+from k8slab.files.text import SNIFFED_BYTES, read_chunks, text_start
 
 _TABLE_SUFFIXES: Final = (".csv", ".tsv", ".tab", ".psv", ".parquet", ".xlsx", ".xlsm")
 _MANIFEST_SUFFIXES: Final = (".json", ".jsonl", ".yaml", ".yml")
-_API_VERSION: Final = re.compile(rb"""\bapiVersion["']?\s*:""")
+_API_VERSION: Final = re.compile(r"""\bapiVersion["']?\s*:""")
 
 
 class Content(Enum):
@@ -77,7 +77,7 @@ def _content(path: str | os.PathLike[str]) -> Content | None:
     if _name(path).endswith(".swf"):
         return Content.TRACE
     # Traces and topologies are JSON too, and dumps are saved under any name, so the text decides.
-    return Content.MANIFESTS if _API_VERSION.search(_first_chunk(path)) else None
+    return Content.MANIFESTS if _API_VERSION.search(text_start(_first_chunk(path))) else None
 
 
 def _first_chunk(path: str | os.PathLike[str]) -> bytes:

@@ -1,18 +1,21 @@
-"""Read any input as text: a path, standard input or an open file, compressed or not, in the usual encodings."""
+"""Read any input as text: a path, standard input or an open file, compressed or not.
+
+Text is UTF-8, unless a byte order mark says UTF-16. Other encodings cannot be told apart, so they are refused.
+"""
 
 from __future__ import annotations
 
-import codecs
 import gzip
 import io
 import sys
 import zlib
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from itertools import chain
 from os import PathLike
 from pathlib import Path
 from typing import IO, Any, Final, TypeAlias
+
+import webencodings
 
 from k8slab.errors import InputError
 from k8slab.files.archives import is_tar
@@ -27,18 +30,12 @@ MAX_INPUT_BYTES: Final = 4 * 2**30
 # Compressed input may always expand to this size, and beyond it by the ratio below.
 MIN_EXPANSION_BYTES: Final = 256 * 2**20
 MAX_EXPANSION_RATIO: Final = 250
+# The format of an input is recognized in this many bytes.
+SNIFFED_BYTES: Final = 2**16
 
 # Larger chunks leave the CPU cache while they are decoded and parsed.
 _CHUNK_BYTES: Final = 2**20
 _GZIP_MAGIC: Final = b"\x1f\x8b"
-# The UTF-32 LE mark starts with the UTF-16 LE mark, so it comes first.
-_BYTE_ORDER_MARKS: Final = (
-    (codecs.BOM_UTF32_LE, "UTF-32"),
-    (codecs.BOM_UTF32_BE, "UTF-32"),
-    (codecs.BOM_UTF16_LE, "UTF-16"),
-    (codecs.BOM_UTF16_BE, "UTF-16"),
-    (codecs.BOM_UTF8, "UTF-8"),
-)
 
 
 def named_stream(content: bytes, name: str) -> io.BytesIO:
@@ -137,64 +134,51 @@ def _limited_chunks(
         yield chunk
 
 
-def decode(content: bytes, name: str, errors: str = "strict") -> str:
-    """Decode UTF-8, UTF-16, UTF-32 or Windows-1252, and drop a byte order mark.
+def decode(content: bytes, name: str) -> str:
+    """Decode text, and drop a byte order mark.
 
-    Raises InputError, which starts with `name`, if the content is not text. `errors` is as in `bytes.decode`.
+    Raises InputError, which starts with `name` and the line, if the content is in another encoding or is not text.
 
-    >>> decode("Zürich".encode("utf-16"), "a.csv"), decode("Zürich".encode("cp1252"), "a.csv")
+    >>> decode("Zürich".encode(), "a.csv"), decode("Zürich".encode("utf-16"), "a.csv")
     ('Zürich', 'Zürich')
     """
     if is_tar(content):
         raise InputError(f"{name} is a tar archive. Extract it, and give the folder or the file in it.")
-    encodings = _candidate_encodings(content)
-    for encoding in encodings:
-        try:
-            text = content.decode(encoding, errors)
-        except UnicodeDecodeError:
-            continue
-        except MemoryError:
-            raise InputError(f"{name}: it does not fit in memory") from None
-        if "\x00" not in text:
-            return text.lstrip("\ufeff")
-    raise _not_text(name, encodings[0])
+    try:
+        return "".join(decode_chunks([content], name))
+    except MemoryError:
+        raise InputError(f"{name}: it does not fit in memory") from None
 
 
-def decode_chunks(chunks: Iterator[bytes], name: str) -> Iterator[str]:
-    """Like `decode`, but piece by piece. Windows-1252 applies from the first chunk that is not UTF-8."""
-    start, chunks = peek(chunks, 4)
-    encodings = _candidate_encodings(start)
-    decoders = [codecs.getincrementaldecoder(encoding)() for encoding in encodings]
-    # The final empty chunk flushes the decoder.
-    for number, chunk in enumerate(chain(chunks, [b""])):
-        while True:
-            try:
-                text = decoders[0].decode(chunk, final=not chunk)
-                break
-            except UnicodeDecodeError:
-                # Retry with the next encoding, including the bytes that the failed decoder had buffered.
-                buffered, _ = decoders.pop(0).getstate()
-                chunk = buffered + chunk
-                if not decoders:
-                    raise _not_text(name, encodings[0]) from None
-        yield text if number else text.lstrip("\ufeff")
+def decode_chunks(chunks: Iterable[bytes], name: str) -> Iterator[str]:
+    """Like `decode`, but piece by piece."""
+    line = 1
+    try:
+        texts, _ = webencodings.iter_decode(chunks, "utf-8", errors="strict")
+        for number, text in enumerate(texts):
+            # UTF-32, and UTF-16 without a mark, can decode without an error. Their ASCII characters leave NULs.
+            if "\0" in text:
+                raise _not_text(name, line, text.partition("\0")[0])
+            # Some programs add a mark to a text that has one.
+            yield text.lstrip("\ufeff") if number == 0 else text
+            line += text.count("\n")
+    except UnicodeDecodeError as error:
+        raise _not_text(name, line, error.object[: error.start].decode(error.encoding)) from None
 
 
-def _not_text(name: str, encoding: str) -> InputError:
-    return InputError(f"{name}: the content is binary or damaged, not {encoding} text. Save it as UTF-8 text.")
+def _not_text(name: str, first_line: int, valid_text: str) -> InputError:
+    line = first_line + (valid_text.count("\n") or valid_text.count("\r"))
+    return InputError(f'{name}, line {line}: not UTF-8 text. Save the file as UTF-8 (in Excel, as "CSV UTF-8").')
 
 
-def _candidate_encodings(content: bytes) -> tuple[str, ...]:
-    for mark, encoding in _BYTE_ORDER_MARKS:
-        if content.startswith(mark):
-            return (encoding,)
-    # Without a mark, UTF-16 shows in the zero bytes of the leading ASCII characters.
-    zeros = [byte == 0 for byte in content[:4]]
-    if zeros == [False, True, False, True]:
-        return ("UTF-16-LE",)
-    if zeros == [True, False, True, False]:
-        return ("UTF-16-BE",)
-    return "UTF-8", "Windows-1252"
+def text_start(content: bytes) -> str:
+    """Return the start of any content as text, to recognize its format. Invalid bytes are replaced."""
+    return str(webencodings.decode(content[:SNIFFED_BYTES], "utf-8")[0]).lstrip("\ufeff")
+
+
+def starts_as_json(content: bytes) -> bool:
+    """Return whether content starts with a JSON object or array."""
+    return text_start(content).lstrip().startswith(("{", "["))
 
 
 def _open_source(source: TextSource, name: str) -> AbstractContextManager[IO[Any]]:

@@ -7,7 +7,6 @@ manifests, and objects that lack their kind. The kind is then taken from the pat
 
 from __future__ import annotations
 
-import io
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -25,7 +24,7 @@ from k8slab.files.chunks import join, peek
 from k8slab.files.documents import parse_documents
 from k8slab.files.json_stream import stream_documents
 from k8slab.files.kubectl_text import outer_kinds, reject_kubectl_text
-from k8slab.files.text import STDIN, decode, decode_chunks, read_chunks, source_name
+from k8slab.files.text import STDIN, decode, decode_chunks, named_stream, read_chunks, source_name, starts_as_json
 
 Source: TypeAlias = str | os.PathLike[str] | Mapping[str, Any] | Sequence[Any] | IO[str] | IO[bytes]
 
@@ -79,11 +78,7 @@ class _File(NamedTuple):
 
     def open(self) -> Path | IO[bytes]:
         """Return what `read_chunks` reads."""
-        if isinstance(self.source, Path):
-            return self.source
-        stream = io.BytesIO(self.source)
-        stream.name = self.path.name
-        return stream
+        return self.source if isinstance(self.source, Path) else named_stream(self.source, self.path.name)
 
     @property
     def is_empty(self) -> bool:
@@ -113,8 +108,7 @@ def has_manifest_suffix(path: str | os.PathLike[str]) -> bool:
 
 def is_large_json(start: bytes) -> bool:
     """Return whether an input is streamed, given its first `STREAM_BYTES` bytes."""
-    # The stripped bytes cover white space and byte order marks in every Unicode encoding.
-    return len(start) >= STREAM_BYTES and start.lstrip(b" \t\r\n\0\xef\xbb\xbf\xfe\xff").startswith((b"{", b"["))
+    return len(start) >= STREAM_BYTES and starts_as_json(start)
 
 
 def read_source(source: Any, report: Report, kinds: Collection[str]) -> Iterator[tuple[str, Iterable[Item]]]:
@@ -278,7 +272,7 @@ def _may_hold(file: _File, kinds: Collection[str]) -> bool:
     chunks: list[bytes] = []
     with suppress(InputError):
         chunks.extend(read_chunks(file.open()))  # keeps the chunks before a failure
-    # Without NUL bytes and byte order marks, ASCII words can be found in every Unicode encoding.
+    # Without NUL bytes and byte order marks, ASCII words can be found even in a file whose encoding is refused.
     text = b"".join(chunks).translate(None, b"\0\xef\xbb\xbf\xfe\xff").decode("latin-1")
     stated_kinds = outer_kinds(text)
     has_pods = "containers" in text

@@ -50,7 +50,7 @@ from k8slab.files.data_frames import as_pandas
 from k8slab.files.documents import parse_json
 from k8slab.files.json_records import holds_records, records_frame
 from k8slab.files.loaders import Content, advising_loader
-from k8slab.files.text import STDIN, TextSource, decode, named_stream, read_bytes, read_limited, source_name
+from k8slab.files.text import STDIN, TextSource, decode, named_stream, read_bytes, read_limited, source_name, text_start
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -431,7 +431,7 @@ def _pod_layout(headings: list[str]) -> Layout:
 
 def _text_format(content: bytes, file: str, *, is_mapped: bool) -> str | None:
     """Return the format that the start of a file shows, or None if the headings of a table decide."""
-    start = decode(content[:_SNIFFED_BYTES], file, errors="replace")
+    start = text_start(content)[:_SNIFFED_BYTES]
     if start.startswith("version https://git-lfs"):
         raise InputError(f"{file}: this is a Git LFS pointer, not the trace. Download the file with git lfs pull.")
     if _SHOCKWAVE_START.match(start):

@@ -25,7 +25,7 @@ from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header
 from k8slab.files.json_records import holds_records
-from k8slab.files.text import TextSource, decode, read_bytes, source_name
+from k8slab.files.text import TextSource, decode, read_bytes, source_name, text_start
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def detect_format(path: Path, content: bytes) -> str:
         return "swf"
     if holds_records(content) or content.startswith((b"PAR1", b"PK\x03\x04")):  # Parquet, or a spreadsheet
         return "table"
-    start = decode(content[:_SNIFFED_BYTES], path.name, errors="replace")
+    start = text_start(content)[:_SNIFFED_BYTES]
     return next((name for name, pattern in _STARTS.items() if pattern.match(start)), "table")
 
 

@@ -15,6 +15,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.inputs import record_input
+from k8slab.files.text import decode
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.kubernetes.exec_plugin import has_own_credentials, run_plugin
 from k8slab.infrastructure.kubernetes.transport import choose_proxy
@@ -35,8 +36,8 @@ def load_configuration(kubeconfig: str | os.PathLike[str] | None, context: str |
 
     if paths := _paths(kubeconfig, context):
         with _reading(paths):
-            merger = _merged(paths)
-            return _log_in(merger.config, _choose_context(merger, paths, context), paths)
+            merged = _merged(paths)
+            return _log_in(merged, _choose_context(merged, paths, context), paths)
     configuration = client.Configuration(host="")
     with _reading("the service account"):
         config.load_incluster_config(configuration)
@@ -73,8 +74,9 @@ def _log_in(merged: Any, context: str, paths: str) -> Login:
 def _prefer_token_file(user: Any) -> None:
     """Let `tokenFile` replace `token`, unless it is empty or unreadable. The Python client would prefer `token`."""
     if name := user.safe_get("tokenFile"):
+        file = Path(user.path).parent / name
         with suppress(OSError):
-            if token := (Path(user.path).parent / name).read_text(encoding="utf-8").strip():
+            if token := decode(file.read_bytes(), str(file)).strip():
                 user.value["token"] = token
 
 
@@ -119,22 +121,31 @@ def _paths(kubeconfig: str | os.PathLike[str] | None, context: str | None) -> st
 
 
 def _merged(paths: str) -> Any:
-    """Return the client's merger of these files, without the empty ones, which only kubectl accepts."""
+    """Merge the files as kubectl does: the first to set a name or the current context wins.
+
+    The client's own merger reads them in the locale's encoding, rejects empty ones, and takes the last context.
+    """
     import yaml
-    from kubernetes.config.kube_config import KubeConfigMerger
+    from kubernetes.config.kube_config import ConfigNode
 
-    files = paths.split(os.pathsep)
-    if not all(map(os.path.isfile, files)):
-        raise InputError(f"{paths}: the kubeconfig is not a regular file")
-    return KubeConfigMerger(os.pathsep.join(path for path in files if yaml.safe_load(Path(path).read_bytes())))
+    entries: dict[str, dict[str, Any]] = {"clusters": {}, "contexts": {}, "users": {}}
+    current = ""
+    for path in paths.split(os.pathsep):
+        if not os.path.isfile(path):
+            raise InputError(f"{paths}: the kubeconfig is not a regular file")
+        content = yaml.safe_load(decode(Path(path).read_bytes(), path)) or {}
+        current = current or content.get("current-context") or ""
+        for key, by_name in entries.items():
+            for entry in content.get(key) or ():
+                by_name.setdefault(entry["name"], ConfigNode(key, entry, path))
+    lists = {key: list(by_name.values()) for key, by_name in entries.items()}
+    return ConfigNode(paths, {**lists, "current-context": current})
 
 
-def _choose_context(merger: Any, paths: str, context: str | None) -> str:
+def _choose_context(merged: Any, paths: str, context: str | None) -> str:
     """Return the context that kubectl would use, and reject one that the client would not apply faithfully."""
-    contexts, users = ({item["name"]: item.value for item in merger.config.value[key]} for key in ("contexts", "users"))
-    # For kubectl, the first file that names a context wins. For the client, the last would.
-    current = (content.get("current-context") for content in merger.config_files.values())
-    chosen = context or next(filter(None, current), "")
+    contexts, users = ({item["name"]: item.value for item in merged.value[key]} for key in ("contexts", "users"))
+    chosen: str = context or merged.value["current-context"]
     if chosen not in contexts:
         problem = f"there is no context {context!r}" if context else "current-context is not set to a context"
         raise InputError(f"{paths}: {problem}. Choose one with --context: {', '.join(contexts) or 'it has none'}.")

@@ -164,7 +164,7 @@ def parse_compactly(content: bytes) -> Any:
                 item["values"] = _sample_array(item["values"], "")
         return item
 
-    return json.loads(b"".join([*pieces, content[position:]]), object_hook=with_array)
+    return json.loads(b"".join([*pieces, content[position:]]).decode(), object_hook=with_array)
 
 
 def _text_as_samples(text: bytes) -> Floats | None:

@@ -14,7 +14,7 @@ from k8slab.datasets.tables.times import MAX_SECONDS, read_times, since_first_ti
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
-from k8slab.files.text import read_bytes, read_text, source_name
+from k8slab.files.text import decode, read_bytes, source_name, starts_as_json, text_start
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -91,14 +91,14 @@ def _file_table(source: str | PathLike[str]) -> Table:
     import pandas as pd
 
     name = source_name(source)
-    # Windows PowerShell writes UTF-16.
-    start = read_bytes(source, _WHAT)[:400].replace(b"\0", b"")
-    if _AWS_KEY.upper().encode() + b"\t" in start:
-        return _aws_text_table(read_text(source, _WHAT), name)
-    if _AWS_KEY.encode() not in start and not start.lstrip(b"\xef\xbb\xbf\xff\xfe \r\n").startswith((b"{", b"[")):
+    content = read_bytes(source, _WHAT)
+    start = text_start(content)[:400]
+    if f"{_AWS_KEY.upper()}\t" in start:
+        return _aws_text_table(decode(content, name), name)
+    if _AWS_KEY not in start and not starts_as_json(content):
         return read_table(source, _LAYOUT, _WHAT)
     records: list[Any] = []
-    for document in parse_documents(read_text(source, _WHAT), name):
+    for document in parse_documents(decode(content, name), name):
         listed = document.get(_AWS_KEY, [document]) if isinstance(document, dict) else document
         if not isinstance(listed, list) or not all(isinstance(record, dict) for record in listed):
             raise InputError(f"{name}: expected the list {_AWS_KEY} of aws ec2 describe-spot-price-history")
