@@ -43,8 +43,9 @@ def test_ambiguous_duration_is_refused(span):
 
 
 def test_components_configuration_takes_no_words():
-    assert configured_duration_ns("1h30m") == 5400 * 10**9
-    for text in ("1hour", "1h 30m"):
+    assert configured_duration_ns("1h30m") == configured_duration_ns("+.5h60.m") == 5400 * 10**9
+    assert configured_duration_ns("0") == 0
+    for text in ("1hour", "1h 30m", "1d", "PT1H", "90", ""):
         with pytest.raises(QuantityError, match="expected Go syntax"):
             configured_duration_ns(text)
 

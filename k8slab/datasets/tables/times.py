@@ -18,6 +18,7 @@ from k8slab.datasets.tables.column import MISSING, Cells, Numbers, show_cell
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
+from k8slab.units import DURATION_UNITS, parse_duration
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -48,22 +49,9 @@ INSTANT_UNITS: Final = (*TIME_UNITS, *DATE_FORMS, CLOCK)
 # No run starts after 30 years, so times of at least this many seconds are Unix times.
 MIN_UNIX_SECONDS: Final = 1e9
 
-_WORDS: Final = TIME_UNITS | {
-    "µs": 1e-6,
-    "second": 1.0,
-    "m": 60.0,
-    "minute": 60.0,
-    "hr": 3600.0,
-    "hrs": 3600.0,
-    "hour": 3600.0,
-    "day": 86400.0,
-    "w": 604_800.0,
-}
-_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?) ?([a-zµ]+) ?")
 _CLOCK: Final = re.compile(r"(?:(-?\d+)(?:-| days?,? \+?))?(\d+):([0-5]\d)(?::([0-5]\d))?([.,]\d+)?")
 _PLAIN_CLOCK: Final = "(?:[0-9]{1,3}-)?[0-9]{2}:[0-5][0-9]:[0-5][0-9]"
 _TIME_OF_DAY: Final = re.compile(r"(?:[01]?\d|2[0-3]):\d\d(?::\d\d(?:[.,]\d+)?)?")
-_ISO_DURATION: Final = re.compile(r"P(\d+[DW])?(?:T([0-9.HMS]+))?")
 
 _MONTHS: Final = (
     "january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november",
@@ -243,14 +231,15 @@ def read_durations(cells: Cells, unit: str = "", option: str = "the unit {}") ->
         return np.asarray(cells.values.dt.total_seconds().to_numpy(dtype=np.float64, na_value=np.nan))
     scale = TIME_UNITS[unit or "s"]
     expected = f"a number, a duration such as 1h30m or 01:30:00, or {_EXPECTED_DATE}"
-    values = cells.numbers(lambda text: _parse_duration(text, unit, option), expected, lambda x: _clocks(x) / scale)
+    values = cells.numbers(lambda text: _read_cell(text, unit, option), expected, lambda x: _clocks(x) / scale)
     with np.errstate(over="ignore"):
         return values * scale if scale >= 1 else values / round(1 / scale)
 
 
 def same_time_unit(word: str, known: Collection[str]) -> str | None:
     """Return the known unit that a word means in a duration, such as "min" for the "m" of "5m", or None."""
-    return next((unit for unit in TIME_UNITS if unit in known and TIME_UNITS[unit] == _WORDS.get(word.lower())), None)
+    size_ns = DURATION_UNITS.get(word.lower())
+    return next((unit for unit in TIME_UNITS if unit in known and DURATION_UNITS[unit] == size_ns), None)
 
 
 def check_seconds(cells: Cells, seconds: Numbers) -> Numbers:
@@ -270,10 +259,10 @@ def _clocks(texts: pd.Index[str]) -> Numbers:
     return seconds
 
 
-def _parse_duration(text: str, unit: str, option: str) -> float:
-    """Return a number or a duration, in `unit`. For "01:30", the unit is that of the last field.
+def _read_cell(text: str, unit: str, option: str) -> float:
+    """Return a number, a clock time or a duration, in `unit`. For "01:30", the unit is that of the last field.
 
-    >>> [_parse_duration(text, "", "") for text in ("2.5", "1h30m", "1-00:00:05", "1 days 00:00:30", "PT1M")]
+    >>> [_read_cell(text, "", "") for text in ("2.5", "1h30m", "1-00:00:05", "1 days 00:00:30", "PT1M")]
     [2.5, 5400.0, 86405.0, 86430.0, 60.0]
     """
     scale = TIME_UNITS[unit or "s"]
@@ -288,12 +277,8 @@ def _parse_duration(text: str, unit: str, option: str) -> float:
             choice = f"{option.format('s')} for minutes and seconds, or {option.format('min')} for hours and minutes"
             raise AmbiguousCell(f"{text!r} is ambiguous. Use {choice}.")
         return (float(days or 0) * DAY_S + seconds + float((fraction or "0").replace(",", "."))) / scale
-    if match := _ISO_DURATION.fullmatch(text):
-        text = "".join(match.groups(default="")).lower()
-    parts = _PART.findall(text) if len(text) < 100 else []
-    if parts and not _PART.sub("", text) and all(word in _WORDS for _, word in parts):
-        return sum(float(number) * _WORDS[word] for number, word in parts) / scale
-    return float(text)
+    span_ns = parse_duration(text)
+    return float(text) if span_ns is None else span_ns / DURATION_UNITS[unit or "s"]
 
 
 def _numeric_form(known: Numbers) -> str:

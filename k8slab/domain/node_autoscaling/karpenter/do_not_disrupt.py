@@ -2,15 +2,9 @@
 
 from __future__ import annotations
 
-import re
-from typing import Final
-
 from k8slab.domain.columns import NEVER
 from k8slab.errors import QuantityError
-from k8slab.units import duration_ns
-
-# Go's durations have no unit for days.
-_GO_DURATION: Final = re.compile(r"\+?((?:(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:ns|us|µs|ms|s|m|h))+)")
+from k8slab.units import configured_duration_ns
 
 
 def protection_ns(value: str) -> int:
@@ -21,8 +15,7 @@ def protection_ns(value: str) -> int:
     """
     if value == "true":
         return NEVER
-    match = _GO_DURATION.fullmatch(value)
     try:
-        return duration_ns(match[1]) if match else 0
+        return configured_duration_ns(value)
     except QuantityError:
         return 0
