@@ -158,7 +158,7 @@ def decode_chunks(chunks: Iterable[bytes], name: str) -> Iterator[str]:
         for number, text in enumerate(texts):
             # UTF-32, and UTF-16 without a mark, can decode without an error. Their ASCII characters leave NULs.
             if "\0" in text:
-                raise _not_text(name, line, text.partition("\0")[0])
+                raise _not_text(name, line, text)
             # Some programs add a mark to a text that has one.
             yield text.lstrip("\ufeff") if number == 0 else text
             line += text.count("\n")
@@ -166,8 +166,10 @@ def decode_chunks(chunks: Iterable[bytes], name: str) -> Iterator[str]:
         raise _not_text(name, line, error.object[: error.start].decode(error.encoding)) from None
 
 
-def _not_text(name: str, first_line: int, valid_text: str) -> InputError:
-    line = first_line + (valid_text.count("\n") or valid_text.count("\r"))
+def _not_text(name: str, first_line: int, decoded: str) -> InputError:
+    """Return the error for the first NUL in a decoded text, or else for its end."""
+    valid = decoded.partition("\0")[0]
+    line = first_line + (valid.count("\n") or valid.count("\r"))
     return InputError(f'{name}, line {line}: not UTF-8 text. Save the file as UTF-8 (in Excel, as "CSV UTF-8").')
 
 

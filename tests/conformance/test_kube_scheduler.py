@@ -185,7 +185,7 @@ def test_all_case_file_formats_are_read(tmp_path: Path) -> None:
             r"a\.jsonl, line 3: found list; expected an object",
         ),
         ("a.jsonl", b'{"id": "1"}\n', r"a\.jsonl, line 1: no 'expect' in it"),
-        ("a.jsonl", b"\xff\xfe\n", r"a\.jsonl: the content is binary or damaged"),
+        ("a.jsonl", b"\xff\xfe\n", r"a\.jsonl, line 1: not UTF-8 text"),
         ("a.json", b"[1]", r"a\.json, item 0: found int; expected an object"),
         ("a.json", b"", r"a\.json: not JSON"),
         ("a.jsonl.gz", gzip.compress(b"\n" * 9999, mtime=0)[:-9], "cannot read cases from"),

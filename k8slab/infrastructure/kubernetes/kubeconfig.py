@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from copy import deepcopy
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from k8slab.domain.columns import NEVER
@@ -19,6 +19,8 @@ from k8slab.files.text import decode
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.kubernetes.exec_plugin import has_own_credentials, run_plugin
 from k8slab.infrastructure.kubernetes.transport import choose_proxy
+
+_INCOMPLETE: Final = "not a complete kubeconfig with a cluster, a user and a context"
 
 
 class Login(NamedTuple):
@@ -138,6 +140,8 @@ def _merged(paths: str) -> Any:
         for key, by_name in entries.items():
             for entry in content.get(key) or ():
                 by_name.setdefault(entry["name"], ConfigNode(key, entry, path))
+    if not any(entries.values()):
+        raise InputError(f"{paths}: {_INCOMPLETE}. Check it with `kubectl config view`.")
     lists = {key: list(by_name.values()) for key, by_name in entries.items()}
     return ConfigNode(paths, {**lists, "current-context": current})
 
@@ -162,4 +166,4 @@ def _describe(error: Exception) -> str:
         return f"not valid YAML (at line {mark.line + 1})"
     if str(error).startswith("File does not exist: "):
         return f"it names a missing file, {str(error).partition(': ')[2]}"
-    return "not a complete kubeconfig with a cluster, a user and a context"
+    return _INCOMPLETE

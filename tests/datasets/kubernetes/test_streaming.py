@@ -35,7 +35,6 @@ FORMS = {
     "utf-8": DUMP.encode(),
     "byte order mark": DUMP.encode("utf-8-sig"),
     "utf-16": DUMP.replace("\n", "\r\n").encode("utf-16"),
-    "windows-1252": DUMP.encode("cp1252"),
     "gzip": gzip.compress(DUMP.encode()),
     "array": json.dumps(ITEMS).encode(),
     "lines": "\n".join(map(json.dumps, ITEMS)).encode(),

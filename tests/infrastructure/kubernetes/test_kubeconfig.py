@@ -77,6 +77,27 @@ def test_token_file_beside_the_kubeconfig_takes_precedence(user, token, tmp_path
     assert list(load_configuration(tmp_path / "config", None).configuration.api_key.values()) == [f"Bearer {token}"]
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_kubeconfig_and_token_file_are_decoded_like_other_inputs(encoding, tmp_path):
+    content = kubeconfig(user={"tokenFile": "NAME"}).replace("NAME", "ключ")
+    (tmp_path / "config").write_text(content, encoding=encoding)
+    (tmp_path / "ключ").write_text("new", encoding=encoding)
+    assert list(load_configuration(tmp_path / "config", None).configuration.api_key.values()) == ["Bearer new"]
+    (tmp_path / "config").write_text(f"\n# ключ\n{content}", encoding="cp1251")
+    with pytest.raises(InputError, match="config, line 2: not UTF-8 text"):
+        load_configuration(tmp_path / "config", None)
+
+
+def test_first_file_that_defines_a_user_supplies_it_with_its_own_folder(tmp_path, monkeypatch):
+    files = {"a": kubeconfig(users=[]), "b": kubeconfig(user={"tokenFile": "token"}), "c": kubeconfig()}
+    for name, content in files.items():
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "config").write_text(content)
+        (tmp_path / name / "token").write_text(name)
+    monkeypatch.setenv("KUBECONFIG", os.pathsep.join(str(tmp_path / name / "config") for name in files))
+    assert list(load_configuration(None, None).configuration.api_key.values()) == ["Bearer b"]
+
+
 def test_plain_http_needs_loopback():
     check_transport("http://127.0.0.1:8001", True, "config")
     with pytest.raises(InputError, match="does not use TLS"):
