@@ -200,18 +200,7 @@ class ResourceSchema:
         return ResourceSchema.of((*self.names, *other.names))
 
     def rows_in(self, wider: ResourceSchema) -> npt.NDArray[np.int64]:
-        """Map the resources of this schema to their positions in another.
-
-        Parameters
-        ----------
-        wider : ResourceSchema
-            A schema that has all resources of this one.
-
-        Returns
-        -------
-        int64[R]
-            The index of each resource in `wider`.
-        """
+        """Return int64[R]: the index of each resource in a schema that has all of them."""
         return np.array([wider.index(name) for name in self.names], dtype=np.int64)
 
     def vector(self, amounts: Mapping[str, int]) -> npt.NDArray[np.int64]:

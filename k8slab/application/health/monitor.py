@@ -133,11 +133,6 @@ class HealthMonitor:
             if self._on_node_failure is not None:
                 self._on_node_failure(node)
 
-    def restart_timeouts(self) -> None:
-        """Give every node a full timeout from now, because nothing listened for heartbeats before."""
-        self._listening.forget()
-        self.resume()
-
     def resume(self) -> None:
         """Continue after an interruption. A node gets a full timeout, unless it has had one in its current silence."""
         self._listening.resume()

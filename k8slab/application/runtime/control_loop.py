@@ -143,18 +143,7 @@ class ControlLoop:
             self.add(service)
 
     def add(self, controller: ControllerPort) -> None:
-        """Add a controller.
-
-        Parameters
-        ----------
-        controller : ControllerPort
-            The controller to run.
-
-        Raises
-        ------
-        StateConflict
-            If its name is taken.
-        """
+        """Add a controller. Raises StateConflict if its name is taken."""
         with self._lock:
             self.calendar.add(_IsolatedController(controller, self._retry_ns, self._on_failure))
 
@@ -167,29 +156,12 @@ class ControlLoop:
         return until_ns
 
     def remove(self, name: str) -> None:
-        """Remove a controller.
-
-        Parameters
-        ----------
-        name : str
-            The name of the controller.
-
-        Raises
-        ------
-        UnknownName
-            If no controller has this name.
-        """
+        """Remove a controller by name. Raises UnknownName if there is none."""
         with self._lock:
             self.calendar.remove(name)
 
     def replace_health_checks(self, controllers: Iterable[ControllerPort]) -> None:
-        """Replace the monitor's pod and node checks with other controllers.
-
-        Parameters
-        ----------
-        controllers : iterable of ControllerPort
-            The controllers that take over health checking.
-        """
+        """Replace the monitor's pod and node checks with other controllers."""
         with self._lock:
             for name in HEALTH_CHECKS:
                 self.calendar.remove(name)
@@ -199,13 +171,7 @@ class ControlLoop:
                 self.add(controller)
 
     def restore_health_checks(self, names: Iterable[str]) -> None:
-        """Undo `replace_health_checks`.
-
-        Parameters
-        ----------
-        names : iterable of str
-            The names of the controllers that took over health checking.
-        """
+        """Undo `replace_health_checks`, given the names of its controllers."""
         with self._lock:
             for name in names:
                 self.calendar.remove(name)
@@ -238,13 +204,7 @@ class ControlLoop:
             self.calendar.step()
 
     def run_due(self) -> float | None:
-        """Run the controllers that are due.
-
-        Returns
-        -------
-        float or None
-            The seconds until the next controller is due, or None if none is scheduled.
-        """
+        """Run the controllers that are due. Return the seconds until the next is due, or None."""
         self._step_calendar()
         at_ns = self.calendar.next_ns()
         return None if at_ns == NEVER else max(at_ns - self._clock.now(), 0) / SECOND_NS

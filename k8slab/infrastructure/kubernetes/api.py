@@ -251,20 +251,6 @@ class KubernetesApi:
         """
         return [self._write(write) for write in writes]
 
-    def set_pod_condition(self, key: ObjectKey, version: str, condition: Body) -> None:
-        """Add or replace one status condition of a pod. It conflicts unless the pod has `version`.
-
-        Parameters
-        ----------
-        key : ObjectKey
-            The pod.
-        version : str
-            The version that the caller saw.
-        condition : mapping
-            The condition, with its `type`.
-        """
-        self.patch(key, {"metadata": {"resourceVersion": version}, "status": {"conditions": [condition]}})
-
     def patch(self, key: ObjectKey, patch: Body) -> None:
         """Apply a strategic merge patch. It conflicts if the object is gone.
 

@@ -185,23 +185,7 @@ class Descheduler:
         return f"descheduler {self.name!r}"
 
     def build(self, world: World) -> DeschedulerLoop:
-        """Create the descheduler controller for a run.
-
-        Parameters
-        ----------
-        world : World
-            The simulation's runtime state.
-
-        Returns
-        -------
-        ControllerPort
-            The controller.
-
-        Raises
-        ------
-        UnknownName
-            If `thresholds` names a resource that the cluster does not have.
-        """
+        """Create the controller. Raises UnknownName if `thresholds` names a resource that the cluster lacks."""
         evictor, _ = ensure_evictor(world)
         rules = self._rules()
         known = world.state.schema.names

@@ -97,18 +97,7 @@ class SpotInterruptions(Fault):
         return has_labels(labels, self.nodes) if self.nodes else is_spot(labels)
 
     def rate_of(self, instance_type: str, zone: str) -> float:
-        """Return the interruptions per hour of one node.
-
-        Parameters
-        ----------
-        instance_type, zone : str
-            The type and the zone of the node.
-
-        Returns
-        -------
-        float
-            The most specific entry of `rates`, or else `per_hour`.
-        """
+        """Return the interruptions per hour of one node: the most specific entry of `rates`, or else `per_hour`."""
         keys = (f"{instance_type}/{zone}", instance_type, zone)
         return next((self.rates[key] for key in keys if key in self.rates), self.per_hour)
 

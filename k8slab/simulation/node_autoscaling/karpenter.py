@@ -116,13 +116,7 @@ class NodeBudget:
         return f"budget of {self.nodes!r} nodes"
 
     def rule(self) -> budgets.NodeBudget:
-        """Convert the budget to the form that the controller evaluates.
-
-        Returns
-        -------
-        k8slab.domain.node_autoscaling.karpenter.budgets.NodeBudget
-            The budget, with its duration as a `timedelta`.
-        """
+        """Convert the budget to the form that the controller evaluates."""
         return budgets.NodeBudget(str(self.nodes), tuple(self.reasons) or None, self.schedule, self._active_time())
 
     def _active_time(self) -> timedelta | None:
@@ -365,23 +359,8 @@ class NodePool:
     def rules(self, schema: ResourceSchema, offered: Collection[str] = ()) -> PoolConfig:
         """Convert the pool to the controller's configuration.
 
-        Parameters
-        ----------
-        schema : ResourceSchema
-            The resources of the cluster.
-        offered : collection of str, optional
-            The resources of the instance types. No pod requests a resource that `schema` lacks, so the limit on such a
-            resource is omitted.
-
-        Returns
-        -------
-        PoolConfig
-            The settings, with limits as a vector and durations in ns.
-
-        Raises
-        ------
-        UnknownName
-            If `limits` names a resource that is in neither `schema` nor `offered`.
+        A limit on a resource that is only `offered` by instance types is omitted, because no pod requests it. Raises
+        UnknownName if `limits` names a resource that is in neither `schema` nor `offered`.
         """
         limits = np.full(len(schema), UNLIMITED, dtype=np.int64)
         for name, value in self.limits.items():
@@ -567,20 +546,7 @@ class Karpenter:
     def build(self, world: World) -> ControllerPort:
         """Create the controller. Also adds the cloud provider, and an evictor if the simulation has none.
 
-        Parameters
-        ----------
-        world : World
-            The components of the simulation run.
-
-        Returns
-        -------
-        ControllerPort
-            The Karpenter controller.
-
-        Raises
-        ------
-        InputError
-            If a pool limits an unknown resource, or an instance type cannot fit its DaemonSets.
+        Raises InputError if a pool limits an unknown resource, or an instance type cannot fit its DaemonSets.
         """
         from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
         from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier

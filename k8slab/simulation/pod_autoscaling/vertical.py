@@ -83,23 +83,7 @@ class VerticalAutoscaler:
         return f"autoscaler {self.name!r}"
 
     def sized(self, world: World) -> SizedWorkload:
-        """Convert to the controller's representation.
-
-        Parameters
-        ----------
-        world : World
-            The run that contains the Deployment.
-
-        Returns
-        -------
-        SizedWorkload
-            The target workload, update mode and bounds.
-
-        Raises
-        ------
-        UnknownName
-            If the Deployment does not exist.
-        """
+        """Convert to the controller's representation. Raises UnknownName if the Deployment does not exist."""
         workloads = world.workloads
         names = [name for owner, name in enumerate(workloads.names) if workloads.spec(owner).kind == "Deployment"]
         if self.deployment not in names:

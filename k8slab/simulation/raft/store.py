@@ -117,33 +117,11 @@ class Store:
         return self.members // 2 + 1
 
     def ns(self, key: str) -> int:
-        """Return a duration field in nanoseconds.
-
-        Parameters
-        ----------
-        key : str
-            The name of the field, such as "heartbeat".
-
-        Returns
-        -------
-        int
-            The duration, in ns.
-        """
+        """Return a duration field, such as "heartbeat", in nanoseconds."""
         return duration_ns(getattr(self, key), f"store, {key}")
 
     def ns_range(self, key: str) -> tuple[int, int]:
-        """Return a range field in nanoseconds.
-
-        Parameters
-        ----------
-        key : {"fsync", "network"}
-            The name of the field.
-
-        Returns
-        -------
-        low, high : int
-            The minimum and maximum, in ns. They are equal if the field is a single duration.
-        """
+        """Return the minimum and maximum of "fsync" or "network" in nanoseconds. They can be equal."""
         value = getattr(self, key)
         check_not_by_link(value, f"store, {key}")
         bounds = tuple(value) if isinstance(value, Sequence) and not isinstance(value, str) else (value, value)
