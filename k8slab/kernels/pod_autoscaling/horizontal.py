@@ -64,6 +64,7 @@ from k8slab.kernels.pod_autoscaling.pod_usage import pod_usage, sample_times, sh
 @no_refcount_kernel
 def sync(now_ns, rules, metrics, pods, counts, memory, verdict):
     """Run `count_pods` and `decide_all` in one call. With few autoscalers, passing arguments is half of the cost."""
+    counts.cached[:] = False  # An earlier `sync_sampled` may have set it.
     count_pods(now_ns, pods.row.shape[0], rules, metrics, pods, counts)
     decide_all(now_ns, rules, metrics, counts, memory, verdict)
 
