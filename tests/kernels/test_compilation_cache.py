@@ -75,12 +75,12 @@ def write(package: Path, name: str, text: str) -> None:
     (package / "kernels" / f"{name}.py").write_text(text)
 
 
-def run_in_subprocess(package: Path, setup: str = "", **folders: Path) -> list[str]:
+def run_in_subprocess(package: Path, setup: str = "", **variables: Path | str) -> list[str]:
     """Return the output of a new process: "compiling" if it compiles, and the result."""
     environment = {**os.environ, "PYTHONPATH": str(package.parent), "PYTHONDONTWRITEBYTECODE": "1"}
     environment.pop("NUMBA_CACHE_DIR", None)
     environment["XDG_CACHE_HOME"] = str(package.parent / "user-cache")
-    environment |= {name: str(path) for name, path in folders.items()}
+    environment |= {name: str(value) for name, value in variables.items()}
     command = [sys.executable, "-c", setup + SCRIPT]
     run = subprocess.run(command, env=environment, cwd=package.parent, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr
@@ -101,6 +101,39 @@ def test_cache_is_invalidated_only_by_changed_dependency(package, tmp_path, else
     os.utime(package / "kernels" / "inner.py", ns=(before.st_atime_ns, before.st_mtime_ns))
     assert run_in_subprocess(package, **folders) == ["compiling", "61"]
     assert run_in_subprocess(package, **folders) == ["61"]
+
+
+NEWER_NUMBA = "from k8slab.kernels._numba import versions; versions.TESTED_VERSION = (0, 1)\n"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("setup", ["", NEWER_NUMBA], ids=["tested", "newer"])
+def test_kernel_is_cached_separately_for_each_optimization_level(package, setup):
+    assert run_in_subprocess(package, setup, NUMBA_OPT="1") == ["compiling", "41"]
+    assert run_in_subprocess(package, setup) == ["compiling", "41"]
+    assert run_in_subprocess(package, setup, NUMBA_OPT="1") == ["41"]
+    assert run_in_subprocess(package, setup, NUMBA_OPT="3", NUMBA_NUM_THREADS="1") == ["41"]
+
+
+@pytest.mark.long
+def test_each_setting_that_changes_machine_code_changes_the_key():
+    settings = "OPT=0 OPT=max BOUNDSCHECK=1 DEBUGINFO=1 ENABLE_PROFILING=1 DEBUG_JIT=1 DEBUG_NRT=1 LOOP_VECTORIZE=0"
+    settings += " SLP_VECTORIZE=1 EXTEND_VARIABLE_LIFETIMES=1 LLVM_REFPRUNE_PASS=0 LLVM_REFPRUNE_FLAGS=per_bb"
+    script = f"""
+import os
+from k8slab.kernels._numba import code_settings
+usual = code_settings.settings_hash()
+for setting in {settings.split()}:
+    name, value = f"NUMBA_{{setting}}".split("=")
+    os.environ[name] = value
+    assert code_settings.settings_hash() != usual, name
+    del os.environ[name]
+    # Kernels that were compiled meanwhile become part of their callers.
+    assert code_settings.settings_hash() != usual, name
+    code_settings._used.clear()
+    assert code_settings.settings_hash() == usual, name
+"""
+    subprocess.run([sys.executable, "-c", script], check=True)
 
 
 # Each process makes its first call only when all have imported Numba, and reports whether it saved machine code.

@@ -1,7 +1,7 @@
 """A disk cache that uses only Numba's public API, for a Numba that is newer than the tested one.
 
 `njit(cache=True)` notices changes only in the kernel's own file. Each kernel therefore gets a cache folder whose name
-has the hash of all the kernel's source files. Unlike `cache`, this module does not read a read-only folder.
+has hashes of all its source files and of Numba's settings. Unlike `cache`, this module reads no read-only folder.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from numba.core import event
 
 from k8slab.kernels._numba import compile_notice
 from k8slab.kernels._numba.cache_entry import UNCACHED, CacheEntry, saved_in
+from k8slab.kernels._numba.code_settings import settings_hash
 from k8slab.kernels._numba.sources import source_hash
 
 _FOLDER_OF: Final[dict[Any, Path | None]] = {}
@@ -62,8 +63,9 @@ def _writable_folder(function: Callable[..., Any]) -> Path | None:
     config: Any = numba.config
     preferred = Path(config.CACHE_DIR) if config.CACHE_DIR else source.with_name("__pycache__")
     fallback = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "numba")
+    name = f"{function.__name__}-numba-{numba.__version__}-{settings_hash()}"
     for root in (preferred, fallback):
-        folder = root / f"k8slab-{source_hash(source)[:16]}" / f"{function.__name__}-numba-{numba.__version__}"
+        folder = root / f"k8slab-{source_hash(source)[:16]}" / name
         with suppress(OSError):
             folder.mkdir(parents=True, exist_ok=True)
             tempfile.TemporaryFile(dir=folder).close()
