@@ -18,13 +18,14 @@ from k8slab.files.inputs import record_input
 from k8slab.files.text import decode
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.kubernetes.exec_plugin import has_own_credentials, run_plugin
+from k8slab.infrastructure.kubernetes.oidc import stored_credentials
 from k8slab.infrastructure.kubernetes.transport import choose_proxy
 
 _INCOMPLETE: Final = "not a complete kubeconfig with a cluster, a user and a context"
 
 
 class Login(NamedTuple):
-    """The client's `Configuration`, and when the credentials of a plugin expire. `renew` runs the plugin again."""
+    """The client's `Configuration`, when its credentials expire, and a function that gets new ones."""
 
     configuration: Any
     expires_ns: int
@@ -54,6 +55,7 @@ def _log_in(merged: Any, context: str, paths: str) -> Login:
 
     with _reading(paths):
         config, expires_ns = deepcopy(merged), NEVER
+        renew = partial(_log_in, merged, context, paths)
         names = config["contexts"].get_with_name(context)["context"]
         cluster = config["clusters"].get_with_name(names["cluster"])["cluster"]
         check_transport(cluster.safe_get("server") or "", not cluster.safe_get("insecure-skip-tls-verify"), paths)
@@ -65,12 +67,29 @@ def _log_in(merged: Any, context: str, paths: str) -> Login:
             del user.value["exec"]
         if entry is not None:
             _prefer_token_file(entry["user"])
+            fields = entry["user"].value
+            if (fields.get("auth-provider") or {}).get("name") == "oidc":
+                provider = fields.pop("auth-provider")
+                if not fields.get("token"):  # As for kubectl, a plain token takes precedence.
+                    credentials, expires_ns = stored_credentials(provider, context, paths)
+                    fields.update(credentials)
+                    renew = partial(_read_again, context, paths, cluster["server"])
         configuration = Configuration(host="")
         KubeConfigLoader(config, context, config_base_path=None).load_and_set(configuration)
         configuration.proxy = choose_proxy(configuration, cluster.safe_get("proxy-url") or "", paths)
     # The client's hook would restore its own choice of proxy.
     configuration.refresh_api_key_hook = None
-    return Login(configuration, expires_ns, partial(_log_in, merged, context, paths))
+    return Login(configuration, expires_ns, renew)
+
+
+def _read_again(context: str, paths: str, server: str) -> Login:
+    """Return the login that kubectl may have stored meanwhile, unless it is meant for another server."""
+    with _reading(paths):
+        merger = _merged(paths)
+        login = _log_in(merger.config, _choose_context(merger, paths, context), paths)
+    if login.configuration.host.rstrip("/") != server.rstrip("/"):
+        raise InputError(f"{paths}: the context {context!r} now names another server. Connect again.")
+    return login
 
 
 def _prefer_token_file(user: Any) -> None:

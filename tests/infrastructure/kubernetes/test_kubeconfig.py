@@ -1,8 +1,12 @@
 """Invalid kubeconfig files give clear errors that quote no credentials. These tests send no request."""
 
+import base64
 import json
 import os
+import select
+import socket
 import sys
+import time
 
 import pytest
 
@@ -96,6 +100,76 @@ def test_first_file_that_defines_a_user_supplies_it_with_its_own_folder(tmp_path
         (tmp_path / name / "token").write_text(name)
     monkeypatch.setenv("KUBECONFIG", os.pathsep.join(str(tmp_path / name / "config") for name in files))
     assert list(load_configuration(None, None).configuration.api_key.values()) == ["Bearer b"]
+
+
+def id_token(valid_s):
+    claims = json.dumps({"sub": SECRET, "exp": time.time() + valid_s})
+    return f"{SECRET}.{base64.urlsafe_b64encode(claims.encode()).decode().rstrip('=')}.signature"
+
+
+@pytest.fixture
+def write_oidc_login(tmp_path):
+    """A function that writes a kubeconfig. The test fails if the provider is contacted or the file is changed."""
+    path, written = tmp_path / "config", []
+    with socket.create_server(("127.0.0.1", 0)) as provider:
+
+        def write(token, cluster=SERVER, **fields):
+            config = {"idp-issuer-url": f"https://127.0.0.1:{provider.getsockname()[1]}", "id-token": token}
+            config |= {"client-id": "lab", "client-secret": SECRET, "refresh-token": SECRET}
+            written.append(kubeconfig(cluster, {"auth-provider": {"name": "oidc", "config": config}, **fields}))
+            path.write_text(written[-1])
+            return path
+
+        yield write
+        assert not select.select([provider], [], [], 0)[0]
+    assert path.read_text() == written[-1]
+
+
+def bearer(login):
+    (header,) = login.configuration.api_key.values()
+    return header.removeprefix("Bearer ")
+
+
+# The official client refreshes a token in its last five minutes.
+@pytest.mark.parametrize("valid_s", [60, 3600])
+def test_valid_oidc_token_is_used_until_it_expires(valid_s, write_oidc_login):
+    token = id_token(valid_s)
+    login = load_configuration(write_oidc_login(token), None)
+    assert bearer(login) == token
+    assert login.expires_ns / 1e9 == pytest.approx(time.time() + valid_s, abs=30)
+
+
+@pytest.mark.parametrize(
+    ("token", "problem"),
+    [
+        pytest.param(id_token(-1), "expired", id="expired"),
+        (None, "no id-token"),
+        (SECRET, "a damaged id-token"),
+        (f"a.{SECRET}.c", "a damaged id-token"),
+    ],
+)
+def test_oidc_login_without_a_valid_token_is_left_to_kubectl(token, problem, write_oidc_login):
+    with pytest.raises(InputError, match=f"context 'lab' has {problem}.*`kubectl version`") as error:
+        load_configuration(write_oidc_login(token), None)
+    assert SECRET not in str(error.value)
+
+
+def test_plain_token_takes_precedence_over_an_expired_oidc_login(write_oidc_login, tmp_path):
+    (tmp_path / "plain").write_text("plain")
+    assert bearer(load_configuration(write_oidc_login(id_token(-1), tokenFile="plain"), None)) == "plain"
+
+
+def test_oidc_login_is_renewed_from_the_file_for_the_same_server_only(write_oidc_login):
+    login = load_configuration(write_oidc_login(id_token(60)), None)
+    write_oidc_login(id_token(-1))
+    with pytest.raises(InputError, match="has expired"):
+        login.renew()
+    renewed = id_token(3600)
+    write_oidc_login(renewed)
+    assert bearer(login.renew()) == renewed
+    write_oidc_login(renewed, {"server": "https://127.0.0.1:6443"})
+    with pytest.raises(InputError, match="now names another server"):
+        login.renew()
 
 
 def test_plain_http_needs_loopback():
