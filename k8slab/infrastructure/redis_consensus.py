@@ -104,10 +104,11 @@ class RedisConsensus:
     sentinels : iterable of str, optional
         The URLs of the Redis Sentinels that know the primary, such as ``redis://host:26379``, each with the Sentinel's
         own password if it has one. The member then follows failovers.
-    min_replicas : int, default 0
+    min_replicas : int, optional
         The number of replicas that must have received a log entry before `append_log_entry` returns True. An entry
         survives a failover only if the promoted replica is among them, which is certain only if this counts all
-        replicas that can be promoted. With 0, a failover can lose acknowledged entries.
+        replicas that can be promoted. The default is 1 with `sentinels`, and otherwise 0. With 0, appends need no
+        replica, and a failover can lose acknowledged entries.
 
     Raises
     ------
@@ -141,11 +142,13 @@ class RedisConsensus:
         timeout_s: float = 5.0,
         log_entries: int = 10_000,
         sentinels: Iterable[str] | None = None,
-        min_replicas: int = 0,
+        min_replicas: int | None = None,
     ) -> None:
         check_positive(lease_s, "lease_s")
         check_positive(timeout_s, "timeout_s")
         self._log_entries = check_integer(log_entries, "log_entries", 1)
+        if min_replicas is None:
+            min_replicas = 0 if sentinels is None else 1
         self._min_replicas = check_integer(min_replicas, "min_replicas", 0)
         require("redis", "redis", "RedisConsensus")
         self._primary = RedisPrimary(url, _sentinel_urls(sentinels), timeout_s)
@@ -259,8 +262,8 @@ class RedisConsensus:
         InputError
             If the entry cannot be written as JSON.
         NotCommitted
-            If too few replicas have received it within half of `timeout_s`, or if `min_replicas` is set and a Sentinel
-            reports a failover. The entry may remain in the log.
+            If too few replicas have received it within half of `timeout_s`, or if `min_replicas` is not 0 and a
+            Sentinel reports a failover. The entry may remain in the log.
         StoreUnavailable
             If the primary does not answer. The entry may have been stored.
         """
@@ -291,14 +294,17 @@ class RedisConsensus:
         if not index:
             return False
         if replicas < self._min_replicas:
-            problem = f"reached {replicas} replicas in time, but min_replicas is {self._min_replicas}"
+            problem = (
+                f"reached {replicas} replicas in time, but min_replicas is {self._min_replicas}. "
+                "Restore the replicas, or lower min_replicas to accept losses in a failover"
+            )
         elif primary.is_being_replaced(address):
             problem = "was written during a failover"
         else:
             return True
         primary.reconnect()  # There may be a new primary.
         raise NotCommitted(
-            f"{primary.url}: log entry {index} {problem}. It may remain in the log, so check the log before retrying"
+            f"{primary.url}: log entry {index} {problem}. The entry may remain in the log, so check before retrying"
         )
 
     def send_heartbeats(self) -> None:

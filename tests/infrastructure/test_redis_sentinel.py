@@ -44,17 +44,17 @@ def test_failover_loses_acknowledged_entries_without_waiting(group):
     assert count_losses(group, crash_with_lagging_replicas, min_replicas=0)["lost"] > 0
 
 
-def test_failover_loses_no_entry_that_all_replicas_acknowledged(group):
-    assert count_losses(group, crash_with_lagging_replicas, min_replicas=1)["lost"] == 0
+def test_failover_to_the_only_replica_loses_no_entry_by_default(group):
+    assert count_losses(group, crash_with_lagging_replicas)["lost"] == 0
 
 
 def test_replica_that_was_not_promoted_acknowledges_no_entry_of_the_old_primary(tmp_path):
     with SentinelGroup(tmp_path, replicas=2, sentinels=1) as group:
-        assert count_losses(group, planned, min_replicas=1)["lost"] == 0
+        assert count_losses(group, planned)["lost"] == 0
 
 
 def test_orchestrator_leaves_a_replaced_primary_that_still_accepts_writes(group, tmp_path):
-    consensus = RedisConsensus(group.url, sentinels=group.sentinel_urls, lease_s=3600)
+    consensus = RedisConsensus(group.url, sentinels=group.sentinel_urls, lease_s=3600, min_replicas=0)
     with SqlStorage(f"sqlite:///{tmp_path}/lab.db") as storage, Lab().open(storage, consensus=consensus) as member:
         old = group.primary()
         group.start_failover()
@@ -69,7 +69,7 @@ def test_orchestrator_leaves_a_replaced_primary_that_still_accepts_writes(group,
 
 def test_entry_without_enough_replicas_is_not_acknowledged(group):
     replica = group.servers[1].server.process
-    options = {"sentinels": group.sentinel_urls, "min_replicas": 1, "lease_s": 3600, "timeout_s": 1}
+    options = {"sentinels": group.sentinel_urls, "lease_s": 3600, "timeout_s": 1}
     with RedisConsensus(group.url, **options) as consensus:
         consensus.conduct_election()
         replica.send_signal(signal.SIGSTOP)

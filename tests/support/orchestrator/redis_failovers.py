@@ -68,7 +68,7 @@ def appending(consensus):
         thread.join()
 
 
-def count_losses(group, fault, min_replicas):
+def count_losses(group, fault, min_replicas=None):
     """Append during a failover. Return the numbers of "acknowledged" and "lost" entries."""
     import redis
 
