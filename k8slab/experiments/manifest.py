@@ -25,6 +25,7 @@ from k8slab.policies.claims.score import PreferredDevices
 from k8slab.policies.given_assignment import GivenAssignment
 from k8slab.policies.node_plugins.shipped import SCORES
 from k8slab.policies.plugins import BalancedAllocation, ImageLocality, NodeDeclaredFeatures
+from k8slab.policies.policy import redacted_arguments
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.policies.versions import KubernetesVersion, at_release
 from k8slab.units import joined
@@ -122,10 +123,15 @@ def read(manifest: Mapping[str, Any] | str | Path) -> dict[str, Any]:
     return data
 
 
+def kind_of(manifest: Mapping[str, Any]) -> str:
+    """Return the kind of result that a manifest describes, or "" if that is unknown."""
+    return str(manifest.get("kind") or next((kind for key, kind in _KIND_BY_KEY.items() if key in manifest), ""))
+
+
 def _other_kind(manifest: Mapping[str, Any]) -> str | None:
     """Return how to repeat the result of a manifest that is not a comparison's, or None."""
-    kind = manifest.get("kind") or next((kind for key, kind in _KIND_BY_KEY.items() if key in manifest), None)
-    if not isinstance(kind, str) or kind not in _REPETITIONS or "versions" not in manifest:
+    kind = kind_of(manifest)
+    if kind not in _REPETITIONS or "versions" not in manifest:
         return None
     repetition = _REPETITIONS[kind]
     settings = joined([key for key in manifest if key not in _NOT_SETTINGS] or ["none"])
@@ -194,13 +200,24 @@ def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mappin
             continue
         actual = json_round_trip(policy.arguments())
         recorded = without_keys(entry, ["summary"])
-        if recorded not in (actual, _with_merged_arguments(actual)):
-            changed = _changed_code(actual, recorded)
+        if _redacted(recorded) not in (_redacted(actual), _redacted(_with_merged_arguments(actual))):
+            changed = _changed_code(_redacted(actual), _redacted(recorded))
             if changed:
                 detail = f"the code of its plugin {changed!r} has changed"
             else:
                 detail = f"got {actual}, expected {recorded}"
             raise InputError(f"the policy {policy.name!r} does not match the manifest: {detail}")
+
+
+def _redacted(entry: Any) -> Any:
+    """Redact the custom plugins in an entry. Releases up to 0.16.0 recorded the texts in their arguments."""
+    if isinstance(entry, list):
+        return list(map(_redacted, entry))
+    if not isinstance(entry, dict):
+        return entry
+    if "code_sha256" not in entry:
+        return {key: _redacted(item) for key, item in entry.items()}
+    return redacted_arguments(entry) | {key: item for key, item in entry.items() if key.endswith("_sha256")}
 
 
 def _with_merged_arguments(entry: Mapping[str, Any]) -> dict[str, Any]:

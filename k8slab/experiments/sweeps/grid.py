@@ -14,6 +14,8 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab import limits
+from k8slab._user_code.fingerprint import stable_repr
+from k8slab._user_code.redaction import redacted_value
 from k8slab.analysis.sweeps.labels import Label
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
@@ -128,7 +130,7 @@ def _label(value: Any) -> Label:
     for attribute in ("title", "name", "__name__"):
         if isinstance(name := getattr(value, attribute, None), str):
             return name
-    text = re.sub(r" at 0x[0-9a-fA-F]+", "", repr(value))
+    text = stable_repr(redacted_value(value))
     return textwrap.shorten(text, _MAX_LABEL_WIDTH, placeholder="...")
 
 
