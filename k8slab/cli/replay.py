@@ -404,7 +404,7 @@ def replay_command(
     nodes = read_cluster(node_sources) if cluster else None
     kueue_files = [f"{name}.csv" for name in KUEUE_FRAMES] if kueue else []
     optional_files += explorer_files(explore)
-    with result_folder(out, [*REPLAY_FILES, *kueue_files, *optional_files]) as output:
+    with result_folder(out, [*REPLAY_FILES, *kueue_files, *optional_files], no_report=no_report) as output:
         with partial_result_saved(output, "the tables of the finished queues", (Interrupted, UnknownName)):
             comparison = replay(
                 jobs.cleaned() if clean else jobs,

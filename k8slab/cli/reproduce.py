@@ -124,7 +124,7 @@ def reproduce_command(
         print_message(
             "no --data: using the embedded workload, which resembles the published trace but is not identical"
         )
-    with result_folder(out, REPRODUCTION_FILES) as output:
+    with result_folder(out, REPRODUCTION_FILES, no_report=no_report) as output:
         result = reproduce_fgd(
             data, output, traces=trace, policies=policy, seeds=seed, published=published, workers=workers
         )

@@ -180,12 +180,11 @@ def simulate_command(
     report_version(loaded.simulation.cluster, [loaded.simulation.policy])
     suffix = ".parquet" if parquet else ".csv"
     check_table_format(suffix)
-    names = simulation_files(suffix, store=loaded.simulation.store is not None, differences=against is not None)
-    names += [f"jobs{suffix}"] if "queue" in loaded.simulation.manifest() else []
+    names = simulation_files(loaded.simulation.manifest(), suffix)
     optional_files += explorer_files(explore)
     if against is not None:
         optional_files.append(_DIFFERENCES)
-    with result_folder(out, [*names, *optional_files]) as output:
+    with result_folder(out, [*names, *optional_files], no_report=no_report) as output:
         with partial_result_saved(output, "the tables up to the interruption", (Interrupted,), suffix=suffix):
             run = loaded.simulation.run(loaded.until)
         files = run.write_tables(output, suffix=suffix)

@@ -52,7 +52,7 @@ def suite_command(
     out = Path(options["out"])
     count = options["seeds"] if _is_given(context, "seeds") else suite.seeds
     seeds = seed_range(options["seed"], count, options["workers"])
-    with result_folder(out, _FILES) as output:
+    with result_folder(out, _FILES, no_report=options["no_report"]) as output:
         with partial_result_saved(output, "the tables of the finished seeds"):
             # A suite has one metric, so the last --metric counts.
             ranking = {"metric": options["metric"][-1] if options["metric"] else None, "better": options["better"]}

@@ -46,7 +46,7 @@ def sweep_command(
         list[str] | None,
         typer.Option("--metric", metavar="NAME", help="A metric that the answer is about. Can be repeated."),
     ] = None,
-    out: Annotated[Path, out_option("DIR", "The output folder. Runs stored there are not repeated.")] = Path("sweep"),
+    out: Annotated[Path, out_option("DIR", "The output folder. An interrupted sweep continues there.")] = Path("sweep"),
     workers: WorkersOption = None,
     scheduler: Annotated[
         str | None,
@@ -63,12 +63,15 @@ def sweep_command(
         ),
     ] = None,
     better: BetterOption = None,
+    resume: Annotated[
+        bool, typer.Option("--resume", help="Keep the stored runs of a finished sweep too, as after adding seeds.")
+    ] = False,
 ) -> None:
     """Simulate a scenario for each combination of values and each seed.
 
     A key is a path in the scenario file, with dots between its parts. A table
     in a list, such as a stream or a fault, is chosen by its name, kind or index.
-    Each run is stored as it finishes, and the same command resumes the sweep.
+    Each run is stored as it finishes, and the same command resumes after Ctrl-C.
     The saved result keeps --metric only together with --baseline or --better.
 
     [bold]Examples[/bold]
@@ -98,7 +101,7 @@ def sweep_command(
     """
     from k8slab.analysis.trials.question import Question
     from k8slab.experiments.execution.dask_pool import connect
-    from k8slab.experiments.sweeps.journal import JOURNAL
+    from k8slab.experiments.sweeps.journal import mark_finished
     from k8slab.experiments.sweeps.result import SWEEP_FILES
     from k8slab.experiments.sweeps.scenario_grid import parse_settings, parse_value, scenario_plan
     from k8slab.experiments.sweeps.sweep import run_plan
@@ -118,16 +121,19 @@ def sweep_command(
         table["seed"] = seed
     plan = scenario_plan(table, source, folder, grid, seeds)
     question = Question().updated(metric or None, _baseline(baseline or [], plan.grid), better)
-    with result_folder(out, (*SWEEP_FILES, JOURNAL, REPORT)) as output:
+    with result_folder(out, (*SWEEP_FILES, REPORT), no_report=no_report) as output:
         with nullcontext() if scheduler is None else connect(scheduler) as client:
             try:
-                result = question.ask(run_plan(plan, output, client, workers, progress=True, question=question))
+                result = question.ask(
+                    run_plan(plan, output, client, workers, progress=True, question=question, resume=resume)
+                )
             except UnknownName as error:
                 raise InputError(f"{error} (The runs are stored, and will not be repeated.)") from error
         report = None
         if not no_report:
             with report_spinner():
                 report = output.write_text(REPORT, result.__k8slab_report__())
+        mark_finished(output)
     if as_json:
         answer = result.answer()
         manifest = result.manifest()

@@ -259,7 +259,9 @@ def test_resumed_sweep_repeats_its_runs_only_after_an_installed_constant_changes
     module = install({"NAME.py": "import k8slab\nFACTOR = 2\ndef scaled(size, seed):\n    return FACTOR * size"})
 
     def values():
-        return k8slab.sweep(module.scaled, {"size": [5]}, 1, workers=1, out=tmp_path / "runs", progress=False)
+        return k8slab.sweep(
+            module.scaled, {"size": [5]}, 1, workers=1, out=tmp_path / "runs", resume=True, progress=False
+        )
 
     assert [values().frame["value"].tolist() for _ in range(2)] == [[10], [10]]
     module.FACTOR = 3

@@ -54,9 +54,9 @@ def test_each_run_equals_the_simulation_of_the_edited_scenario(sweep, tmp_path):
 @pytest.mark.long
 @pytest.mark.filterwarnings("default:Repeating")
 @pytest.mark.usefixtures("undrawn")
-def test_same_command_resumes_until_an_input_changes(sweep, tmp_path):
+def test_command_resumes_until_an_input_changes(sweep, tmp_path):
     def stored_runs(values):
-        done = sweep("--set", f"policy={values}", "--until", "60")
+        done = sweep("--set", f"policy={values}", "--until", "60", "--resume")
         assert done.exit_code == 0, done.output
         return (tmp_path / "sweep" / "runs.jsonl").read_text().count('{"parameters"'), "Repeating" in done.output
 

@@ -185,7 +185,7 @@ def resumed():
     with in_a_copy():
         before = Path("sweep/runs.jsonl").read_bytes()
         sweep(3, out="sweep")
-        again = sweep(3, out="sweep")  # All of these runs come from the journal.
+        again = sweep(3, out="sweep", resume=True)  # All of these runs come from the journal.
         return {**of_sweep(again), "kept": Path("sweep/runs.jsonl").read_bytes().startswith(before)}
 
 

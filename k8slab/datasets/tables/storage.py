@@ -8,6 +8,7 @@ objects is nodes.objects.json, without the suffix of the table.
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import replace
 from os import PathLike
 from pathlib import Path
@@ -26,7 +27,7 @@ from k8slab.datasets.tables.table import Table
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.errors import InputError
+from k8slab.errors import InputError, OutputError
 from k8slab.files.documents import parse_json
 from k8slab.files.output import OutputFolder
 from k8slab.files.text import STDIN, TextSource, read_text
@@ -66,6 +67,7 @@ def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
         save_table(cluster_frame(cluster), file, "cluster")
         return
 
+    _check_no_foreign_parts(file)
     stamp = Stamp(len(cluster), identifier if parts else "", tuple(parts))
     contents = {_part_file(file, part).name: content for part, content in parts.items()}
     contents[file.name] = encode_table(cluster_frame(cluster), file.name, stamp)
@@ -74,6 +76,27 @@ def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
         for name, content in contents.items():
             with output.file(name) as temporary:
                 temporary.write_bytes(content)
+
+
+def _check_no_foreign_parts(file: Path) -> None:
+    """Raise OutputError for a file with the name of a part that has no stamp, and no cluster to belong to."""
+    if file.exists():
+        return
+    for part in _PARTS:
+        path = _part_file(file, part)
+        if path.exists() and not _has_stamp(path, part):
+            raise OutputError(
+                f"cannot write the cluster to {str(file)!r}: {path.name} exists and is not part of an earlier cluster. "
+                "Move it, or choose another name"
+            )
+
+
+def _has_stamp(file: Path, part: str) -> bool:
+    with suppress(InputError):
+        if part == "objects":
+            return f'"{STAMP_KEY}"' in read_text(file, "a cluster's objects")
+        return read_table(file, PODS, f"a cluster's {_PARTS[part]}").stamp is not None
+    return False
 
 
 def load_cluster(

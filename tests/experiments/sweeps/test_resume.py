@@ -71,12 +71,12 @@ def journal_runs(folder):
 @pytest.mark.long
 def test_only_new_combinations_and_seeds_are_run(tmp_path):
     calls = []
-    first = k8slab.sweep(counting(calls), {"x": [1, 2]}, 2, out=tmp_path, workers=1)
-    again = k8slab.sweep(counting(calls), {"x": [1, 2]}, 2, out=tmp_path, workers=1)
+    first = k8slab.sweep(counting(calls), {"x": [1, 2]}, 2, out=tmp_path, workers=1, resume=True)
+    again = k8slab.sweep(counting(calls), {"x": [1, 2]}, 2, out=tmp_path, workers=1, resume=True)
     assert len(calls) == 4
     pd.testing.assert_frame_equal(again.frame, first.frame)
     calls.clear()
-    larger = k8slab.sweep(counting(calls), {"x": [3, 2]}, 3, out=tmp_path, workers=1)
+    larger = k8slab.sweep(counting(calls), {"x": [3, 2]}, 3, out=tmp_path, workers=1, resume=True)
     assert sorted(calls) == [(2, 2), (3, 0), (3, 1), (3, 2)]
     assert larger.frame["value"].tolist() == [0, 3, 6, 0, 2, 4]
 
@@ -87,11 +87,15 @@ def test_failed_and_truncated_runs_are_repeated(tmp_path):
         return {"value": int((tmp_path / "ready").read_text()) if x == 2 else 0}
 
     with pytest.warns(RuntimeWarning, match="FileNotFoundError"):
-        k8slab.sweep(run, {"x": [1, 2, 3]}, 1, out=tmp_path, workers=1)
+        k8slab.sweep(run, {"x": [1, 2, 3]}, 1, out=tmp_path, workers=1, resume=True)
     (tmp_path / "ready").write_text("7")
-    os.truncate(tmp_path / "runs.jsonl", (tmp_path / "runs.jsonl").stat().st_size - 9)
+    os.truncate(tmp_path / "runs.jsonl", (tmp_path / "runs.jsonl").stat().st_size - len('{"mark": "finished"}\n') - 9)
     for _ in range(2):
-        assert k8slab.sweep(run, {"x": [1, 2, 3]}, 1, out=tmp_path, workers=1).frame["value"].tolist() == [0, 7, 0]
+        assert k8slab.sweep(run, {"x": [1, 2, 3]}, 1, out=tmp_path, workers=1, resume=True).frame["value"].tolist() == [
+            0,
+            7,
+            0,
+        ]
         assert journal_runs(tmp_path) == 5
 
 
@@ -114,11 +118,11 @@ def test_failed_and_truncated_runs_are_repeated(tmp_path):
 )
 def test_changed_code_or_input_is_named_and_its_runs_are_repeated(old, new, named, tmp_path):
     changed = define(NOTEBOOK.replace(old, new))
-    k8slab.sweep(define(), {"x": [1]}, [3], out=tmp_path, workers=1)
+    k8slab.sweep(define(), {"x": [1]}, [3], out=tmp_path, workers=1, resume=True)
     with pytest.warns(InputWarning, match=f"Repeating 1 stored run, because {named} changed"):
-        result = k8slab.sweep(changed, {"x": [1]}, [3], out=tmp_path, workers=1)
+        result = k8slab.sweep(changed, {"x": [1]}, [3], out=tmp_path, workers=1, resume=True)
     assert result.frame["value"].tolist() == [changed(1, 3)["value"]]
-    k8slab.sweep(define(), {"x": [1]}, [3], out=tmp_path, workers=1)
+    k8slab.sweep(define(), {"x": [1]}, [3], out=tmp_path, workers=1, resume=True)
     assert journal_runs(tmp_path) == 2, "undoing the change makes the first run valid again"
 
 
@@ -146,12 +150,14 @@ def test_changed_file_or_parameter_value_is_detected(tmp_path):
         return {"nodes": len(k8slab.Cluster.load(file)) + len(extra)}
 
     k8slab.Cluster.synthetic(2).save(file)
-    k8slab.sweep(run, {"extra": {"few": [1]}}, 1, out=out, workers=1)
+    k8slab.sweep(run, {"extra": {"few": [1]}}, 1, out=out, workers=1, resume=True)
     k8slab.Cluster.synthetic(3).save(file)
     with pytest.warns(InputWarning, match="the file '.*nodes.csv' changed"):
-        assert k8slab.sweep(run, {"extra": {"few": [1]}}, 1, out=out, workers=1).frame["nodes"].item() == 4
+        assert k8slab.sweep(run, {"extra": {"few": [1]}}, 1, out=out, workers=1, resume=True).frame["nodes"].item() == 4
     with pytest.warns(InputWarning, match="the content of a parameter value"):
-        assert k8slab.sweep(run, {"extra": {"few": [1, 2]}}, 1, out=out, workers=1).frame["nodes"].item() == 5
+        assert (
+            k8slab.sweep(run, {"extra": {"few": [1, 2]}}, 1, out=out, workers=1, resume=True).frame["nodes"].item() == 5
+        )
 
 
 @pytest.mark.long
@@ -162,7 +168,7 @@ def test_changed_file_or_parameter_value_is_detected(tmp_path):
 def test_foreign_or_newer_journal_is_left_unchanged(header, message, tmp_path):
     (tmp_path / "runs.jsonl").write_text(header)
     with pytest.raises(InputError, match=message):
-        k8slab.sweep(counting([]), {"x": [1]}, 1, out=tmp_path, workers=1)
+        k8slab.sweep(counting([]), {"x": [1]}, 1, out=tmp_path, workers=1, resume=True)
     assert (tmp_path / "runs.jsonl").read_text() == header
 
 

@@ -252,7 +252,7 @@ def trial(text, seed):
 allow_warning("pattern")
 got = []
 for pattern in (re.compile("a"), re.compile("b"), re.compile("b", re.I), re.compile("b", re.I)):
-    got += k8slab.sweep(trial, {"text": ["abbB"]}, 1, workers=1, out="o").frame.found.tolist()
+    got += k8slab.sweep(trial, {"text": ["abbB"]}, 1, workers=1, out="o", resume=True).frame.found.tolist()
 expect((got, Path("calls").read_text()), ([1, 2, 3, 3], "xxx"))
 
 

@@ -32,10 +32,10 @@ def place(nodes, seed):
 
 
 with tempfile.TemporaryDirectory() as folder:
-    k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder)
+    k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder, resume=True)
     predictor.fit([[0], [1]], [0, -1])
     with pytest.warns(k8slab.errors.InputWarning, match="Repeating 1 stored run"):
-        swept = k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder).to_frame()["nodes_used"][0]
+        swept = k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder, resume=True).to_frame()["nodes_used"][0]
 direct = place(20, 0).metrics["nodes_used"]
 print("nodes used: sweep", swept, "direct", direct)
 sys.exit(0 if swept == direct else 1)

@@ -31,4 +31,4 @@ def place(nodes, seed):
     return k8slab.schedule(k8slab.Cluster.synthetic(nodes), k8slab.Workload.synthetic(20), learned)
 
 
-k8slab.sweep(place, {"nodes": [4, 8]}, 1, workers=1, out=sys.argv[1])
+k8slab.sweep(place, {"nodes": [4, 8]}, 1, workers=1, out=sys.argv[1], resume=True)

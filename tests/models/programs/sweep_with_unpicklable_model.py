@@ -23,11 +23,11 @@ def place(nodes, seed):
 
 
 with tempfile.TemporaryDirectory() as folder:
-    k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder)
+    k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder, resume=True)
     net.parametrizations.weight.original0.mul_(-1)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", k8slab.errors.InputWarning)
-        swept = k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder).to_frame()["nodes_used"][0]
+        swept = k8slab.sweep(place, {"nodes": [20]}, 1, workers=1, out=folder, resume=True).to_frame()["nodes_used"][0]
 direct = place(20, 0).metrics["nodes_used"]
 print("nodes used: sweep", swept, "direct", direct, "; warnings:", [str(item.message) for item in caught])
 sys.exit(0 if swept == direct or caught else 1)
