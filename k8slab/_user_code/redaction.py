@@ -49,7 +49,8 @@ class Opaque:
 
     def __repr__(self) -> str:
         text = stable_repr(self.original)
-        has_only_the_class = type(self.original).__repr__ is object.__repr__
+        kind: Any = type(self.original)
+        has_only_the_class = kind.__repr__ is object.__repr__
         return text if has_only_the_class else f"<{self.name} {_checksum(text)}>"
 
     def __str__(self) -> str:
@@ -78,7 +79,7 @@ def redacted_attributes(owner: object, attributes: Mapping[str, Any]) -> dict[st
 
 def redacted_message(message: str, held: list[Any]) -> str:
     """Return a message without the texts that it quotes from some objects, or from the variables of some functions."""
-    texts = set()
+    texts: set[str] = set()
     for variable in variables_of(held):
         is_listed = isinstance(variable.value, list | tuple) and variable.path and len(variable.value) <= _MAX_ITEMS
         texts.update(item for item in (variable.value if is_listed else [variable.value]) if type(item) is str)
@@ -184,7 +185,8 @@ class _Redactor:
         return tuple(items) if isinstance(values, tuple) else items
 
     def _stand_in(self, original: Any, is_shown: Callable[[str], bool]) -> Any:
-        stand_in: Any = object.__new__(_stand_in_class(type(original)))
+        kind: type = type(original)
+        stand_in: Any = object.__new__(_stand_in_class(kind))
         vars(stand_in).update(self.attributes(_attributes_of(original), is_shown))
         return stand_in
 
