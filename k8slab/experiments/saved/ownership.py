@@ -20,6 +20,7 @@ import pandas as pd
 
 from k8slab.errors import InputError
 from k8slab.experiments.manifest import kind_of
+from k8slab.experiments.runtime.table_names import FRAME_NAMES, STORE_FRAMES, WAIT_TABLES
 from k8slab.experiments.saved.folder import ARCHIVE, INDEX, MANIFEST, REPORT, SIDE_FILES, indexed_files, read_json
 
 Index = Mapping[str, Any]
@@ -157,8 +158,6 @@ def _files_by_manifest(folder: Path) -> list[str]:
 
 
 def _tables_of_run(folder: Path, manifest: Mapping[str, Any]) -> list[str]:
-    from k8slab.experiments.runtime.run import FRAME_NAMES, STORE_FRAMES, WAIT_TABLES
-
     names = [*FRAME_NAMES, *WAIT_TABLES, "summary"]
     names += STORE_FRAMES if "store" in manifest else ()
     names += ["jobs"] if "queue" in manifest else []

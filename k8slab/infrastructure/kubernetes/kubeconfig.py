@@ -85,8 +85,8 @@ def _log_in(merged: Any, context: str, paths: str) -> Login:
 def _read_again(context: str, paths: str, server: str) -> Login:
     """Return the login that kubectl may have stored meanwhile, unless it is meant for another server."""
     with _reading(paths):
-        merger = _merged(paths)
-        login = _log_in(merger.config, _choose_context(merger, paths, context), paths)
+        merged = _merged(paths)
+        login = _log_in(merged, _choose_context(merged, paths, context), paths)
     if login.configuration.host.rstrip("/") != server.rstrip("/"):
         raise InputError(f"{paths}: the context {context!r} now names another server. Connect again.")
     return login

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import base64
 import json
-import time
 from collections.abc import Mapping
 from typing import Any
 
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
+from k8slab.infrastructure.clocks import WallClock
 from k8slab.infrastructure.kubernetes.exec_plugin import Credentials
 
 
@@ -31,7 +31,7 @@ def stored_credentials(provider: Mapping[str, Any], context: str, origin: str) -
         raise InputError(
             f"{login} has a damaged id-token. Log in again, and check it with `kubectl version`."
         ) from None
-    if expires_ns <= time.time_ns():
+    if expires_ns <= WallClock().now():
         raise InputError(f"{login} has expired. {remedy}")
     return Credentials({"token": token}, expires_ns)
 
