@@ -60,6 +60,7 @@ def test_side_files_and_the_inputs_in_a_folder_are_protected():
 @pytest.mark.long
 def test_sweep_does_not_replace_a_file_that_only_its_workers_read():
     # The name belongs to an earlier result, so only its use as an input protects the file.
+    Path("summary.csv").unlink()
     k8slab.sweep(lambda scale, seed: scale, {"scale": [1]}, seeds=1, workers=1, out=".")
     Path("summary.csv").write_text(TRACE)
     path = str(Path("summary.csv").resolve())
