@@ -23,7 +23,9 @@ class Cluster:
 
     def __init__(self) -> None:
         names = ["a", "b", "c"]
-        self.members = {name: Raft(name, names, config=RaftConfig()) for name in names}
+        self.members = {
+            name: Raft(name, names, config=RaftConfig(pre_vote=False, check_quorum=False)) for name in names
+        }
         self.messages: deque[Any] = deque()
         self.leader = self.members["a"]
         self.leader.campaign()

@@ -24,6 +24,7 @@ from k8slab.domain.raft.quorum import (
 from k8slab.domain.raft.store import MemoryLogStore
 from k8slab.domain.raft.timeouts import ElectionTimeouts
 from k8slab.errors import InputError
+from tests.support.raft.basic import basic_config
 
 voter_sets = st.sets(st.sampled_from("abcdefg"))
 
@@ -352,7 +353,7 @@ def test_entry_size_includes_type_only_for_membership_changes(entry, size):
 
 def test_member_restarts_from_stored_state():
     store = MemoryLogStore()
-    member = Raft("a", "a")
+    member = Raft("a", "a", config=basic_config())
     member.campaign()
     member.advance(member.ready())
     member.propose("x")

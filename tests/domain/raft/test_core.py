@@ -18,17 +18,17 @@ from k8slab.domain.raft import (
     MembershipChange,
     Message,
     Raft,
-    RaftConfig,
     Snapshot,
 )
 from k8slab.errors import StateConflict
+from tests.support.raft.basic import basic_config
 
 
 class Network:
     """Members and the messages between them, with a transcript of all events."""
 
     def __init__(self, names: str, **switches) -> None:
-        config = RaftConfig(**switches)
+        config = basic_config(**switches)
         self.members = {name: Raft(name, names, config=config) for name in names}
         self.messages: list[Message] = []
         self.transcript: list[str] = []
@@ -166,7 +166,7 @@ c -> b: append_resp t3 yes 4"""
 
 def elected(name: str, members: str, **switches) -> Raft:
     """Return a leader of term 1 whose first entry is appended but not yet acknowledged."""
-    member = Raft(name, members, config=RaftConfig(**switches))
+    member = Raft(name, members, config=basic_config(**switches))
     member.campaign()
     member.advance(member.ready())
     for other in members:
@@ -188,7 +188,7 @@ def drain(member: Raft) -> list[Message]:
 
 
 def test_single_member_elects_itself_and_commits():
-    alone = Raft("a", ["a"])
+    alone = Raft("a", ["a"], config=basic_config())
     for _ in range(9):
         alone.tick()
     assert alone.role == "follower"  # it waits for its election timeout
@@ -211,7 +211,7 @@ def test_single_member_elects_itself_and_commits():
 
 
 def test_candidate_needs_majority_of_distinct_current_votes():
-    member = Raft("a", "abcde")
+    member = Raft("a", "abcde", config=basic_config())
     for _ in range(1000):
         member.tick()
         drain(member)
@@ -231,7 +231,7 @@ def test_candidate_needs_majority_of_distinct_current_votes():
 
 
 def test_member_votes_once_per_term():
-    member = Raft("a", "abc")
+    member = Raft("a", "abc", config=basic_config())
     member.step(Message("vote", "b", "a", 1))
     member.step(Message("vote", "c", "a", 1))
     member.step(Message("vote", "b", "a", 1))
@@ -245,7 +245,7 @@ def test_entries_of_earlier_terms_are_not_committed_by_counting():
     """Figure 8 of the Raft paper: replication to a majority does not make an entry of an earlier term safe."""
     log = Log()
     log.append([Entry(1, 1, "old")])
-    leader = Raft("a", "abc", log=log, hard_state=HardState(1, "a", 0))
+    leader = Raft("a", "abc", config=basic_config(), log=log, hard_state=HardState(1, "a", 0))
     leader.campaign()
     drain(leader)
     leader.step(Message("vote_resp", "b", "a", 2))
@@ -385,7 +385,7 @@ def test_read_acknowledgment_also_confirms_earlier_reads():
 
 
 def test_leader_sends_snapshot_that_it_is_still_storing():
-    member = Raft("a", "a")
+    member = Raft("a", "a", config=basic_config())
     member.step(Message("snapshot", "b", "a", 1, snapshot=Snapshot(5, 1, Membership.of("ab"))))
     member.become_candidate()
     member.become_leader()
@@ -404,7 +404,7 @@ def test_manual_heartbeat_does_not_delay_the_next():
 
 @pytest.mark.parametrize("pre_vote", [False, True])
 def test_candidate_rejects_reads_and_leadership_transfers(pre_vote):
-    candidate = Raft("a", "abc", config=RaftConfig(pre_vote=pre_vote))
+    candidate = Raft("a", "abc", config=basic_config(pre_vote=pre_vote))
     candidate.campaign()
     assert candidate.role == ("pre_candidate" if pre_vote else "candidate")
     assert not candidate.read("context")

@@ -3,6 +3,7 @@
 import pytest
 
 from k8slab.domain.raft import Change, MembershipChange, Message, Raft
+from tests.support.raft.basic import basic_config
 
 
 def settle(member):
@@ -24,7 +25,7 @@ def respond(member, kind, sources):
 
 def joint_leader(transition):
     """Entry 1 is the leader's empty entry, and entry 2 is the change. Both are applied."""
-    leader = Raft("a", "abc")
+    leader = Raft("a", "abc", config=basic_config())
     leader.campaign()
     respond(leader, "vote_resp", "b")
     changes = [*(Change("voter", name) for name in "de"), *(Change("remove", name) for name in "bc")]

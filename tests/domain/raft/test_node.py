@@ -17,12 +17,12 @@ from k8slab.domain.raft import (
     MembershipChange,
     MemoryLogStore,
     Message,
-    RaftConfig,
     RaftNode,
     Snapshot,
 )
 from k8slab.domain.raft.errors import EntryTooLarge, ForeignMessage, MembershipError, MemberStopped, StoreCorrupted
 from k8slab.errors import InputError
+from tests.support.raft.basic import basic_config
 
 
 class Machine:
@@ -54,7 +54,7 @@ class Network:
                 store=(stores or {}).get(name, MemoryLogStore()),
                 transport=self,
                 machine=Machine(),
-                config=RaftConfig(**config),
+                config=basic_config(**config),
             )
             for name in members
         }

@@ -2,8 +2,9 @@
 
 import pytest
 
-from k8slab.domain.raft import Change, Entry, Membership, MembershipChange, Message, Raft, RaftConfig, Snapshot
+from k8slab.domain.raft import Change, Entry, Membership, MembershipChange, Message, Raft, Snapshot
 from k8slab.domain.raft.errors import MembershipError
+from tests.support.raft.basic import basic_config
 
 
 def sent(member, *received):
@@ -20,7 +21,7 @@ def sent(member, *received):
 
 def leader_of(voters="abc", **switches):
     """Return the leader a of term 1. All voters have its empty entry 1."""
-    leader = Raft("a", voters, config=RaftConfig(**switches))
+    leader = Raft("a", voters, config=basic_config(**switches))
     leader.campaign()
     sent(leader)
     for kind in ("vote_resp", "append_resp"):
@@ -31,7 +32,7 @@ def leader_of(voters="abc", **switches):
 
 def follower_of(**switches):
     """Return the follower b in term 3. Its entries have the terms 1, 3, 3 and 3, and the first is committed."""
-    follower = Raft("b", "abc", config=RaftConfig(**switches))
+    follower = Raft("b", "abc", config=basic_config(**switches))
     entries = tuple(Entry(index, term, "x") for index, term in enumerate([1, 3, 3, 3], 1))
     sent(follower, Message("append", "a", "b", 3, entries=entries, commit=1))
     return follower

@@ -34,7 +34,7 @@ def test_isolating_a_follower_costs_nothing():
 
 
 def test_leader_whose_followers_crashed_is_unusable():
-    lab = raft.RaftLab(3, config=raft.RaftConfig())
+    lab = raft.RaftLab(3, config=raft.RaftConfig(pre_vote=False, check_quorum=False))
     followers = sorted({"n1", "n2", "n3"} - {lab.run(until="500ms").elections()["leader"][0]})
     run = lab.run(raft.Crash("500ms", followers[0]), raft.Crash("700ms", followers[1]), until="1s")
     assert run.leadership()["leaders"].tolist() == [0, 1]
@@ -53,7 +53,12 @@ def test_removed_voters_are_not_needed_for_a_majority():
 
 
 def test_availability_under_message_loss_is_that_of_the_compiled_model():
-    lab = raft.RaftLab(3, seed=2, config=raft.RaftConfig(heartbeat="100ms"), network=raft.NetworkModel(loss=0.4))
+    lab = raft.RaftLab(
+        3,
+        seed=2,
+        config=raft.RaftConfig(heartbeat="100ms", pre_vote=False, check_quorum=False),
+        network=raft.NetworkModel(loss=0.4),
+    )
     run = lab.run(until="3s")
     roles = run.roles().query("at_ns < 3e9")
     state, usable_ns = {}, 0

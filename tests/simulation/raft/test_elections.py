@@ -241,7 +241,11 @@ def core_election_times(seeds, members, delay_ms, loss):
     network = NetworkModel((delay_ms[0] * MS, delay_ms[1] * MS), loss)
     for seed in seeds:
         schedule = Schedule(names, seed, network, clocks=ClockModel(tick_ns=5 * MS))
-        world = SimulatedCluster(schedule, RaftConfig(election_ticks=30, heartbeat_ticks=10), check_invariants=False)
+        world = SimulatedCluster(
+            schedule,
+            RaftConfig(election_ticks=30, heartbeat_ticks=10, pre_vote=False, check_quorum=False),
+            check_invariants=False,
+        )
         while not world.leader:
             world.run_until(world.now + 100 * MS)
         yield next(change.at_ns for change in world.record.roles if change.role == "leader") / MS
