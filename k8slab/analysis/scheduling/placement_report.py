@@ -11,7 +11,7 @@ from k8slab.analysis import plots, style
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods.paragraphs import ignored_times_note, placement_methods
 from k8slab.analysis.page import embed_plot, section, template
-from k8slab.domain.job_columns import ignored_pod_groups
+from k8slab.domain.job_columns import ignored_job_columns
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def render(placement: Placement) -> str:
         facts=list(table(placement).itertuples(index=False, name=None)),
         notices=(
             *dict.fromkeys([*placement.cluster.notices, *placement.workload.notices]),
-            *ignored_pod_groups(placement.workload.labels),
+            *ignored_job_columns(placement.workload.labels),
         ),
         sections=[*_unschedulable(placement), *_nodes(placement)],
         methods=placement_methods(placement),

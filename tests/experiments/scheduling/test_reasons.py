@@ -1,4 +1,4 @@
-"""The reason for each unplaced pod, and the notice that gangs are placed one by one."""
+"""The reason for each unplaced pod."""
 
 import io
 
@@ -8,7 +8,6 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.cli import app
-from k8slab.errors import InputWarning
 
 NODES = "node,cpu,memory\nn1,8,32Gi\nn2,8,32Gi\n"
 GANG = "pod,cpu,memory,gang\nw0,6,1Gi,train\nw1,6,1Gi,train\nw2,6,1Gi,train\nbig,1,40Gi,\n"
@@ -19,27 +18,15 @@ def load(pods):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("always::UserWarning")
-def test_schedule_command_gives_reasons_and_warns_of_gangs(tmp_path, monkeypatch):
+def test_schedule_command_gives_reasons(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "nodes.csv").write_text(NODES)
     (tmp_path / "pods.csv").write_text(GANG)
     result = CliRunner().invoke(app, ["schedule", "--cluster", "nodes.csv", "--workload", "pods.csv"])
-    assert "Placing 3 pods of gangs one by one" in result.stderr
     assert pd.read_csv(io.StringIO(result.stdout), keep_default_na=False)["reason"].tolist() == [
-        "",
-        "",
-        "0/2 nodes are available: 2 Insufficient cpu.",
+        *["Its gang needs 3 pods at once, and fewer fit. 2/2 nodes are available."] * 3,
         "0/2 nodes are available: 2 Insufficient memory.",
     ]
-
-
-@pytest.mark.long
-def test_comparison_and_variants_warn_of_gangs():
-    with pytest.warns(InputWarning, match="Placing 3 pods of gangs one by one"):
-        k8slab.compare(*load(GANG), ["first-fit"], [0])
-    with pytest.warns(InputWarning, match="Placing 3 pods of gangs one by one"):
-        k8slab.what_if(*load(GANG), {"baseline": {}})
 
 
 @pytest.mark.long

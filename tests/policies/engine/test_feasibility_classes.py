@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.policies.engine.stepwise import PlacementRun, _feasibility_classes
+from k8slab.policies.engine.stepwise import PlacementRun, feasibility_classes
 from tests.support.simulation.small_inputs import nodes, pods
 
 
@@ -16,4 +16,4 @@ def test_equal_pods_share_a_class_while_at_least_two_remain(start, count):
     policy = replace(default, filters=(k8slab.policies.plugins.NodeResourcesFit(),), sampling=None, post_filter=None)
     state = replace(nodes(1), bound=pods(name=list("abc"), cpu=1), bound_node=np.zeros(3, dtype=int)).new_state()
     snapshot = policy.snapshot(nodes(1).new_state().node_columns(), state.pod_columns(np.arange(3)))
-    assert len(set(_feasibility_classes(PlacementRun(policy, snapshot, 0, policy.ties), start))) == count
+    assert len(set(feasibility_classes(PlacementRun(policy, snapshot, 0, policy.ties), start))) == count

@@ -187,6 +187,6 @@ def test_pod_group_applies_to_the_controllers_of_a_dump(count, expected):
     assert result.metrics["pods_placed"][0] == expected
 
 
-def test_static_placement_warns_that_it_ignores_pod_groups():
-    with pytest.warns(InputWarning, match="Placing 4 pods of PodGroups one by one"):
-        k8slab.schedule(nodes(4), k8slab.Workload.from_kubernetes(POD_GROUPS["volcano"]))
+@pytest.mark.parametrize(("count", "expected"), [(2, 0), (3, 3)])
+def test_static_placement_keeps_pod_groups(count, expected):
+    assert k8slab.schedule(nodes(4 * count), k8slab.Workload.from_kubernetes(POD_GROUPS["volcano"])).placed == expected
