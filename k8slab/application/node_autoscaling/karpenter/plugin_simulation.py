@@ -22,7 +22,12 @@ import numpy as np
 
 from k8slab.application.node_autoscaling.karpenter.claim_hosts import ClaimHosts
 from k8slab.application.node_autoscaling.karpenter.devices import SimulatedDevices
-from k8slab.application.node_autoscaling.karpenter.domains import HOST_GROWTH, claim_domains, topology_keys
+from k8slab.application.node_autoscaling.karpenter.domains import (
+    HOST_GROWTH,
+    ClaimDomains,
+    claim_domains,
+    topology_keys,
+)
 from k8slab.application.node_autoscaling.karpenter.inter_pod import CompiledSimulator
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.preferences import PodPreferences, PodStep, matching_nodes
@@ -49,6 +54,7 @@ from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Filter, GpuDeviceFit, NodeResourcesFit
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
+from k8slab.policies.random_plugins import custom_plugins
 from k8slab.policies.trials.inputs import without_nodes
 
 if TYPE_CHECKING:
@@ -199,7 +205,12 @@ class _SimulationState:
         keys = topology_keys(nodes.bound_specs) | topology_keys(pods.columns.specs.compact().values)
         index = claim_ledger(nodes).index if has_claims(pods.columns.specs).any() else None
         # The domain of each launch option, and the template of each domain's empty host.
-        self._domain, self._spare = claim_domains(templates, offerings.pool, keys, index)
+        # A user's filter may read anything of a node, so each option is then a domain of its own.
+        self._domain, self._spare = (
+            ClaimDomains(np.arange(len(templates)), templates)
+            if custom_plugins(policy)
+            else claim_domains(templates, offerings.pool, keys, index)
+        )
         # The snapshot has rounds of one empty host per domain. The first round stays empty, and claims take the others.
         self._empty = len(nodes) + len(self._upcoming) + np.arange(len(self._spare))
         # By domain: the number of rounds whose host a claim has taken.
