@@ -104,14 +104,6 @@ def test_one_scheduler_without_time_changes_nothing(decision_time):
     assert timed.run("1h").frames.pods.equals(simulation.run("1h").frames.pods)
 
 
-def test_each_scheduler_has_its_own_search_position():
-    cluster = k8slab.Cluster.from_frame({"count": [100], "cpu": 1, "memory": "1Ti"})
-    pods = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": 1, "memory": "1Gi"})
-    policy = replace(k8slab.policy("first-fit"), sampling=Sampling(5, 5))
-    run = k8slab.Simulation(cluster, pods, policy=policy, schedulers=sim.Schedulers(2, 1)).run("1m")
-    assert run.metrics["bind_conflicts"][0] == 1
-
-
 @pytest.mark.parametrize("setting", [{"queue": "fcfs"}, {"checkpoints": k8slab.Checkpoints()}, {"store": sim.Store()}])
 def test_features_that_need_instant_decisions_are_refused(setting):
     with pytest.raises(InputError, match="decision time cannot run with"):
@@ -229,3 +221,18 @@ def test_filter_is_called_for_every_attempt():
     policy = replace(k8slab.policy("first-fit").with_filter(k8slab.filter_plugin(counting)), post_filter=None)
     run = _overloaded(0, policy=policy, schedulers=sim.Schedulers(1, "100ms")).run("2m", progress=False)
     assert len(calls) >= run.metrics["attempts"][0] > 100
+
+
+@pytest.mark.long
+def test_each_scheduler_samples_from_its_own_position():
+    cluster = k8slab.Cluster.from_frame({"count": [200], "cpu": 4, "memory": "16Gi"})
+    burst = k8slab.Workload.from_frame({"count": [4], "cpu": 4, "memory": "1Gi"})
+    sampled = k8slab.policy("first-fit").sampled(1, at_least=1)
+
+    def run(policy, count):
+        schedulers = sim.Schedulers(count, "100ms") if count else None
+        return k8slab.Simulation(cluster, burst, policy=policy, schedulers=schedulers).run("1m")
+
+    assert run(sampled, 4).metrics["bind_conflicts"][0] == 0
+    assert run("first-fit", 4).metrics["bind_conflicts"][0] == 3 + 2 + 1
+    assert run(sampled, 1).frames.pods["node"].tolist() == run(sampled, 0).frames.pods["node"].tolist()
