@@ -283,6 +283,11 @@ class Cloud:
         """Make the launches of a group fail during a period."""
         self._rejections_ns[group].append(range(start_ns, end_ns))
 
+    def shortage_ends_ns(self, now_ns: int) -> Ints:
+        """Return int64[G]: the latest end of the periods of failing launches that have begun, or 0."""
+        begun = ([period.stop for period in periods if period.start <= now_ns] for periods in self._rejections_ns)
+        return np.array([max(ends_ns, default=0) for ends_ns in begun], dtype=np.int64)
+
     def reclaim(self, node_row: int, now_ns: int) -> None:
         """Stop billing for a node whose machine the provider has terminated. Its Node object remains."""
         if node_row in self._lease_by_node:

@@ -72,3 +72,72 @@ def test_warning_names_a_resource_that_no_node_has():
     cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 8, "memory": "8Gi", "nvidia.com/gpu": 8})
     with pytest.warns(InputWarning, match="No node has the resource gpu; the nodes have cpu, memory, pods, nvidia"):
         run(cluster, trace(job("a", gpu_milli=1000)))
+
+
+def during_shortage(duration, jobs, until="completion", *, karpenter=False, **options):
+    """Run jobs on an empty group of at most two nodes, which cannot launch at first."""
+    if karpenter:
+        scaler = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[MACHINE], zones=["a"])])
+    else:
+        scaler = sim.ClusterAutoscaler(groups=[sim.NodeGroup(name="pool", instance_type=MACHINE, max_size=2)])
+    shortage = sim.UnavailableOfferings(at=0, duration=duration, nodes={"node.kubernetes.io/instance-type": "m4"})
+    return run(sim.cluster_of(scaler.groups), trace(*jobs), until, autoscalers=[scaler], faults=[shortage], **options)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("karpenter", [False, True])
+@pytest.mark.parametrize(("queue", "pods"), [("fcfs", 2), ("kubernetes", 1)])
+def test_run_waits_for_the_end_of_a_shortage(karpenter, queue, pods):
+    result = during_shortage("5h", [job("a", cores=4, pods=pods)], karpenter=karpenter, queue=queue)
+    assert statuses(result) == ["completed"]
+    assert 5 * 3600 < result.frames.jobs["start_s"][0] < 6 * 3600
+    assert result.until_ns / 1e9 <= result.frames.jobs["end_s"][0] + 60
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("duration", "cores", "pods"), [(None, 4, 1), ("5h", 8, 1), ("5h", 4, 3)])
+def test_run_does_not_wait_for_nodes_that_cannot_come_or_help(duration, cores, pods):
+    result = during_shortage(duration, [job("a", cores=cores, pods=pods)], queue="fcfs")
+    assert statuses(result) == ["too_large"]
+    assert result.until_ns / 1e9 < 2 * 3600
+
+
+@pytest.mark.long
+def test_job_is_not_too_large_at_an_end_within_a_shortage():
+    jobs = [job("fits", cores=4), job("huge", cores=8)]
+    assert statuses(during_shortage("5h", jobs, "2h", queue="fcfs")) == ["waiting", "too_large"]
+
+
+@pytest.mark.long
+def test_run_with_a_batch_policy_waits_for_the_end_of_a_shortage():
+    @k8slab.batch_policy
+    def first_feasible(nodes, pods, feasible):
+        return [row.argmax() if row.any() else -1 for row in feasible]
+
+    assert statuses(during_shortage("2h", [job("a", cores=4)], policy=first_feasible)) == ["completed"]
+
+
+@pytest.mark.long
+def test_shortage_may_outlast_the_first_time_limit():
+    assert statuses(during_shortage("2d", [job("a", cores=4)])) == ["completed"]
+
+
+class LaunchesLate:
+    period = "1h"
+    node_groups = (POOL,)
+
+    def __init__(self, at_s):
+        self.at_s = at_s
+
+    def reconcile(self, cluster, actions):
+        if cluster.time_s == self.at_s:
+            actions.add_node("pool")
+
+
+@pytest.mark.long
+def test_run_waits_eight_days_for_a_controller_to_launch_a_node():
+    jobs = trace(job("wide", cores=4, pods=2))
+    late = run(CLUSTER, jobs, controllers=[LaunchesLate(30 * 3600)])
+    assert late.frames.jobs["start_s"].tolist() == [30 * 3600 + 60]
+    never = run(CLUSTER, jobs, controllers=[LaunchesLate(-1)])
+    assert (statuses(never), never.until_ns // (86_400 * 10**9)) == (["waiting"], 8)
