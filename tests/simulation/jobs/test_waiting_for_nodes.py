@@ -141,3 +141,20 @@ def test_run_waits_eight_days_for_a_controller_to_launch_a_node():
     assert late.frames.jobs["start_s"].tolist() == [30 * 3600 + 60]
     never = run(CLUSTER, jobs, controllers=[LaunchesLate(-1)])
     assert (statuses(never), never.until_ns // (86_400 * 10**9)) == (["waiting"], 8)
+
+
+@pytest.mark.long
+def test_skipped_job_waits_for_a_node_with_its_labels():
+    def on_pool(jobs, capacity):
+        return dict.fromkeys(jobs, (1, {"node.kubernetes.io/instance-type": "m4"}))
+
+    class Launches(LaunchesLate):
+        node_groups = (sim.NodeGroup(name="pool", instance_type=MACHINE),)
+
+    def starts_s(**options):
+        queue = k8slab.QueuePolicy(allocate=on_pool, **options)
+        return run(nodes(4), trace(job("a")), queue=queue, controllers=[Launches(7200)]).frames.jobs["start_s"].tolist()
+
+    assert starts_s(when_blocked="skip") == [7260]
+    with pytest.raises(k8slab.errors.PluginError, match="and there are none"):
+        starts_s()
