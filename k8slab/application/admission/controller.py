@@ -293,8 +293,8 @@ class AdmissionController:
             charges = [PodCharge(distinct[key], usages[key], count) for key, count in counted.items()]
             self._quotas[namespace] = tuple(with_pods(quota, charges) for quota in self._quotas[namespace])
 
-    def recharge_pod(self, pod_row: int) -> None:
-        """Replace a pod's charge after an admitted update."""
+    def recharge_pod(self, pod_row: int, deferred: tuple[Ints, Limits] | None = None) -> None:
+        """Replace a pod's charge after an admitted update. `deferred` has the requests and limits that it awaits."""
         self._catch_up()
         charge = self._charged.pop(pod_row, None)
         rows = np.array([pod_row], dtype=np.int64)
@@ -305,13 +305,18 @@ class AdmissionController:
         before = self._quotas[namespace]
         self._charge(namespace, old_pod, release=True)
         pods = self._state.pod_columns(rows)
+        request = pods.requests[0]
         limits = self._limits_of(pod_row)
+        if deferred is not None:
+            # The larger of the present and the desired amount counts.
+            request = np.maximum(request, deferred[0])
+            limits = tuple((Counter(dict(limits)) | Counter(dict(deferred[1]))).items())
         # A pod that has moved to another namespace, or that had finished, is charged as a new pod.
         if pods.namespaces[0] != namespace or old_pod.phase:
             self._terminating.pop(pod_row, None)
             self.charge_pods(rows)
         else:
-            self._hold(pod_row, namespace, self._resized(old_pod, pods.requests[0], int(pods.priority[0]), limits))
+            self._hold(pod_row, namespace, self._resized(old_pod, request, int(pods.priority[0]), limits))
         for old, new in zip(before, self._quotas[namespace], strict=True):
             self._quota_freed |= any(new.used[name] < amount for name, amount in old.used.items())
 

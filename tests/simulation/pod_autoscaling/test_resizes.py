@@ -215,3 +215,25 @@ def test_snapshots_of_earlier_releases_get_the_defaults_of_new_fields():
         restored = object.__new__(type(status))
         restored.__setstate__(stored)
         assert restored == type(status)(*stored)
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("sizes", "expected"),
+    [
+        ([4], [4000]),
+        ([4, 3], [3000, 1000]),
+        ([4, 1], [1000] * 3),  # The resize is withdrawn.
+        ([4, 5], [1000] * 3),  # An infeasible resize is not charged.
+    ],
+)
+def test_quota_charges_a_deferred_resize(sizes, expected):
+    rules = sim.Namespace(name="team", quotas=[sim.Quota(hard={"requests.cpu": 4})])
+    parts = [pods(cpu=3, duration_s=200), sim.Deployment("web", SIZE, namespace="team")]
+    steps = after_a_minute(parts, nodes("ab"), policy="first-fit", namespaces=[rules])
+    assert not steps.actions.resize("web-0", {"cpu": sizes[0]})
+    steps.actions.scale("web", 3)
+    assert len(steps.advance(10).view.pods()) == 2
+    for cores in sizes[1:]:
+        steps.actions.resize("web-0", {"cpu": cores})
+    assert requests(steps.advance("5m")) == expected
