@@ -43,10 +43,20 @@ def test_run_outlasts_the_waits_of_several_too_large_jobs():
 
 
 @pytest.mark.long
-def test_run_waits_for_a_late_uncordon():
-    health = sim.Health(drains=[sim.Drain(node="n0", at=5, uncordon="3h")])
+@pytest.mark.parametrize(("repair_s", "status"), [(3 * 86_400, "completed"), (None, "too_large")])
+def test_run_waits_for_a_repair_after_its_first_time_limit(repair_s, status):
+    failure = sim.ListedFailures(events=[{"node": "n0", "at": 5, "duration": repair_s}])
+    result = run(nodes(4, 4), trace(job("wide", 600, cores=4, pods=2)), faults=[failure])
+    assert statuses(result) == [status]
+    assert result.until_ns / 1e9 < (repair_s or 86_400) * 1.2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("hours", [3, 72])
+def test_run_waits_for_a_late_uncordon(hours):
+    health = sim.Health(drains=[sim.Drain(node="n0", at=5, uncordon=hours * 3600)])
     result = run(nodes(4, 4), trace(job("wide", 10, cores=4, pods=2)), health=health)
-    assert result.frames.jobs["start_s"].tolist() == [5 + 3 * 3600]
+    assert result.frames.jobs["start_s"].tolist() == [5 + hours * 3600]
 
 
 @pytest.mark.long
@@ -119,7 +129,7 @@ def test_run_with_a_batch_policy_waits_for_the_end_of_a_shortage():
 
 @pytest.mark.long
 def test_shortage_may_outlast_the_first_time_limit():
-    assert statuses(during_shortage("2d", [job("a", cores=4)])) == ["completed"]
+    assert statuses(during_shortage("26h", [job("a", cores=4)])) == ["completed"]
 
 
 class LaunchesLate:
