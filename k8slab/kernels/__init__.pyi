@@ -10,6 +10,7 @@ from k8slab.kernels.node_autoscaling import node_claims as node_claims
 from k8slab.kernels.node_autoscaling import node_claims_inputs as node_claims_inputs
 from k8slab.kernels.node_autoscaling import repacking as repacking
 from k8slab.kernels.node_autoscaling import scale_down as scale_down
+from k8slab.kernels.overcommit import headroom as headroom
 from k8slab.kernels.runtime import fast_forward as fast_forward
 from k8slab.kernels.runtime import keyed_random as keyed_random
 from k8slab.kernels.runtime import pod_events as pod_events

@@ -50,6 +50,7 @@ _MAX_NAMED: Final = 6
 _STATED_ELSEWHERE: Final = (
     *("cluster", "parts", "policy", "queue", "seed"),
     *("faults", "health", "start_ready", "load_factor", "gpu_model", "usage", "loads", "startups"),
+    "fixed_durations",
 )
 # The entries of a manifest that do not determine the result, or that a paragraph states exactly.
 _NOT_SETTINGS: Final = ("versions", "notices", "result", "cautions")
@@ -149,7 +150,7 @@ def _workloads_in_effect(simulation: Simulation) -> list[Any]:
 
 
 def _usage_sentences(simulation: Simulation) -> list[str]:
-    """Say what the pods of a run that enforces usage used."""
+    """Say what the pods used in a run with the argument `usage`."""
     if simulation.usage is None:
         return []
     if not isinstance(simulation.usage, str):

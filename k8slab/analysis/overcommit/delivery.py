@@ -22,25 +22,10 @@ from k8slab.simulation.runtime.history import Outages
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
-# The containers per batch in a search that stops at its first result.
-_SMALL_BATCH: Final = 200
 # The hosts times the bins of one batch, which bounds the memory.
 _MAX_CELLS: Final = 10_000_000
 # The bins in which the throttling of a load is compared with its other losses.
 _LOAD_BINS: Final = 48
-
-
-class Excess(NamedTuple):
-    """A demand above a pod's limit or a node's capacity.
-
-    row    : the row of the pod or of the node
-    demand : the amount that the pod, or the pods of the node, wanted
-    bound  : the limit or the capacity
-    """
-
-    row: int
-    demand: float
-    bound: float
 
 
 class Throttling(NamedTuple):
@@ -219,31 +204,3 @@ class Delivery:
         """Return the percentage of the CPU demand that pods did not get."""
         shortfall = float(self.throttling.by_node.sum())
         return 100 * shortfall / self._containers.total_demand(self._resource) if shortfall else 0.0
-
-    def pods_on_throttled_nodes(self) -> Ints:
-        """Return the pods that ran on a node on which some demand was not met."""
-        return np.unique(self._containers.pod[self.throttling.by_node[self._containers.node] > 0])
-
-    def node_excess(self) -> Excess | None:
-        """Return a node whose pods wanted more than it had, if there is one."""
-        containers = self._containers
-        # The batches decide which node is named. They follow the wider bound, so that a run's notice stays the same.
-        candidates = self._short_at(containers.peak_demand(self._resource))
-        for batch in containers.by_whole_nodes(candidates, _SMALL_BATCH):
-            chosen = batch[self._may_be_short[containers.node[batch]]]
-            if not len(chosen):
-                continue
-            highest = self._highest_sums(containers.demand(chosen, self._resource))
-            node = int(np.argmax(highest - self._capacity))
-            if highest[node] > self._capacity[node] + ROUNDING:
-                return Excess(node, highest.item(node), self._capacity.item(node))
-        return None
-
-    def pod_excess(self) -> Excess | None:
-        """Return a pod that wanted more than its limit, if there is one. Its demand must be constant."""
-        above_limit = np.flatnonzero(self._peaks > self._lowest_limits)
-        if not len(above_limit):
-            return None
-        container = above_limit.item(0)
-        pod = self._containers.pod.item(container)
-        return Excess(pod, self._peaks.item(container), self._lowest_limits.item(container))

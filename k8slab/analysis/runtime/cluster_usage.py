@@ -100,9 +100,9 @@ class ClusterUsage:
         return np.maximum(used, 0.0)
 
     def _delivery(self, resource: int) -> Delivery | None:
-        """Return what replaces the demand on the contended nodes, if the run enforces limits on the resource."""
+        """Return what replaces the demand on the contended nodes, if pods may have got less than that."""
         name = self._world.state.schema.names[resource]
-        return self._run.deliveries[name] if self._world.delivered is not None and name in (CPU, MEMORY) else None
+        return self._run.deliveries[name] if name in (CPU, MEMORY) and self._world.may_have_withheld(name) else None
 
     def _demand(self, resource: int, runs: PodIntervals, serving: PodIntervals, edges_ns: Ints, nodes: int) -> Floats:
         """Return float64[nodes, B]: the constant usage during `runs`, and the shares of loads during `serving`."""

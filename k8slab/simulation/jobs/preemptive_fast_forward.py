@@ -66,6 +66,9 @@ class _Loaded(NamedTuple):
 class PreemptiveFastForwarder:
     """Fast-forwards the arrivals, a `JobScheduler` and its `JobProgress`. Implements `FastForwardPort`."""
 
+    # The loop does not stop before a step that makes a node tight. See `Headroom`.
+    keeps_headroom = False
+
     def __init__(
         self, world: World, scheduler: JobScheduler, service: PlacementService, order: Program, timer: Program
     ) -> None:

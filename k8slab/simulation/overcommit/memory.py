@@ -26,9 +26,8 @@ from k8slab.domain.resources import MEMORY
 from k8slab.domain.run_tables import emit_event, emit_healing
 from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.disruption.evictor import ensure_evictor, pods_of_kind
-from k8slab.simulation.overcommit.delivered import capacity_for_pods
-from k8slab.simulation.overcommit.limits import PodLimits
-from k8slab.simulation.overcommit.pod_containers import PodContainers
+from k8slab.simulation.overcommit.delivered import DeliveredUsage, capacity_for_pods
+from k8slab.simulation.overcommit.headroom import Headroom
 from k8slab.state.tables import Column
 from k8slab.units import format_amount
 
@@ -71,8 +70,8 @@ class Pressure(NamedTuple):
 class MemoryEnforcer:
     """Kills and evicts pods for their memory usage, and taints the nodes that are short of memory.
 
-    A node is checked when a container starts on it. Only if the peaks of its pods could exceed a limit or its memory is
-    it also checked at each of their samples.
+    While some node is tight, a node is checked when a container starts on it. Only if the peaks of its pods could
+    exceed a limit or its memory is it also checked at each of their samples.
 
     kills, evictions : their number by pod row
     stops            : each kill and eviction, by its pod row, time and reason in the table `healing`
@@ -84,12 +83,17 @@ class MemoryEnforcer:
 
     name = "kubelet-memory"
     rank: int = Rank.KUBELET
+    # `Headroom` ends a fast-forward interval before a node becomes tight.
+    watches_pods = False
+    watches_nodes = False
 
-    def __init__(self, world: World, limits: PodLimits, containers: PodContainers, restarts: PodRestarts) -> None:
+    def __init__(self, world: World, delivered: DeliveredUsage, headroom: Headroom, restarts: PodRestarts) -> None:
         self._world = world
         self._state = world.state
-        self._limits = limits
-        self._containers = containers
+        self._limits = delivered.memory_limits
+        self._containers = delivered.containers
+        self._headroom = headroom
+        headroom.add_reader(MEMORY, enforces=True)
         self._restarts = restarts
         self._evictor, _ = ensure_evictor(world)
         self._memory = world.state.schema.index(MEMORY)
@@ -117,7 +121,9 @@ class MemoryEnforcer:
 
     def next_ns(self, now_ns: int) -> int | None:
         if self._seen != self._state.version:
-            return now_ns
+            if self._headroom.is_tight(MEMORY):
+                return now_ns
+            self._seen = self._state.version
         return None if self._next_ns == NEVER else self._next_ns
 
     def run_once(self, now_ns: int) -> None:

@@ -9,8 +9,8 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.ports import UsagePort
 from k8slab.infrastructure.clocks import VirtualClock
+from k8slab.simulation.overcommit.delivered import DeliveredUsage
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.state.cluster_state import ClusterState
@@ -26,7 +26,7 @@ class RunMeasurements:
     state: ClusterState
     clock: VirtualClock
     kubelets: Kubelets
-    usage: UsagePort
+    usage: PodUsage | DeliveredUsage
     unmeasured_ns: int = 0
 
     def duration_ns(self, pod_rows: Ints) -> Ints:
@@ -42,16 +42,18 @@ class RunMeasurements:
 
     def usage_offset_at(self, at_ns: int) -> tuple[Ints, int]:
         """See `UsageAhead`."""
-        assert isinstance(self.usage, PodUsage)
         starts_ns = self.state.pod_runs_ns[self.state.pod_node >= 0]
         steady_until_ns = int(starts_ns[starts_ns >= at_ns].min(initial=NEVER))
-        return self._offset_at(at_ns), at_ns if self.usage.loads_by_owner else steady_until_ns
+        return self._offset_at(at_ns), at_ns if self._demand.loads_by_owner else steady_until_ns
 
     def pod_offsets(self, rows: Ints) -> Ints:
         """See `UsageAhead`."""
-        assert isinstance(self.usage, PodUsage)
-        used = [self.usage.full(rows, resource) for resource in range(len(self.state.schema))]
+        used = [self._demand.full(rows, resource) for resource in range(len(self.state.schema))]
         return np.stack(used, axis=1) - self.state.pod_request[rows]
+
+    @property
+    def _demand(self) -> PodUsage:
+        return self.usage.demand if isinstance(self.usage, DeliveredUsage) else self.usage
 
     def _offset_at(self, now_ns: int) -> Ints:
         state = self.state
