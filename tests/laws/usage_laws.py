@@ -64,9 +64,8 @@ def usage(x):
         rounding = 100 * pods.groupby(["node", "start_s"]).size().reindex(cells.index, fill_value=0)
         slack = (rounding / cells[AMOUNTS[resource]]).to_numpy() + 1e-3
         yield f"{resource} of a node = of its pods", differ(cells[f"{resource}_used_percent"], percent, slack)
-        if "usage" in x.study:
-            settled = fine[~awaits_eviction(x, fine)] if resource == "memory" else fine
-            yield f"{resource} within the node", exceeds(settled[f"{resource}_used_percent"].to_numpy(), 100, 0.01)
+        settled = fine[~awaits_eviction(x, fine)] if resource == "memory" else fine
+        yield f"{resource} within the node", exceeds(settled[f"{resource}_used_percent"].to_numpy(), 100, 0.01)
     if "nodes_overloaded_percent" in x.metric:
         # Throttling needs a CPU limit or an overloaded node.
         is_resized = "actions" in x.study and (x.frames.right_sizing.action == "resize").any()  # That sets limits too.
@@ -75,9 +74,29 @@ def usage(x):
         yield "harm needs an overloaded node", exceeds(int(is_harmed), int(x.metric["nodes_overloaded_percent"] > 0))
         yield "overload is a share", exceeds(x.metric["nodes_overloaded_percent"], 100)
     for part in services(x.study):
+        if "limits" in part and "actions" not in x.study and not len(x.frames.get("right_sizing", ())):
+            own = pods[pods.workload == part["name"]]
+            yield "CPU within the limit", exceeds(own.cpu_used_milli, own.cpu_requested_milli, 0.5)
         yield (
             "serving_s",
             differ(
                 pods.serving_s[pods.workload == part["name"]].sum(), x.replicas(part["name"], "serving") @ x.width, 1e-3
             ),
         )
+
+
+@law()
+def throttling(x):
+    """A job that nothing interrupted has got the CPU of its whole duration, however long it took."""
+    rows = [row for row in x.study.get("pods", ()) if "gang" not in row and "max_pods" not in row]
+    if not rows or len(x.frames.faults) or "store" in x.study or "actions" in x.study or "checkpoints" in x.study:
+        return
+    usage = x.run.pod_usage(x.end).set_index("pod")
+    stays = x.stays[~x.stays.pod.duplicated(keep=False) & (x.stays.ended_by == "succeeded")]
+    # A job notices a change of a load up to a minute late.
+    has_load = any("load" in part for part in services(x.study))
+    for row in rows:
+        names = stays.pod[[name.partition("-")[0] == row["pod"] for name in stays.pod]]
+        own = usage.loc[names[~names.isin(x.frames.healing.pod)]]
+        work_s = own.running_s * own.cpu_used_milli / own.cpu_demand_milli
+        yield "work = duration", differ(work_s, row["duration_s"], 60 if has_load else 0.01 * row["duration_s"])

@@ -147,7 +147,7 @@ class Headroom:
         if not getattr(self._world.calendar.fast_forwarder, "keeps_headroom", True):
             self._was_never_tight = [False, False]  # The loop's steps are unknown.
             return True in self._has_enforcers
-        return any(enforces and tight for enforces, tight in zip(self._has_enforcers, self._is_tight, strict=True))
+        return any(self._has_enforcers[axis] and self.is_tight(resource) for resource, axis in _AXES.items())
 
     def next_ns(self, now_ns: int) -> int | None:
         if not self._is_needed:

@@ -37,7 +37,8 @@ def test_only_serving_pods_share_a_load_and_a_limit_bounds_what_is_available():
     usage = run.pod_usage(60, workload="web")
     assert usage["serving_s"].tolist() == [30, 60, 30, 60]
     assert usage["serving_from_s"].tolist() == [30, 60, 30, 60]
-    assert usage["cpu_demand_milli"].tolist() == usage["cpu_used_milli"].tolist() == [500, 1250, 500, 1250]
+    assert usage["cpu_demand_milli"].tolist() == [500, 1250, 500, 1250]
+    assert usage["cpu_used_milli"].tolist() == [500, 1100, 500, 1100]
     assert usage["cpu_available_milli"].tolist() == [1200] * 4
     everything = run.pod_usage(60)
     pd.testing.assert_frame_equal(usage, everything[everything["workload"] == "web"].reset_index(drop=True))

@@ -4,7 +4,6 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.errors import InputWarning
 from k8slab.simulation import Deployment, Drain, Health, HorizontalAutoscaler, Load, Metric, Usage, VerticalAutoscaler
 from tests.support.simulation.overcommit import nodes
 
@@ -28,10 +27,10 @@ def test_cpu_is_shared_by_requests_and_capped_by_limits():
     assert alone.metrics["cpu_used_mean"][0] == alone.node_usage()["cpu_used_percent"].item() == pytest.approx(25)
 
 
-def test_run_without_usage_notes_the_excess_and_keeps_it():
+def test_node_caps_a_load_without_the_argument_usage():
     run = k8slab.Simulation(nodes(), Deployment("web", {"cpu": 1}, load=Load(6))).run(100)
-    assert run.node_usage()["cpu_used_percent"].item() == pytest.approx(150)
-    assert "6 cores of 4 on n0, but none was throttled" in str(*run.notices)
+    assert run.node_usage()["cpu_used_percent"].item() == pytest.approx(100)
+    assert run.metrics["cpu_throttled_percent"][0] == pytest.approx(100 / 3)
 
 
 @pytest.mark.long
@@ -52,11 +51,11 @@ def test_utilization_leaves_out_a_throttled_node_while_it_is_cordoned():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("usage", "replicas"), [(None, 4), ("workloads", 1)])
-def test_limit_hides_the_load_from_the_horizontal_autoscaler(usage, replicas):
-    web = Deployment("web", {"cpu": "500m"}, load=Load(2), limits={"cpu": "500m"})
+@pytest.mark.parametrize(("limits", "replicas"), [({}, 4), ({"cpu": "500m"}, 1)])
+def test_limit_hides_the_load_from_the_horizontal_autoscaler(limits, replicas):
+    web = Deployment("web", {"cpu": "500m"}, load=Load(2), limits=limits)
     scaler = HorizontalAutoscaler("web", max_replicas=8, metrics=[Metric(utilization=100)])
-    run = k8slab.Simulation(nodes(), web, usage=usage, autoscalers=[scaler]).run("10m")
+    run = k8slab.Simulation(nodes(), web, autoscalers=[scaler]).run("10m")
     assert run.frames.autoscaling["replicas"].iloc[-1] == replicas
 
 
@@ -64,11 +63,8 @@ def test_limit_hides_the_load_from_the_horizontal_autoscaler(usage, replicas):
 def test_vertical_autoscaler_sees_no_more_than_the_node_has():
     with pytest.warns(UserWarning, match="1,000 %"):
         web = Deployment("web", {"cpu": 1}, replicas=2, usage=Usage(cpu=10))
-    first = {}
-    for usage in (None, "workloads"):
-        run = k8slab.Simulation(nodes(), web, usage=usage, autoscalers=[VerticalAutoscaler("web")]).run("1h")
-        first[usage] = run.frames.right_sizing["cpu_milli"].iloc[0]
-    assert 2000 < first["workloads"] < 2600 < 10_000 < first[None]
+    run = k8slab.Simulation(nodes(), web, autoscalers=[VerticalAutoscaler("web")]).run("1h")
+    assert 2000 < run.frames.right_sizing["cpu_milli"].iloc[0] < 2600
 
 
 @pytest.mark.long
@@ -92,7 +88,6 @@ def test_plugin_sees_what_pods_get():
 
 
 @pytest.mark.long
-def test_run_says_that_throttled_jobs_keep_their_run_time():
+def test_job_that_wants_more_than_its_node_has_takes_longer():
     pods = k8slab.Workload.from_frame({"pod": ["a"], "cpu": 1, "memory": "1Gi", "duration_s": 10})
-    with pytest.warns(InputWarning, match="each job kept its run time"):
-        k8slab.Simulation(nodes(), pods, usage=Usage(cpu=5)).run(20)
+    assert k8slab.Simulation(nodes(), pods, usage=Usage(cpu=5)).run("completion").until_ns == 12.5e9

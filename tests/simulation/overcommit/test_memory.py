@@ -181,16 +181,13 @@ def test_no_node_stays_above_its_memory_and_steps_do_not_change_the_run(seed):
 
 
 @pytest.mark.long
-def test_run_without_usage_warns_of_the_memory_that_it_does_not_enforce():
-    web = Deployment("web", {"memory": "2Gi"}, replicas=3, usage=Usage(memory=1.5), limits={"memory": "2.5Gi"})
-    with pytest.warns(InputWarning) as caught:
-        run = k8slab.Simulation(nodes(), web).run(100)
-    assert "3 GiB of 2.5 GiB, but none was killed" in str(caught[0].message)
-    assert "9 GiB of 8 GiB on n0, but none was evicted" in str(caught[1].message)
-    assert run.frames.healing.empty
-    assert "oom_kills" not in run.metrics
-    unlimited = Deployment("web", {"memory": "2Gi"}, replicas=3, usage=Usage(memory=1.5))
-    assert not k8slab.Simulation(nodes(2), unlimited).run(9).notices
+@pytest.mark.parametrize(
+    ("count", "limits", "harm"), [(2, {"memory": "2.5Gi"}, ["oom_kills"]), (1, {}, ["memory_evictions"]), (2, {}, [])]
+)
+def test_memory_is_enforced_without_the_argument_usage(count, limits, harm):
+    web = Deployment("web", {"memory": "2Gi"}, replicas=3, usage=Usage(memory=1.5), limits=limits)
+    run = k8slab.Simulation(nodes(count), web).run(100)
+    assert [name for name in ("oom_kills", "memory_evictions") if run.metrics[name][0]] == harm
 
 
 def scaled_down(jump_s, **options):

@@ -117,7 +117,9 @@ def test_overload_is_a_share_of_the_time_in_which_nodes_run_pods(ratio, percent)
     """With the ratio, the first node runs pods for 100 s, and both of them for 20 s. The other nodes stay empty."""
     pods = {"pod": ["a", "b"], "cpu": 3, "memory": "1Gi", "arrival_s": [0, 30], "duration_s": [100, 20]}
     cluster = Twin(False).cluster().with_overcommit(cpu=ratio)
-    run = k8slab.Simulation(cluster, k8slab.Workload.from_frame(pods), policy="first-fit", usage="workloads").run(200)
+    run = k8slab.Simulation(
+        cluster, k8slab.Workload.from_frame(pods), policy="first-fit", usage="workloads", fixed_durations=True
+    ).run(200)
     assert run.metrics[OVERLOADED] == (percent, "percent")
 
 
@@ -136,7 +138,9 @@ def test_demand_above_the_limits_overloads_no_node(limits, percent):
 def test_time_without_enough_cpu_and_memory_counts_once(cpu):
     """The pods want 10 of the 8 GiB for 5 s, which is too short for an eviction."""
     pods = {"pod": ["a", "b"], "cpu": cpu, "memory": "5Gi", "arrival_s": [0, 30.5], "duration_s": [100, 5]}
-    run = k8slab.Simulation(Twin(True).cluster(1), k8slab.Workload.from_frame(pods), usage="workloads").run(200)
+    run = k8slab.Simulation(
+        Twin(True).cluster(1), k8slab.Workload.from_frame(pods), usage="workloads", fixed_durations=True
+    ).run(200)
     assert (run.metrics[OVERLOADED][0], run.metrics["memory_evictions"][0]) == (pytest.approx(5), 0)
 
 
