@@ -94,11 +94,9 @@ class Headroom:
         # The version of the state at the last update. The first update reads all pods.
         self._seen = -1
 
-    def add_reader(self, *resources: str, enforces: bool = False) -> None:
-        """Register code that skips work while no node is tight. If it `enforces`, it needs single steps otherwise."""
-        for resource in resources:
-            self._has_readers[_AXES[resource]] = True
-            self._has_enforcers[_AXES[resource]] |= enforces
+    def add_enforcer(self, resource: str) -> None:
+        """Register a controller that needs single steps while a node is tight in a resource."""
+        self._has_readers[_AXES[resource]] = self._has_enforcers[_AXES[resource]] = True
 
     def is_tight(self, resource: str) -> bool:
         """Return whether some pod may get less of a resource than it wants, from the last scrape on."""
@@ -112,7 +110,11 @@ class Headroom:
         return np.asarray((self._free[node_rows, first : first + 2] < 0).any(axis=1))
 
     def calm_until_ns(self) -> int:
-        """Return the time before which no node is tight, unless the state changes. It is 0 if one is tight now."""
+        """Return the time before which no node is tight, unless the state changes. It is 0 if one is tight now.
+
+        The caller becomes a reader of both resources.
+        """
+        self._has_readers = [True, True]
         self._update()
         return 0 if True in self._is_tight else self._window_end_ns
 

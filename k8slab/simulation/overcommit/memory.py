@@ -93,7 +93,7 @@ class MemoryEnforcer:
         self._limits = delivered.memory_limits
         self._containers = delivered.containers
         self._headroom = headroom
-        headroom.add_reader(MEMORY, enforces=True)
+        headroom.add_enforcer(MEMORY)
         self._restarts = restarts
         self._evictor, _ = ensure_evictor(world)
         self._memory = world.state.schema.index(MEMORY)
