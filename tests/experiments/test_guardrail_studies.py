@@ -182,4 +182,4 @@ def test_released_bad_design_has_its_catch(metric):
         return bad.service(autoscalers=[{"good": bad.HPA, "bad": bad.NEVER_SCALING}[variant]]).run("2m", progress=False)
 
     text = k8slab.sweep(trial, {"variant": ["good", "bad"]}, 1, metric=metric, **QUIET).text
-    assert re.search(r"against good, bad adds \d\d percentage points to the unserved load", text)
+    assert re.search(r"against good, bad adds \d\d percentage points to the CPU demand above requests", text)
