@@ -89,7 +89,7 @@ def replay_command(
             metavar="N",
             rich_help_panel=_NODES_PANEL,
             min=1,
-            help="The GPUs of the pool. Default: those of the largest job.",
+            help="The GPUs of the pool. Default: the most that the trace used at once.",
         ),
     ] = None,
     processors: Annotated[
@@ -100,8 +100,8 @@ def replay_command(
             metavar="N",
             rich_help_panel=_NODES_PANEL,
             min=1,
-            help="The processors of the pool. Default: as the trace states, else no limit with --gpus, else those of "
-            "the largest job.",
+            help="The processors of the pool. Default: as the trace states, else no limit with --gpus, else the most "
+            "that the trace used at once.",
         ),
     ] = None,
     queue: Annotated[

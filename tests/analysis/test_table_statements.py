@@ -85,14 +85,6 @@ def test_command_prints_the_total_wait(tmp_path):
     assert "mean first-start wait" not in output
 
 
-@pytest.mark.long
-def test_latex_says_that_an_assumed_pool_may_be_too_small():
-    jobs = pd.DataFrame({"submit": 0, "duration": [10] * 30, "processors": 2})
-    latex = k8slab.replay(load_trace(jobs), queues="fcfs", **QUIET).to_latex()
-    assert "the pool may be too small" in latex
-    assert "the pool fits the largest job: 2 processors" in latex
-
-
 def simulation(seed=0):
     return k8slab.Simulation(CLUSTER, [PODS, sim.Deployment("web", {"cpu": 1})], policy=POLICY, seed=seed)
 

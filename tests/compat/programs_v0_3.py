@@ -234,7 +234,7 @@ def explored():
     )
     views = {
         "run": crowded().run("1h", progress=False).explore(start="5m", end="30m"),
-        "replay": k8slab.replay(jobs(), queues=["fcfs", "easy"], workers=1).explore(),
+        "replay": k8slab.replay(jobs(), queues=["fcfs", "easy"], gpus=16, workers=1).explore(),
         "placement": placement.explore(),
     }
     return {name: is_page(view) for name, view in views.items()}

@@ -141,15 +141,6 @@ def test_doubt_depends_on_the_metric_and_the_own_result(metric, own, expected):
     assert doubt_about(metric, Interval(100, 10, 300), OwnRun({metric: own}, [Doubt.HEAVY_TAIL])) is expected
 
 
-@pytest.mark.long
-def test_answer_repeats_an_assumed_pool_if_jobs_do_little_but_wait():
-    for gap_s, is_repeated in (1, True), (90, False):
-        jobs = pd.DataFrame({"submit": np.arange(40) * gap_s, "duration": 100, "cpu": 1})
-        with pytest.warns(InputWarning, match="states no machine size"):
-            result = k8slab.replay(load_trace(jobs), queues="fcfs", workers=1)
-        assert ("the pool may be too small" in result.answer()) is is_repeated
-
-
 def test_rounding_is_no_disagreement_and_saturation_affects_medians():
     own = OwnRun({"makespan": 0.1 + 0.2}, [Doubt.LONG_BACKLOGS, Doubt.SATURATION])
     assert doubt_about("makespan", Interval(0.3, 0.3, 0.3), own) is None

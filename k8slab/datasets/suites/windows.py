@@ -221,7 +221,7 @@ class Windowing:
         """Return the windows as named inputs of a suite, each with its part and its options for `replay`."""
         options = {key: value for key, value in log.options.items() if key != "warmup"}
         if log.cluster is None:
-            # A window runs on the pool of the whole log, even if it lacks the largest job.
+            # A window runs on the pool of the whole log.
             options |= {name: int(size) for name, size in capacity.items()}
         tuning_count = len(windows) // 2
         # All windows share one description, so that the methods paragraph gives it once.

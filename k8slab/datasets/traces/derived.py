@@ -7,14 +7,17 @@ the dropped rows. `table.rows` records what happens to the rows: `drop` leaves r
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 import numpy as np
 
 from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.times import read_durations
+from k8slab.datasets.traces.peak import Runs
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.domain.arrays import Ints
+from k8slab.errors import InputError
 
 Derived: TypeAlias = dict[str, Any]
 
@@ -44,22 +47,28 @@ def dlrm_instances(table: TraceTable) -> Derived:
     density = table.cells("max_instance_per_node").numbers()
     return {
         "submit": submit,
+        "start": start,
         "duration": np.where(np.isnan(deleted), np.inf, np.maximum(deleted - start, 0)),
         "max_per_node": np.where(density >= 1, np.floor(density), np.nan),
     }
 
 
 def wta_tasks(table: TraceTable) -> Derived:
-    """Return the run times, which are in milliseconds, and the cores. -1 is unknown."""
+    """Return the run times and the starts, which are in milliseconds, and the cores. -1 is unknown."""
     runtime_ms = table.cells("runtime").numbers()
     amount = table.cells("resource_amount_requested").numbers()
     if table.find("resource_type"):
         is_core = table.texts("resource_type").str.lower().isin(_WTA_CORES).to_numpy()
         table.rows.impute(~is_core & (amount > 0), "read the request of {} as cores, although resource_type differs")
-    return {
+    fields = {
         "duration": np.where(runtime_ms == -1, np.nan, runtime_ms / 1000),
         "cpu": np.where(amount > 0, amount, np.nan),
     }
+    if table.find("wait_time"):
+        with suppress(InputError):  # Only the default size of a pool needs the starts.
+            submit_ms, wait_ms = (table.cells(heading, keep=True).numbers() for heading in ("ts_submit", "wait_time"))
+            fields["start"] = np.where(wait_ms >= 0, submit_ms + wait_ms, np.nan) / 1000
+    return fields
 
 
 def spot_priorities(table: TraceTable) -> Derived:
@@ -125,6 +134,7 @@ def pai_tasks(table: TraceTable) -> Derived:
     first = jobs[["row", "start"]].transform("min")
     return {
         "submit": first["start"].to_numpy(),
+        "start": first["start"].to_numpy(),
         "duration": (jobs["end"].transform("max") - first["start"]).to_numpy(),
         "first_task": first["row"].fillna(0).to_numpy(dtype=np.int64),
     }
@@ -143,7 +153,7 @@ def batch_tasks(table: TraceTable) -> Derived:
     groups = table.texts("job_name", keep=True)
     job = groups + "/" + names
     parents = _batch_parents(names, groups, job)
-    times = {"submit": start, "duration": end - start}
+    times = {"submit": start, "start": start, "duration": end - start}
     return {"job": job, **times, "min_count": np.ones(len(rows)), "depends_on": parents}
 
 
@@ -176,14 +186,15 @@ def azure_vms(table: TraceTable) -> Derived:
         sizes[resource] = cells.numbers(lambda text: _AZURE_BUCKETS.get(text) or float(text)) * unit
         is_open |= cells.values.isin(_AZURE_BUCKETS).to_numpy()
     table.rows.impute(is_open, 'assumed 30 cores for ">24" and 70 GiB for ">64" in {}')
-    return {"submit": created, "duration": deleted - created, **sizes}
+    return {"submit": created, "start": created, "duration": deleted - created, **sizes}
 
 
 def invocations(table: TraceTable) -> Derived:
     """Return the start of each invocation, of which the trace gives the end."""
     durations = read_durations(table.cells("duration"), "s")
     table.rows.drop(np.isnan(durations), "without a run time")
-    return {"submit": (table.seconds("end_timestamp")[0] - durations).round(6)}
+    start = (table.seconds("end_timestamp")[0] - durations).round(6)
+    return {"submit": start, "start": start}
 
 
 def vm_events(table: TraceTable) -> Derived:
@@ -209,7 +220,7 @@ def vm_events(table: TraceTable) -> Derived:
     # Each VM is represented by the row of its creation.
     rows.kept &= is_creation
     rows.impute(~starts_pair, "assumed no end for {} deleted after the trace")
-    return {"submit": times, "duration": np.where(starts_pair, times[next_row] - times, np.inf)}
+    return {"submit": times, "start": times, "duration": np.where(starts_pair, times[next_row] - times, np.inf)}
 
 
 def task_events(table: TraceTable) -> Derived:
@@ -245,6 +256,9 @@ def task_events(table: TraceTable) -> Derived:
     # Each task is represented by the row of its first start.
     starts_so_far = tasks["is_start"].cumsum().to_numpy()
     rows.kept &= is_start & (starts_so_far == 1)
+    first_start = np.zeros(task.max() + 1, dtype=np.int64)
+    first_start[task[rows.kept]] = np.flatnonzero(rows.kept)
+    rows.runs = Runs(first_start[task[is_start]], times[is_start], attempts[is_start])
     rows.drop(np.isnan(table.cells("cpu_request").numbers()), "without requests", "task")
     submit = tasks["time"].transform("min").to_numpy()
     task_bin = task + 1  # A dropped row without a name has the task -1, and bins cannot be negative.

@@ -8,6 +8,7 @@ import numpy as np
 
 from k8slab.datasets.tables.column import Cells
 from k8slab.datasets.tables.times import read_times
+from k8slab.datasets.traces.peak import Runs
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.errors import InputError
@@ -28,6 +29,7 @@ def philly_table(jobs: object, file: str) -> TraceTable:
     frame = pd.DataFrame(attempts, columns=["start_time", "end_time"], dtype=object)
     columns = [Cells(frame[key], key, lambda at: rows.locate(owner[at])) for key in frame.columns]
     start, end = read_times(columns, "s").seconds
+    rows.runs = Runs(owner, start, end - start)
     is_timed = end >= start
     timed = np.bincount(owner, is_timed, len(jobs))
     rows.drop(counts == 0, "that never started")

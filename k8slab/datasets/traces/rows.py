@@ -13,6 +13,7 @@ from k8slab.datasets import _parts
 from k8slab.datasets.tables.column import Mask, Numbers, show_cell
 from k8slab.datasets.tables.times import MAX_SECONDS
 from k8slab.datasets.traces.card import DROPPED, IMPUTED, TraceCard
+from k8slab.datasets.traces.peak import Peak, Runs, recorded_peak
 from k8slab.datasets.traces.pods import REQUESTS
 from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.arrays import Ints
@@ -63,6 +64,8 @@ class JobRows:
         Whether a row from before the trace's start is dropped instead of rejected.
     repair_dependencies : bool
         Whether unknown parents and cycles are left out instead of rejected.
+    runs : Runs, optional
+        When the jobs ran, if the input records it.
     """
 
     file: str
@@ -71,6 +74,7 @@ class JobRows:
     drop_negative_times: bool = False
     repair_dependencies: bool = False
     notices: list[Notice] = field(default_factory=list)
+    runs: Runs | None = None
 
     def __post_init__(self) -> None:
         self.kept = np.ones(len(self.lines), dtype=np.bool_)
@@ -151,6 +155,7 @@ class JobRows:
         columns, tasks = {**_DEFAULTS, **columns}, None
         taken = {*columns, "imputed", "line"}
         others = {f"{name}_in_file" if name in taken else name: values for name, values in (others or {}).items()}
+        peak = self._peak(columns)
         if first_task is not None:
             tasks = self._merge_tasks(columns, others, first_task)
         columns |= {"job": self._unique(pd.Series(columns["job"])), "imputed": self.imputed, "line": self.lines}
@@ -163,7 +168,13 @@ class JobRows:
         # Seconds since 1970 are only exact to 0.2 microseconds.
         jobs["submit_s"] = (jobs["submit_s"] - origin).round(6) if origin else jobs["submit_s"]
         card = TraceCard(self.file, format_name, source, citation, "", len(self), tuple(self.notices))
-        return Trace(jobs, card, origin, tasks=tasks)
+        return Trace(jobs, card, origin, tasks=tasks, __k8slab_peak__=peak)
+
+    def _peak(self, columns: dict[str, Any]) -> Peak:
+        if self.runs is None:
+            return Peak()
+        pods = np.where(self.kept, columns["pods"], 0).astype(np.float64)
+        return recorded_peak(self.runs, self.kept, pods * columns["cpu_milli"], pods * columns["gpu_milli"])
 
     def _merge_tasks(self, columns: dict[str, Any], others: dict[str, Any], first: Ints) -> pd.DataFrame:
         """Keep one row per job, with the sum of its tasks' pods and their mean requests. Return the tasks."""

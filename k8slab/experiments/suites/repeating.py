@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy, as_queue, as_queues
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite
 from k8slab.datasets.suites.suite import Suite
+from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.errors import InputError
 from k8slab.experiments.manifest import versions
+
+_CHANGED_POOL: Final = (
+    ". Up to release 0.16.0, the default pool was as large as the largest job, and not as the recorded peak. To repeat "
+    "such a result, give that size as processors or gpus"
+)
 
 
 def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suite:
@@ -36,8 +42,19 @@ def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suit
         raise InputError(f"the suite {suite.name} does not match the manifest: its metric or the direction has changed")
     for name, digest in recorded["inputs"].items():
         if suite.digest(name, manifest["seeds"][0]) != digest:
-            raise InputError(f"the suite {suite.name} does not match the manifest: its input {name!r} has changed")
+            problem = f"the suite {suite.name} does not match the manifest: its input {name!r} has changed"
+            raise InputError(problem + changed_defaults(suite))
     return suite
+
+
+def changed_defaults(suite: Suite) -> str:
+    """Return sentences on the defaults that a suite depends on and that release 0.16.0 chose differently, or ""."""
+    for item in suite.inputs.values():
+        match item.source:
+            # The size of a window's pool is among its options even if it is the default.
+            case (None, Trace(processors=None)) if item.log or not item.options.keys() & {"processors", "gpus"}:
+                return _CHANGED_POOL
+    return ""
 
 
 def recorded_queues(manifest: Mapping[str, Any], custom: Iterable[Any]) -> list[QueuePolicy]:

@@ -62,9 +62,8 @@ def test_warm_up_precedes_each_window():
 
 
 def test_windows_run_on_the_pool_of_the_whole_log():
-    with pytest.warns(InputWarning, match="^log: .*the largest job: 2 processors") as caught:
-        suite = suite_of(processors=None)
-    assert len(caught) == 1
+    log = jobs().drop(columns="duration").assign(start=SUBMITS, end=[submit + 10 for submit in SUBMITS])
+    suite = window_suite({"log": load_trace(log)}, 100, None)
     assert suite.inputs["log/4"].options == {"processors": 2}
 
 

@@ -245,7 +245,7 @@ def test_other_columns_become_arrays_and_labels():
     pods = trace.select(trace.jobs["model_name"] != "alexnet").workload()
     assert pods.arrays["iterations"].tolist() == [9000, 9000, 1500]
     assert pods.labels["model_name"].to_array().tolist() == ["vgg16", "vgg16", "resnet50"]
-    assert trace.pool()[1].arrays["interval"].tolist() == [600, 600, 0]
+    assert trace.pool(gpus=8)[1].arrays["interval"].tolist() == [600, 600, 0]
     frame = pd.read_csv(SAMPLES / "pollux_philly.csv", dtype={"cluster": str})
     assert load_trace(frame).workload().labels["cluster"][3] == "123e45"
 

@@ -90,7 +90,7 @@ def test_split_keeps_the_totals_and_fits_whenever_single_units_do(sizes, gpus, c
 @pytest.mark.long
 def test_resource_that_the_trace_does_not_state_limits_nothing_in_a_pool():
     gpu_jobs = "submit,duration,gpus\n0,10,1\n0,10,1\n0,10,2\n"
-    assert waits(gpu_jobs) == [0, 0, 10]
+    assert waits(gpu_jobs, gpus=2) == [0, 0, 10]
     with pytest.warns(InputWarning, match="processors limits nothing"):
         assert waits(gpu_jobs, gpus=4, processors=1) == [0, 0, 0]
     assert waits("submit,duration\n0,10\n0,10\n") == [0, 0]
@@ -108,7 +108,7 @@ def test_pool_of_gpus_limits_processors_only_if_they_are_given():
 
 def test_pool_has_the_exact_totals_of_a_gang_of_different_pods():
     pods = {"pod": ["a", "b", "c"], "gang": "g", "cpu": [1, 1, 2], "memory": "1Gi", "gpu": [1, 1, 0]}
-    cluster, workload = load_trace(pd.DataFrame(pods | {"submit_s": 0, "duration_s": 1})).pool()
+    cluster, workload = load_trace(pd.DataFrame(pods | {"submit_s": 0, "started_ns": 0, "duration_s": 1})).pool()
     np.testing.assert_array_equal([workload.requests[0, [0, 3]], cluster.allocatable[[0, 3], 0]], [[4000, 2000]] * 2)
 
 

@@ -62,8 +62,6 @@ def test_pool_has_max_procs_cores_and_one_pod_per_job(load):
     cluster, workload = load("; MaxProcs: 64\n" + swf_line(1, 0, 5, 40) + swf_line(2, 0, 5, 1)).pool()
     assert cluster.allocatable[0].tolist() == [64_000]
     assert workload.requests.tolist() == [[40_000, 0, 1], [1000, 0, 1]]
-    with pytest.warns(InputWarning, match="fits the largest job: 40 processors"):
-        assert load(swf_line(1, 0, 5, 40)).pool()[0].allocatable[0].tolist() == [40_000]
 
 
 def test_swf_reports_dropped_and_imputed_rows(load):

@@ -218,8 +218,8 @@ def test_queues_on_a_suite_of_traces():
 @pytest.mark.long
 def test_warning_of_a_replay_names_its_input():
     path = Path(write_queue_suite())
-    path.write_text(path.read_text().replace("processors = 1\n", ""))
-    with pytest.warns(InputWarning, match="No job waits"), pytest.warns(InputWarning, match="^p1: .*largest job"):
+    path.write_text(path.read_text().replace("processors = 1\n", "processors = 1\ngpus = 1\n"))
+    with pytest.warns(InputWarning, match="No job waits"), pytest.warns(InputWarning, match="^p1: .*no GPU requests"):
         k8slab.replay(suite=path, queues=["fcfs", "sjf"], **QUIET)
 
 

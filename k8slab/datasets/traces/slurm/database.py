@@ -50,7 +50,7 @@ def job_table(table: TraceTable) -> dict[str, Any]:
         "gpu": _gpus(table),
     }
     known = {name: values for name, values in fields.items() if not np.isnan(values).all()}
-    return {"duration": np.maximum(end - start - suspended, 0), **known}
+    return {"start": start, "duration": np.maximum(end - start - suspended, 0), **known}
 
 
 def _numbers(table: TraceTable, heading: str) -> Numbers:
