@@ -44,9 +44,10 @@ def _continue_dump(sources: list[Any], overrides: dict[str, Any], catalogue: Pat
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.policies.python_file import load_policy
     from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+    from k8slab.simulation.runtime.run_length import ONE_DAY
     from k8slab.units import duration_ns
 
-    until = "1d" if overrides["until"] is None else overrides["until"]
+    until = ONE_DAY if overrides["until"] is None else overrides["until"]
     duration_ns(until, "--until", least_ns=1)
     settings = {key: overrides[key] for key in ("policy", "seed", "usage") if overrides.get(key) is not None}
     if "policy" in settings:

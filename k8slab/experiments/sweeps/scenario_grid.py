@@ -19,6 +19,7 @@ from k8slab.experiments.runtime.scenario_files import protect_named_files
 from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.sweeps.grid import checked_grid, queue_parameter
 from k8slab.experiments.sweeps.sweep import Plan
+from k8slab.simulation.runtime.run_length import check_default_length
 
 
 def parse_settings(settings: Iterable[str]) -> dict[str, list[Any]]:
@@ -68,6 +69,7 @@ def scenario_plan(
             # As in `k8slab simulate`, a file on the command line is relative to the working directory.
             files = {key: changed[key] for key in ("policy", "queue") if key in combination}
             scenarios.append(_sharing_datasets(build_scenario(changed, source, folder=folder, **files), datasets))
+            check_default_length(scenarios[-1].simulation, scenarios[-1].until)
         except InputError as error:
             if not combination:
                 raise

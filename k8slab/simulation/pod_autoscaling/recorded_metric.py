@@ -31,6 +31,10 @@ class RecordedMetric:
         value = self.values[max(int(np.searchsorted(self.times_ns, now_ns, side="right")) - 1, 0)]
         return None if np.isnan(value) else float(value)
 
+    @property
+    def __k8slab_last_sample_ns__(self) -> int:
+        return int(self.times_ns[-1])
+
     def warn_if_too_short(self, name: str, until_ns: int) -> None:
         """Warn if a run outlasts the samples. As for a load, a single sample is a constant."""
         if len(self.times_ns) > 1:

@@ -1,0 +1,63 @@
+"""The default length of a run, which must not cut a trace or a recording short."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.datasets import Workload
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import HOUR_NS
+from k8slab.errors import InputError
+from k8slab.simulation.workloads.arrivals import Replay
+from k8slab.simulation.workloads.specs import PodStream
+from k8slab.units import duration_ns, format_duration
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.settings import RunInputs
+
+
+class DefaultLength(str):
+    """A duration that the user has not chosen."""
+
+
+ONE_DAY: Final = DefaultLength("1d")
+
+
+def check_default_length(inputs: RunInputs, until: object) -> None:
+    """Raise InputError if `until` is a default, and a trace or a recording goes on after it."""
+    if not isinstance(until, DefaultLength):
+        return
+    name, end_ns = max(_ends(inputs), key=lambda entry: entry[1], default=("", 0))
+    if end_ns > duration_ns(until):
+        hours = int(np.ceil(end_ns / HOUR_NS))
+        raise InputError(
+            f"{name} goes on for {format_duration(end_ns)}, but a run lasts {until} by default. Set the length with "
+            f'until="{hours}h" (--until {hours}h) to cover it, or with until="{until}" to simulate only its beginning'
+        )
+
+
+def _ends(inputs: RunInputs) -> Iterator[tuple[str, int]]:
+    """Yield the name of each trace and recording, and the shortest run that covers it."""
+    from k8slab.simulation.runtime.recordings import recordings_of
+
+    for part in inputs.parts:
+        if isinstance(part, Workload):
+            yield "The trace", _end_of_pods(part.arrival_ns, part.duration_ns, inputs.load_factor)
+        elif isinstance(part, PodStream) and isinstance(part.arrivals, Replay):
+            yield (
+                f"The stream {part.name!r}",
+                _end_of_pods(np.asarray(part.arrivals.at_ns, dtype=np.int64), None, inputs.load_factor),
+            )
+    for name, recording in recordings_of(inputs):
+        yield name[0].upper() + name[1:], recording.__k8slab_last_sample_ns__
+
+
+def _end_of_pods(arrival_ns: Ints | None, run_ns: Ints | None, load_factor: float) -> int:
+    """Return when the last pod ends if none waits. A pod without an end needs only to arrive."""
+    arrivals_ns = 0 if arrival_ns is None else np.where(arrival_ns == NEVER, 0, np.rint(arrival_ns / load_factor))
+    lengths_ns = 1 if run_ns is None else np.where(run_ns == NEVER, 1, np.maximum(run_ns, 1))
+    return int(np.max(np.add(arrivals_ns, lengths_ns, dtype=np.float64), initial=0))
