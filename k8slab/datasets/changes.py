@@ -60,4 +60,7 @@ class TakesArrays:
         """
         added = {name: np.asarray(array) for name, array in arrays.items()}
         table = cast("Cluster | Workload", self)
-        return cast(Self, replace(table, arrays={**table.arrays, **added}, changes=table.changes + attached(added)))
+        table = replace(table, arrays={**table.arrays, **added}, changes=table.changes + attached(added))
+        if hasattr(table, "__k8slab_attached__"):
+            table = replace(cast("Workload", table), __k8slab_attached__=(*table.__k8slab_attached__, *added))
+        return cast(Self, table)

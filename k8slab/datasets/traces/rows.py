@@ -11,7 +11,7 @@ import numpy.typing as npt
 
 from k8slab.datasets import _parts
 from k8slab.datasets.tables.column import Mask, Numbers, show_cell
-from k8slab.datasets.tables.times import MAX_SECONDS
+from k8slab.datasets.tables.times import MAX_SECONDS, MIN_UNIX_SECONDS
 from k8slab.datasets.traces.card import DROPPED, IMPUTED, TraceCard
 from k8slab.datasets.traces.peak import Peak, Runs, recorded_peak
 from k8slab.datasets.traces.pods import REQUESTS
@@ -66,6 +66,8 @@ class JobRows:
         Whether unknown parents and cycles are left out instead of rejected.
     runs : Runs, optional
         When the jobs ran, if the input records it.
+    epoch_s : float, optional
+        The Unix time from which the submit times count, if the input states it. It is 0 for dates.
     """
 
     file: str
@@ -75,6 +77,7 @@ class JobRows:
     repair_dependencies: bool = False
     notices: list[Notice] = field(default_factory=list)
     runs: Runs | None = None
+    epoch_s: float | None = None
 
     def __post_init__(self) -> None:
         self.kept = np.ones(len(self.lines), dtype=np.bool_)
@@ -168,7 +171,10 @@ class JobRows:
         # Seconds since 1970 are only exact to 0.2 microseconds.
         jobs["submit_s"] = (jobs["submit_s"] - origin).round(6) if origin else jobs["submit_s"]
         card = TraceCard(self.file, format_name, source, citation, "", len(self), tuple(self.notices))
-        return Trace(jobs, card, origin, tasks=tasks, __k8slab_peak__=peak)
+        epoch_s = 0.0 if origin >= MIN_UNIX_SECONDS else self.epoch_s
+        first_s = origin + (epoch_s or 0)
+        period_s = None if epoch_s is None else (first_s, first_s + float(jobs["submit_s"].iloc[-1]))
+        return Trace(jobs, card, origin, tasks=tasks, __k8slab_peak__=peak, _epoch_s=epoch_s, _period_s=period_s)
 
     def _peak(self, columns: dict[str, Any]) -> Peak:
         if self.runs is None:

@@ -10,6 +10,7 @@ from k8slab.datasets.suites.catalog import SuiteLike, load_suite
 from k8slab.datasets.suites.suite import Suite
 from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.job_columns import DUE_IN_S
 from k8slab.errors import InputError
 from k8slab.experiments.manifest import versions
 
@@ -17,6 +18,7 @@ _CHANGED_POOL: Final = (
     ". Up to release 0.16.0, the default pool was as large as the largest job, and not as the recorded peak. To repeat "
     "such a result, give that size as processors or gpus"
 )
+_CHANGED_DEADLINES: Final = ". Up to release 0.16.0, queues read deadlines as the file has them, not on the run's clock"
 
 
 def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suite:
@@ -49,12 +51,17 @@ def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suit
 
 def changed_defaults(suite: Suite) -> str:
     """Return sentences on the defaults that a suite depends on and that release 0.16.0 chose differently, or ""."""
+    sentences = set()
     for item in suite.inputs.values():
         match item.source:
-            # The size of a window's pool is among its options even if it is the default.
-            case (None, Trace(processors=None)) if item.log or not item.options.keys() & {"processors", "gpus"}:
-                return _CHANGED_POOL
-    return ""
+            case (cluster, Trace() as trace):
+                # The size of a window's pool is among its options even if it is the default.
+                is_sized = not item.log and item.options.keys() & {"processors", "gpus"}
+                if cluster is None and trace.processors is None and not is_sized:
+                    sentences.add(_CHANGED_POOL)
+                if DUE_IN_S in trace.jobs:
+                    sentences.add(_CHANGED_DEADLINES)
+    return "".join(sorted(sentences))
 
 
 def recorded_queues(manifest: Mapping[str, Any], custom: Iterable[Any]) -> list[QueuePolicy]:

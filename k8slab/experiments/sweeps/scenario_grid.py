@@ -96,7 +96,10 @@ def _sharing_datasets(scenario: Scenario, known: dict[str, Any]) -> Scenario:
     simulation = scenario.simulation
     cluster = known.setdefault(simulation.cluster.content_hash(), simulation.cluster)
     parts = [
-        known.setdefault(part.content_hash(), part) if isinstance(part, Workload) else part for part in simulation.parts
+        known.setdefault(f"{part.content_hash()} {part.__k8slab_origin__}", part)
+        if isinstance(part, Workload)
+        else part
+        for part in simulation.parts
     ]
     return replace(scenario, simulation=simulation.replaced(cluster=cluster, workload=parts))
 

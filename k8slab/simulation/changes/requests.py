@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from k8slab.datasets import Workload
+from k8slab.domain.dates import with_attributes
 from k8slab.domain.notices import collected_warnings
 from k8slab.domain.resources import MEMORY
 from k8slab.errors import InputError
@@ -101,5 +102,6 @@ def _lowered(usage: GivenUsage | None, factor: float) -> GivenUsage | None:
             for name, workload_usage in usage.items()
         }
     if isinstance(usage, RecordedUsage) and "memory_fraction" in (frame := usage.frame):
-        return RecordedUsage(frame.assign(memory_fraction=frame["memory_fraction"] / factor))
+        changed = RecordedUsage(frame.assign(memory_fraction=frame["memory_fraction"] / factor))
+        return with_attributes(changed, __k8slab_dates__=usage.__k8slab_dates__)
     return usage

@@ -29,6 +29,7 @@ from k8slab.application.node_autoscaling.karpenter.pools import (
 from k8slab.domain.api_parsing import as_instance, check_field_types, expect_integer, expect_list
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
+from k8slab.domain.dates import with_attributes
 from k8slab.domain.manifest_taints import taints_as_text
 from k8slab.domain.node_autoscaling.karpenter import budgets
 from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS
@@ -414,9 +415,9 @@ class Karpenter:
     evict_bare_pods : bool, default True
         Whether pods without a controller are evicted, after which they are pending again. If False, they block the
         disruption of their node.
-    starts : str or datetime, default "2024-01-01T00:00"
+    starts : str or datetime, optional
         The date at which the run starts, for budgets with a schedule. It is in UTC unless it has a time zone. The
-        default is a Monday at midnight.
+        default is the date of the run's time 0, or without dated inputs 2024-01-01T00:00, a Monday.
     name : str, default "karpenter"
         The name of the autoscaler in results and error messages.
     node_ages : mapping of str to str or float, optional
@@ -535,6 +536,12 @@ class Karpenter:
 
     def _ages_ns(self, key: str) -> dict[str, int]:
         return {name: duration_ns(age, f"{self}: {key}, {name}") for name, age in (getattr(self, key) or {}).items()}
+
+    def __k8slab_from_date__(self, start_s: float) -> Karpenter:
+        rules = [entry for pool in self._pools() for entry in pool.budgets]
+        if self.starts != DEFAULT_START or not any(getattr(entry, "schedule", None) for entry in rules):
+            return self
+        return with_attributes(self, starts=datetime.fromtimestamp(start_s, UTC))
 
     def _start_date(self) -> datetime:
         try:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.dates import Dates, Role
+from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
-from k8slab.simulation.workloads.load_times import median_step
-from k8slab.simulation.workloads.recorded_load import samples_of_series, warn_of_early_end
+from k8slab.simulation.workloads.load_times import median_step, shifted_samples
+from k8slab.simulation.workloads.recorded_load import first_date_s, samples_of_series, warn_of_early_end
 
 
 class HeldValue(float):
@@ -26,6 +28,20 @@ class RecordedMetric:
     times_ns: Ints = field(repr=False, compare=False)
     values: Floats = field(repr=False, compare=False)
     sha256: str
+    __k8slab_dates__: Dates | None = field(default=None, repr=False, compare=False)
+    _START_REMEDY: ClassVar = 'Subtract "{}" from the index of its series, so that it counts from time 0'
+
+    @classmethod
+    def of(cls, times_ns: Ints, values: Floats, dates: Dates | None = None) -> RecordedMetric:
+        """Return the samples with their hash."""
+        return cls(times_ns, values, hashlib.sha256(times_ns.tobytes() + values.tobytes()).hexdigest()[:12], dates)
+
+    def __k8slab_from_date__(self, start_s: float) -> RecordedMetric:
+        assert self.__k8slab_dates__ is not None
+        offset_ns = self.__k8slab_dates__.offset_ns(start_s)
+        if offset_ns > 0:  # The metric has no value until its first sample.
+            return self.of(np.append(0, self.times_ns + offset_ns), np.append(np.nan, self.values))
+        return self.of(*shifted_samples(self.times_ns, self.values, offset_ns))
 
     def __call__(self, now_ns: int) -> float | None:
         value = self.values[max(int(np.searchsorted(self.times_ns, now_ns, side="right")) - 1, 0)]
@@ -51,4 +67,8 @@ def as_metric_source(source: Any, name: str) -> Any:
         times_ns, values = samples_of_series(source)
     except InputError as error:
         raise InputError(f"metric {name!r} is read like a {error}") from None
-    return RecordedMetric(times_ns, values, hashlib.sha256(times_ns.tobytes() + values.tobytes()).hexdigest()[:12])
+    first_s = first_date_s(source.index)
+    if first_s is None or len(times_ns) == 1:
+        return RecordedMetric.of(times_ns, values)
+    end_s = first_s + (int(times_ns[-1]) + median_step(times_ns)) / SECOND_NS
+    return RecordedMetric.of(times_ns, values, Dates(Role.DEMAND, first_s, end_s))

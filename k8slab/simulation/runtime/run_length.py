@@ -12,8 +12,8 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import HOUR_NS
 from k8slab.errors import InputError
+from k8slab.simulation.runtime.timed_inputs import timed_inputs
 from k8slab.simulation.workloads.arrivals import Replay
-from k8slab.simulation.workloads.specs import PodStream
 from k8slab.units import duration_ns, format_duration
 
 if TYPE_CHECKING:
@@ -35,25 +35,21 @@ def check_default_length(inputs: RunInputs, until: object) -> None:
     if end_ns > duration_ns(until):
         hours = int(np.ceil(end_ns / HOUR_NS))
         raise InputError(
-            f"{name} goes on for {format_duration(end_ns)}, but a run lasts {until} by default. Set the length with "
+            f"{name[0].upper()}{name[1:]} goes on for {format_duration(end_ns)}, but a run lasts {until} by default. "
+            "Set the length with "
             f'until="{hours}h" (--until {hours}h) to cover it, or with until="{until}" to simulate only its beginning'
         )
 
 
 def _ends(inputs: RunInputs) -> Iterator[tuple[str, int]]:
     """Yield the name of each trace and recording, and the shortest run that covers it."""
-    from k8slab.simulation.runtime.recordings import recordings_of
-
-    for part in inputs.parts:
-        if isinstance(part, Workload):
-            yield "The trace", _end_of_pods(part.arrival_ns, part.duration_ns, inputs.load_factor)
-        elif isinstance(part, PodStream) and isinstance(part.arrivals, Replay):
-            yield (
-                f"The stream {part.name!r}",
-                _end_of_pods(np.asarray(part.arrivals.at_ns, dtype=np.int64), None, inputs.load_factor),
-            )
-    for name, recording in recordings_of(inputs):
-        yield name[0].upper() + name[1:], recording.__k8slab_last_sample_ns__
+    for name, item in timed_inputs(inputs):
+        if isinstance(item, Workload):
+            yield name, _end_of_pods(item.arrival_ns, item.duration_ns, inputs.load_factor)
+        elif isinstance(item, Replay):
+            yield name, _end_of_pods(np.asarray(item.at_ns, dtype=np.int64), None, inputs.load_factor)
+        else:
+            yield name, getattr(item, "__k8slab_last_sample_ns__", 0)
 
 
 def _end_of_pods(arrival_ns: Ints | None, run_ns: Ints | None, load_factor: float) -> int:

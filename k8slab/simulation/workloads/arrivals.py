@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import ClassVar, Final, Protocol
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
+from k8slab.domain.dates import Dates
+from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.limits import BURSTS, PODS
 from k8slab.simulation.distributions import Duration
@@ -183,16 +185,23 @@ class Replay:
     ----------
     at_ns : array_like of int
         Nanoseconds since the start of the run, in any order. Times at or after the end of the run are ignored.
-        Timedeltas are accepted too, and so are datetimes, which count from the earliest.
+        Timedeltas are accepted too, and so are datetimes, which the run places on its clock.
     """
 
     at_ns: npt.ArrayLike
     _sorted: Ints = field(init=False, repr=False)
+    __k8slab_dates__: Dates | None = field(default=None, init=False, repr=False)
+    _START_REMEDY: ClassVar = 'Subtract "{0}" from its dates, or give its table in a scenario start = "{0}"'
 
     def __post_init__(self) -> None:
         kind = getattr(getattr(self.at_ns, "dtype", None), "kind", "")
         if kind in ("m", "M"):
             typed = np.asarray(self.at_ns, dtype=f"{kind}8[ns]")
+            if kind == "M" and len(typed):
+                seconds = typed.astype(np.int64) / SECOND_NS
+                object.__setattr__(
+                    self, "__k8slab_dates__", Dates.of_arrivals(float(seconds.min()), float(seconds.max()))
+                )
             object.__setattr__(
                 self, "at_ns", (typed - typed.min() if kind == "M" and len(typed) else typed).astype(np.int64)
             )
@@ -200,6 +209,10 @@ class Replay:
         if len(times) and times[0] < 0:
             raise InputError(f"Replay: at_ns contains {times[0]:,}; expected 0 (the start of the run) or more")
         object.__setattr__(self, "_sorted", times)
+
+    def __k8slab_from_date__(self, start_s: float) -> Replay:
+        assert self.__k8slab_dates__ is not None
+        return Replay(self._sorted + self.__k8slab_dates__.offset_ns(start_s))
 
     def times(self, until_ns: int, rng: np.random.Generator) -> Ints:
         """Return the recorded times that fall within a run.

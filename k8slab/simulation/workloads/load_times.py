@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
@@ -20,6 +21,13 @@ _REGULAR_SHARE: Final = 0.8
 def median_step(times_ns: Ints) -> int:
     """Return the usual time between two samples, or a second if there is only one."""
     return _lower_median(np.diff(times_ns))
+
+
+def shifted_samples(times_ns: Ints, values: npt.NDArray[Any], offset_ns: int) -> tuple[Ints, npt.NDArray[Any]]:
+    """Add an offset to the times. The last sample at or before time 0, or else the first, then holds from time 0."""
+    times_ns = times_ns + offset_ns
+    first = max(int(np.searchsorted(times_ns, 0, side="right")) - 1, 0)
+    return np.append(0, times_ns[first + 1 :]), values[first:]
 
 
 def with_missing_samples(times_ns: Ints, values: Floats, step_ns: int) -> Samples:
