@@ -69,12 +69,17 @@ BLOCKS: Final = Limit(1_000_000, "blocks")
 SEEDS: Final = Limit(1_000_000, "seeds")
 RUNS: Final = Limit(10_000_000, "runs")
 STEPS: Final = Limit(20_000_000, "steps", "Use a longer step.")
+PERIODS: Final = Limit(20_000_000, "periods", 'Use a longer period or a shorter run. A minute is "1m", not "1ms".')
+PENDING_REPLICAS: Final = Limit(
+    100_000, "pending replicas", "Check the unit of the autoscaler's target, or lower its maximum."
+)
 USAGE_ROWS: Final = Limit(20_000_000, "rows", "Use a longer step.")
 WINDOW_ROWS: Final = Limit(100_000_000, "rows", "Use longer windows or fewer groups.")
 SCORES: Final = Limit(20_000_000, "scores", "Select fewer pods with workload.take(rows).")
 FEASIBLE: Final = Limit(200_000_000, "pairs of a pod and a node", "Compare pods.request with nodes.free instead.")
 TRIALS: Final = Limit(100_000_000, "trials")
 RAFT_MEMBERS: Final = Limit(1_000, "members")
+RAFT_TICKS: Final = Limit(100_000_000, "ticks", "Use a shorter run, fewer members or a longer tick.")
 WORKERS: Final = Limit(4_096, "workers")
 
 # The most levels of nested mappings and lists in a document.

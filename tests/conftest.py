@@ -137,6 +137,15 @@ def _short_runs_in_numpy() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _no_hurry_after_ctrl_c() -> Iterator[None]:
+    """Keep what follows Ctrl-C independent of the speed of the machine."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("k8slab._interrupts.GRACE_S", 600.0)
+        patch.setattr("k8slab._interrupts.WRAP_UP_S", 600.0)
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _close_figures() -> Iterator[None]:
     """Close figures after each test. Otherwise, pyplot warns in whichever test opens the 21st figure."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 import threading
@@ -12,7 +13,7 @@ import typer
 
 from k8slab.cli.compare import compare_command
 from k8slab.cli.conform import conform_command
-from k8slab.cli.failures import errors_in_one_line
+from k8slab.cli.failures import errors_in_one_line, report_thread_error
 from k8slab.cli.options import Command, Group
 from k8slab.cli.pack import pack_command
 from k8slab.cli.policies import policies_command, warmup_command
@@ -38,9 +39,11 @@ app = typer.Typer(
 
 def main() -> None:
     """Run the command. The exit status is 0 for success, 1 for failed checks, and 2 for an error."""
+    threading.excepthook = report_thread_error
     try:
         errors_in_one_line(app.__call__)()  # also covers --help and --version
     except SystemExit as exit_request:
+        gc.freeze()  # Python would otherwise spend up to a second collecting garbage before it exits.
         if any(thread.name.startswith("k8slab-worker") for thread in threading.enumerate()):
             # A compilation in another thread cannot be canceled, and Python would wait for it. The results are already
             # on disk.

@@ -6,6 +6,7 @@ import functools
 import os
 import sys
 import textwrap
+import threading
 import traceback
 import warnings
 from collections.abc import Callable, Iterator
@@ -14,6 +15,7 @@ from typing import Any, ParamSpec, TextIO
 
 import typer
 
+from k8slab._interrupts import watching_interrupts
 from k8slab.cli.console import print_message, warn
 from k8slab.errors import K8slabError, OutputError
 
@@ -25,8 +27,13 @@ def errors_in_one_line(command: Callable[P, None]) -> Callable[P, None]:
 
     @functools.wraps(command)
     def run(*args: P.args, **kwargs: P.kwargs) -> None:
+        acknowledge = functools.cache(_acknowledge)  # It prints once.
         try:
-            with warnings.catch_warnings(), _checked_stdout():
+            with (
+                watching_interrupts(at_once=True, acknowledge=acknowledge),
+                warnings.catch_warnings(),
+                _checked_stdout(),
+            ):
                 warnings.showwarning = warn
                 command(*args, **kwargs)
         except (typer.Exit, typer.BadParameter):
@@ -42,6 +49,19 @@ def errors_in_one_line(command: Callable[P, None]) -> Callable[P, None]:
             raise SystemExit(2) from None
 
     return run
+
+
+def report_thread_error(failure: threading.ExceptHookArgs) -> None:
+    """Print the error that ends a background thread, such as a MemoryError, in one line."""
+    if os.environ.get("K8SLAB_DEBUG"):
+        threading.__excepthook__(failure)
+    elif isinstance(failure.exc_value, Exception):
+        print_message(_describe(failure.exc_value), "warning: ", "bold yellow")
+
+
+def _acknowledge() -> None:
+    with suppress(OSError):
+        print("Stopping. Press Ctrl-C again to stop at once.", file=sys.stderr, flush=True)
 
 
 def _describe(error: BaseException) -> str:

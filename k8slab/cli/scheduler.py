@@ -178,7 +178,8 @@ def _stop_on_signal() -> Iterator[threading.Event]:
         # The interrupted code may hold the event's lock.
         threading.Thread(target=stop.set).start()
 
-    previous = {number: signal.signal(number, handle) for number in (signal.SIGINT, signal.SIGTERM)}
+    numbers = [number for number in (signal.SIGINT, signal.SIGTERM) if signal.getsignal(number) != signal.SIG_IGN]
+    previous = {number: signal.signal(number, handle) for number in numbers}
     try:
         yield stop
     finally:

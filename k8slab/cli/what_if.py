@@ -401,6 +401,8 @@ def _write_answer(
         from k8slab.operations.plans.answers import Plan
 
     document = answer.to_dict()  # This tests the remedies, under a progress bar of its own.
+    if document.get("interrupted"):
+        report = None  # Drawing it takes seconds.
     if report is not None:
         with report_spinner():
             answer.to_html(report)

@@ -5,10 +5,12 @@ import json
 import os
 import subprocess
 import sys
+import threading
 
 import pytest
 
 from k8slab import limits
+from k8slab.cli.failures import report_thread_error
 from k8slab.errors import InputError
 from tests.support.paths import ROOT
 
@@ -157,3 +159,12 @@ def test_every_limit_is_documented():
     for limit in vars(limits).values():
         if isinstance(limit, limits.Limit):
             assert f"| {limit.unit} | {limit.maximum:,} |" in page
+
+
+def test_memory_error_of_a_background_thread_is_one_line(monkeypatch, capsys):
+    monkeypatch.delenv("K8SLAB_DEBUG", raising=False)
+    monkeypatch.setattr(threading, "excepthook", report_thread_error)
+    thread = threading.Thread(target=bytearray, args=[2**62])
+    thread.start()
+    thread.join()
+    assert capsys.readouterr().err.startswith("warning: out of memory. Use fewer")

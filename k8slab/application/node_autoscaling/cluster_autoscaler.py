@@ -43,6 +43,8 @@ from k8slab.units import counted
 # The maximum number of scans in one fast-forward interval. Pod completions are prepared for the whole interval, so a
 # longer interval wastes more work when an early scan ends it.
 _MAX_SCANS_AHEAD: Final = 48
+# An idle cluster needs fewer scans and fast-forward intervals than this, however short the scan interval is.
+_MANY_STEPS: Final = 500
 
 
 @dataclass(frozen=True)
@@ -94,6 +96,9 @@ class ClusterAutoscaler:
     rank: int = Rank.AUTOSCALING
     watches_pods = False
     watches_nodes = False
+    # Called once, after `_MANY_STEPS` scans and fast-forward intervals. `_steps` counts them.
+    on_busy: Callable[[], None] | None = None
+    _steps = 0
 
     def __init__(
         self,
@@ -229,6 +234,7 @@ class ClusterAutoscaler:
             return
         self._ticks.take(before_ns - 1)
         self._last_scan = None
+        self._count_step()
 
     def skip_repeated_scans(self, before_ns: int) -> bool:
         """Skip the scans before `before_ns` that would repeat the last scan. Return whether there were any."""
@@ -267,6 +273,12 @@ class ClusterAutoscaler:
             # Nodes that were just deleted must not be candidates.
             self._catch_up()
             self._scan(now_ns)
+            self._count_step()
+
+    def _count_step(self) -> None:
+        self._steps += 1
+        if self._steps == _MANY_STEPS and self.on_busy is not None:
+            self.on_busy()
 
     def _catch_up(self) -> None:
         """Apply new journal events to the snapshot."""

@@ -23,7 +23,7 @@ _NO_JOURNAL: Final = (
     "a loaded run has frames.pod_intervals, the default wait_causes() and longest_waits(), and explain() for those "
     "longest waits. Other explanations and at() need the live run, so run the simulation again"
 )
-_NO_CAUSES: Final = "this run was saved without the causes of its waits, as by release 0.2.0. Run the simulation again"
+_NO_CAUSES: Final = "this run was saved without the causes of its waits, as after Ctrl-C. Run the simulation again"
 
 
 class RunExplanations:

@@ -12,8 +12,10 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
+from importlib import import_module
 from typing import Any, Final
 
+from k8slab._interrupts import call_in_thread
 from k8slab.kernels._numba.cache_entry import UNCACHED
 from k8slab.kernels._numba.deferred import KERNEL_OF
 from k8slab.kernels._numba.specialization import sole_compiler
@@ -44,9 +46,9 @@ def without_compiling() -> Iterator[None]:
 
 @cache
 def _listen() -> None:
-    from numba.core import event
+    event = call_in_thread(import_module, "numba.core.event")
 
-    class Listener(event.Listener):
+    class Listener(event.Listener):  # type: ignore[misc, name-defined]
         def on_start(self, event: Any) -> None:
             _ACTIVE.depth = getattr(_ACTIVE, "depth", 0) + 1
             if _ACTIVE.depth == 1 and defers_compiling():

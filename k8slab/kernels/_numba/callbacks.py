@@ -5,12 +5,10 @@ A kernel receives a callback as an address, so it is compiled once, and cached o
 
 from __future__ import annotations
 
-import io
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
-import cloudpickle
 from numba import cfunc, njit, typeof, types
 from numba.core import cgutils
 from numba.core.errors import NumbaError, UnsupportedBytecodeError
@@ -122,16 +120,3 @@ def array_at(typing: Any, pointer: Any, offset: Any, shape: Any) -> Any:
         return array._getvalue()
 
     return kind(pointer, _INT, shape), generate
-
-
-def pickle_by_value(value: object, shared: Sequence[object] = ()) -> bytes:
-    """Pickle a value, with the code of any function that cannot be imported. Of `shared`, only positions are stored."""
-    positions = {id(item): position for position, item in enumerate(shared)}
-
-    class Pickler(cloudpickle.Pickler):
-        def persistent_id(self, item: object) -> int | None:
-            return positions.get(id(item))
-
-    file = io.BytesIO()
-    (Pickler if shared else cloudpickle.Pickler)(file).dump(value)
-    return file.getvalue()

@@ -12,6 +12,7 @@ from functools import cache, update_wrapper
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab._interrupts import call_in_thread
 from k8slab.kernels._numba import tiers
 from k8slab.kernels._numba.disabled_jit import explaining_disabled_jit, is_jit_disabled
 from k8slab.kernels._numba.specialization import sole_compiler
@@ -51,14 +52,18 @@ class DeferredKernel:
         return self.__qualname__
 
     def load(self) -> Any:
-        """Return Numba's dispatcher."""
+        """Return Numba's dispatcher. The first call imports Numba, which Ctrl-C would leave half imported."""
+        return call_in_thread(self._load) if self._dispatcher is None else self._dispatcher
+
+    def _load(self) -> Any:
         with _LOADING:
             if self._dispatcher is None:
                 register_kernel_type()
                 _register_intrinsics(self.py_func)
                 with explaining_disabled_jit():
-                    self._dispatcher = self._create(self)
-                KERNEL_OF[self._dispatcher] = self
+                    dispatcher = self._create(self)
+                KERNEL_OF[dispatcher] = self
+                self._dispatcher = dispatcher
         return self._dispatcher
 
     def use_dispatcher(self) -> Any:
@@ -77,11 +82,11 @@ class DeferredKernel:
             with suppress(Exception):
                 signature = tuple(map(self.load().typeof_pyval, args))
                 with sole_compiler(self.cache.entry(signature)):
-                    self.load().compile(signature)
+                    call_in_thread(self.load().compile, signature)
         return interpreted
 
     def _call_uncompiled(self, *args: Any, **keywords: Any) -> Any:
-        interpreted = None if keywords else tiers.interpreted_version(self, args)
+        interpreted = None if keywords else self.interpreted_version(args)
         if interpreted is None and is_jit_disabled():
             with explaining_disabled_jit():
                 return self.load()(*args, **keywords)

@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab._interrupts import call_in_thread
 from k8slab.kernels._numba import compile_notice
 from k8slab.kernels._numba.argument_types import sample
 from k8slab.kernels._numba.cache_entry import UNCACHED, CacheEntry
@@ -86,7 +87,7 @@ class Specialization:
         """Load the machine code from the disk cache, or else compile and save it."""
         # The next call compiles again, and raises the error with the caller's traceback.
         with suppress(Exception):
-            self.kernel.load().compile(self.signature)
+            call_in_thread(self.kernel.load().compile, self.signature)
         self.is_compiled = True
 
     def compile_unless_claimed(self) -> bool:

@@ -129,18 +129,20 @@ def walk_to_drain(
     cost: Floats,
     limits: tuple[float, float],
     end: int,
-) -> bool:
-    """Change a drain until no pod fails, and return whether that happens before the effort reaches `end`.
+    current: float,
+) -> float:
+    """Change a drain until no pod fails or the effort reaches `end`, and return its blame.
 
     drains : the drain, which is changed in place, and scratch space
     cost   : float64[N]
     limits : the drain must cost more than the first, and at most the second
+    current : the result of the previous call of this walk, or NaN to begin
     """
     drain, other = drains
     floor, ceiling = limits
-    # The blame of `drain`. Each round changes a copy, and keeps the copy unless its blame is much higher.
-    current = np.inf
-    is_first = True
+    # Each round changes a copy of `drain`, and keeps the copy unless its blame is much higher.
+    is_first = np.isnan(current)
+    current = np.inf if is_first else current
     while current > 0 and packing.totals[EFFORT] < end:
         packing.totals[EFFORT] += len(cost)
         _copy(drain, other)
@@ -154,7 +156,7 @@ def walk_to_drain(
             if total <= limit:
                 current = total
                 _copy(other, drain)
-    return current == 0
+    return current
 
 
 @no_refcount_kernel

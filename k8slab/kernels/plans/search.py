@@ -36,7 +36,8 @@ from k8slab.kernels.plans.packing import (
 
 # The entries of `Search.sizes`. POOL and JOURNAL are the filled lengths of `Search.pool` and `Search.journal`.
 # CHECKED_AT is the CLOCK at which all pods were last known to obey their rules.
-POOL, JOURNAL, CHECKED_AT = range(3)
+# OPENED and OPTIONAL count the open nodes and all nodes in `Search.choices`, between two calls of `anneal`.
+POOL, JOURNAL, CHECKED_AT, OPENED, OPTIONAL = range(5)
 # The most nodes that a step closes, and opens.
 _MAX_CLOSED: Final = 3
 _MAX_OPENED: Final = 3
@@ -109,7 +110,7 @@ def new_search(fleet: Fleet, packing: Packing) -> Search:
         toggled=np.zeros(MAX_TOGGLED, dtype=np.int64),
         slack=fleet.supply[packing.is_open].sum(axis=0) - fleet.demand,
         group_open=np.bincount(fleet.group_of[packing.is_open], minlength=len(fleet.group_limit)),
-        sizes=np.array([0, 0, packing.totals[CLOCK]]),
+        sizes=np.array([0, 0, packing.totals[CLOCK], 0, 0]),
         best_nodes=packing.node_of.copy(),
         best_fallback=np.full(pods, -1),
         best_open=packing.is_open.copy(),
@@ -152,10 +153,14 @@ def close_in_turn(model: Model, packing: Packing, fleet: Fleet, search: Search, 
 
 
 @no_refcount_kernel
-def anneal(model: Model, packing: Packing, fleet: Fleet, search: Search, temperature: float, effort: int) -> None:
-    """Try random steps until `effort` more is spent. A step that raises the guide by x is tried with p = exp(-x/T)."""
-    end = packing.totals[EFFORT] + effort
-    opened, total = _list_choices(packing, fleet, search)
+def anneal(
+    model: Model, packing: Packing, fleet: Fleet, search: Search, temperature: float, end: int, resumes: bool
+) -> None:
+    """Try random steps until the effort reaches `end`. A step that raises the guide by x is tried with p = exp(-x/T).
+
+    resumes : whether to go on from the previous call, so that both together equal one call
+    """
+    opened, total = (search.sizes[OPENED], search.sizes[OPTIONAL]) if resumes else _list_choices(packing, fleet, search)
     while packing.totals[EFFORT] < end and opened > 0:
         packing.totals[EFFORT] += 2 * MAX_TOGGLED
         # Close at least one node, and open any number up to the maximum. The square favors closing few nodes.
@@ -181,6 +186,8 @@ def anneal(model: Model, packing: Packing, fleet: Fleet, search: Search, tempera
         count = closing + opening
         if _is_supplied(packing, fleet, search, count) and _step(model, packing, fleet, search, count, _EJECTIONS):
             opened, total = _list_choices(packing, fleet, search)
+    search.sizes[OPENED] = opened
+    search.sizes[OPTIONAL] = total
 
 
 @no_refcount_kernel

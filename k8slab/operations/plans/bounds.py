@@ -22,6 +22,7 @@ import numpy as np
 from scipy import sparse
 from scipy.optimize import Bounds, LinearConstraint, milp
 
+from k8slab._interrupts import call_in_thread
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.errors import K8slabError
 from k8slab.operations.plans.model import Problem
@@ -225,7 +226,9 @@ def solve(cost: Floats, constraints: Any, bounds: Bounds, integrality: int | Flo
     """Return SciPy's result for a linear program, with a limit on the branching."""
     options = {"node_limit": _MAX_BRANCHES}
     with _STDOUT_LOCK, _silent_stdout():
-        return milp(cost, constraints=constraints, bounds=bounds, integrality=integrality, options=options)
+        return call_in_thread(
+            milp, cost, constraints=constraints, bounds=bounds, integrality=integrality, options=options
+        )
 
 
 @contextmanager

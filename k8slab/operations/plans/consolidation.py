@@ -167,12 +167,18 @@ class Consolidation:
         cluster = self._cluster
         found, lowest_cost = self._search()
         best, moved = self._best_verified(found)
+        no_drain = ConfirmedDrain(np.zeros(0, dtype=np.int64), None, None, ())
+        self._effort.unsimulated = partial(self._answer, _Verified(best, moved), no_drain, lowest_cost)
         reserves = self._reserves
         search = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort, reserves)
         closed_by_search = cluster.nodes.alive & ~best.is_open
         drain = search.run(closed_by_search)
-        if (drained := self._as_drained(drain, best)) is not None:
-            best, moved = drained
+        return self._answer(self._as_drained(drain, best) or _Verified(best, moved), drain, lowest_cost)
+
+    def _answer(self, verified: _Verified, drain: ConfirmedDrain, lowest_cost: float) -> ConsolidationPlan:
+        cluster = self._cluster
+        reserves = self._reserves
+        best, moved = verified
         closed = cluster.nodes.alive & ~best.is_open
         end = None if drain.rehearsal is None else drain.rehearsal.end
         stranded = reserves.stranded(end)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -83,6 +84,7 @@ def make_room(
     if not plan.commands:
         return plan
     plan = replace(plan, evictions=_evictions(request.cluster, plan.moves))
+    effort.unsimulated = partial(replace, plan)
     rehearsal = effort.verify(lambda: _rehearsed(plan, request, baseline))
     harm = rehearsal.harms[0].text if rehearsal.harms else ""
     plan = replace(plan, orders=rehearsal.orders, harm=harm, disruptions=rehearsal.disruptions)

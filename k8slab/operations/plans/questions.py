@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 
@@ -142,7 +143,7 @@ class PlanQuestions(ABC):
             found = consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
             return with_accepted(found, cluster, accepted)
 
-        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor), exclude)
+        return self._with_requests(plan, limits, requests, SizingRule.of(percentile, margin, floor), exclude)
 
     def cheapest_nodes(
         self,
@@ -236,7 +237,7 @@ class PlanQuestions(ABC):
             found = plan_usual_types(cluster, types, headroom, lost, limits, trial, max_types, accepted)
             return with_accepted(found, cluster, accepted)
 
-        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor), exclude)
+        return self._with_requests(plan, limits, requests, SizingRule.of(percentile, margin, floor), exclude)
 
     def make_room(
         self,
@@ -277,14 +278,9 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.make_room import make_room
 
-        return make_room(
-            self._baseline(),
-            workload,
-            namespace,
-            self._effort(effort),
-            move_local_data=move_local_data,
-            allow=as_allowed(allow, MOVES),
-        )
+        limits = self._effort(effort)
+        ask = partial(make_room, self._baseline(), workload, namespace, limits)
+        return limits.answer(partial(ask, move_local_data=move_local_data, allow=as_allowed(allow, MOVES)))
 
     @abstractmethod
     def _baseline(self) -> Baseline:
@@ -300,6 +296,7 @@ class PlanQuestions(ABC):
     def _with_requests(
         self,
         plan: Callable[[Baseline, Trial | None], P],
+        effort: Effort,
         requests: Requests | None,
         rule: SizingRule,
         exclude: Names = (),
@@ -309,7 +306,10 @@ class PlanQuestions(ABC):
         if requests is None and (exclude or rule != SizingRule.of()):
             raise InputError("exclude, percentile, margin and floor require requests, the usage that they apply to")
         baseline = self._baseline()
-        found = (
-            plan(baseline, None) if requests is None else plan_with_requests(plan, baseline, requests, rule, exclude)
-        )
+        if requests is None:
+            found = effort.answer(partial(plan, baseline, None))
+        else:
+            # A plan on its own lacks the changes of the requests on which it depends.
+            ask = partial(plan_with_requests, plan, baseline, requests, rule, exclude)
+            found = effort.answer(ask, may_skip_simulation=False)
         return replace(found, group_names=_group_names(baseline.dump))

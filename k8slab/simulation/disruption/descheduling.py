@@ -192,12 +192,14 @@ class Descheduler:
         for name in (name for strategy in rules.strategies for name in strategy.thresholds):
             if name not in known:
                 raise UnknownName("resource", name, known, f"In {self}, thresholds.")
+        period_ns = duration_ns(self.period)
+        world.calendar.add_period("Descheduler, period", period_ns)
         return DeschedulerLoop(
             world.state,
             world.sink,
             evictor,
             lambda pods: daemon_pods(world, pods),
             rules,
-            period_ns=duration_ns(self.period),
+            period_ns=period_ns,
             usage=world.delivered or world.usage,
         )

@@ -558,6 +558,7 @@ class Karpenter:
         from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
         from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 
+        world.calendar.add_period("Karpenter, poll", duration_ns(self.poll))
         pools = sorted(self._pools(), key=lambda pool: (pool.weight, pool.name), reverse=True)
         cloud = Cloud(world, self.groups)
         evictor, pdbs = ensure_evictor(world)

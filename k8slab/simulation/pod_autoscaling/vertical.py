@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, SizedWorkload
+from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, PERIOD_NS, SizedWorkload
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
 from k8slab.application.pod_autoscaling.vertical_containers import MemoryKill
 from k8slab.domain.api_parsing import check_field_types
@@ -110,6 +110,7 @@ class VerticalAutoscaler:
 
 def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> ControllerPort:
     """Build one controller for all vertical autoscalers."""
+    world.calendar.add_period("VerticalAutoscaler, fixed period", PERIOD_NS)
     evictor, _ = ensure_evictor(world)
     sized = [autoscaler.sized(world) for autoscaler in autoscalers]
     loop = VerticalAutoscalerLoop(

@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab._html import plain_table
+from k8slab._interrupts import call_in_thread
 from k8slab._suggestions import SuggestsNames
 from k8slab._versions import versions_field
 from k8slab.domain.arrays import Floats
@@ -328,8 +329,16 @@ def run_elections(
         while done < trials:
             started = perf_counter()
             batch = [output[done : done + batch_size] for output in outputs]
-            dropped = kernels.run_elections(
-                model, crashed_leader, _UNTIL[until], float(horizon), np.uint64(seed), done, *batch
+            # A single trial can be long, if no member wins before a distant horizon.
+            dropped = call_in_thread(
+                kernels.run_elections,
+                model,
+                crashed_leader,
+                _UNTIL[until],
+                float(horizon),
+                np.uint64(seed),
+                done,
+                *batch,
             )
             assert dropped == 0, f"the message buffer overflowed: {dropped} messages were dropped"
             done += len(batch[0])

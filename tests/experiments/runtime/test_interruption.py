@@ -1,11 +1,15 @@
 """The first Ctrl-C ends a run after its time step, and the second one at once."""
 
 import signal
+import subprocess
+import sys
+import time
 
 import pytest
 
 import k8slab
 from k8slab.errors import Interrupted, StateConflict
+from k8slab.simulation.health.heartbeats import Heartbeats
 
 CLUSTER = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 16, "memory": "64Gi"})
 
@@ -72,3 +76,89 @@ def test_stepped_run_that_was_stopped_inside_a_step_refuses_to_continue():
     for resume in (run.finish, run.fork, lambda: run.advance("1m"), lambda: run.actions.scale("web", 1)):
         with pytest.raises(StateConflict, match="interrupted in the middle of a time step"):
             resume()
+
+
+def test_ctrl_c_after_the_last_step_is_not_lost():
+    run = started(0)
+    with pytest.raises(Interrupted):
+        run.advance_until(lambda view: press(1) or True)
+    assert run.advance("1m").time_s == 60
+
+
+def test_run_goes_on_if_the_program_handles_ctrl_c():
+    calls = []
+    previous = signal.signal(signal.SIGINT, lambda *_: calls.append(1))
+    try:
+        assert not started(1).finish().interrupted
+    finally:
+        signal.signal(signal.SIGINT, previous)
+    assert calls == [1]
+
+
+def test_slow_controller_is_stopped_and_leaves_a_result(monkeypatch):
+    class Slow(Scaler):
+        def reconcile(self, cluster, actions):
+            super().reconcile(cluster, actions)
+            time.sleep(60 if cluster.time_s == 120 else 0)
+
+    monkeypatch.setattr("k8slab._interrupts.GRACE_S", 0.5)
+    parts = [k8slab.Deployment(name, {"cpu": 1}) for name in Scaler.scaled_workloads]
+    with pytest.raises(Interrupted, match="at 2m") as caught:
+        k8slab.Simulation(CLUSTER, parts, controllers=[Slow(1)]).run("1h", progress=False)
+    assert len(caught.value.partial.frames.pods) == 4
+
+
+@pytest.mark.parametrize("is_stepped", [False, True])
+def test_run_that_was_stopped_inside_a_change_has_no_result(is_stepped):
+    class Pressing:
+        def draw(self, count, rng):
+            press(2)
+
+    job = k8slab.simulation.Job("job", {"cpu": 1}, durations=Pressing(), at="1m")
+    simulation = k8slab.Simulation(CLUSTER, job)
+    stepped = simulation.start("1h")
+    with pytest.raises(Interrupted) as caught:
+        stepped.finish() if is_stepped else simulation.run("1h")
+    assert caught.value.partial is None
+    if is_stepped:
+        with pytest.raises(StateConflict, match="middle of a time step"):
+            _ = stepped.frames.pods
+
+
+@pytest.mark.long
+def test_detectors_of_an_interrupted_run_equal_those_over_all_heartbeats(monkeypatch):
+    sim = k8slab.simulation
+    faults = [sim.NodeFailures(mtbf="1h", repair="20m"), sim.LateHeartbeats(probability=0.3, delay="45s")]
+    simulation = k8slab.Simulation(CLUSTER, k8slab.Deployment("web", {"cpu": 1}), faults=faults)
+
+    def tables():
+        frames = simulation.start("1d").advance("5h").frames
+        return frames.detectors, frames.detections
+
+    cut = tables()
+    monkeypatch.setattr(Heartbeats, "until", lambda self, end_ns: self)
+    assert len(cut[1]) > 3
+    assert all(ours.equals(whole) for ours, whole in zip(cut, tables(), strict=True))
+
+
+@pytest.mark.long
+def test_two_ctrl_c_during_the_import_of_numba_leave_it_usable():
+    program = """
+import signal, sys
+import k8slab
+class Pressing:
+    count = 0
+    def find_spec(self, name, *_):
+        self.count += name.startswith("numba")
+        if name.startswith("numba") and self.count == 100:
+            signal.raise_signal(signal.SIGINT)
+            signal.raise_signal(signal.SIGINT)
+signal.signal(signal.SIGINT, signal.default_int_handler)
+sys.meta_path.insert(0, Pressing())
+try:
+    k8slab.pack([[4], [6], [5], [5]], [10])
+except KeyboardInterrupt:
+    print("interrupted", k8slab.pack([[4], [6], [5], [5]], [10]).bins)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert done.stdout == "interrupted 2\n", done.stderr

@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import os
 import signal
+import time
 from pathlib import Path
 
 import pandas as pd
 import pytest
 from typer.testing import CliRunner
 
-from k8slab import Workload
+from k8slab import Workload, load
 from k8slab.analysis.frames import check_frame
 from k8slab.cli import app
 from k8slab.domain.health.detectors import LeaseMonitor, PhiAccrual
@@ -617,3 +618,27 @@ def test_ctrl_c_saves_partial_tables(tmp_path, monkeypatch):
     assert json.loads((out / "manifest.json").read_text(encoding="utf-8"))["interrupted"]
     assert len(pd.read_csv(out / "pods.csv")) > 3
     assert (out / "healing.csv").is_file()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_ctrl_c_saves_the_metrics_only_if_they_are_quick(is_slow, tmp_path, monkeypatch):
+    run = Simulation.run
+
+    def press(at_ns: int) -> None:
+        if at_ns > 300 * SECOND_NS:
+            signal.raise_signal(signal.SIGINT)
+
+    monkeypatch.setattr(Simulation, "run", lambda self, until: run(self, until, progress=press))
+    if is_slow:
+        monkeypatch.setattr("k8slab._interrupts.WRAP_UP_S", 0)
+        monkeypatch.setattr("k8slab.Run.summary", lambda self: time.sleep(60))
+    arguments = write_scenario(tmp_path, FAULTY), "--out", tmp_path / "out"
+    for _ in range(2):  # The second result replaces the first.
+        output = simulate(*arguments).output
+        assert output.count("Stopping.") == 1
+        assert ("apart from derived tables" in output) == is_slow
+    saved = load(tmp_path / "out")
+    assert len(saved.frames.pods) > 3
+    assert saved.manifest()["interrupted"]
+    assert (hasattr(saved, "metrics"), (tmp_path / "out" / "wait_causes.csv").exists()) == (not is_slow, False)

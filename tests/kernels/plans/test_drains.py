@@ -266,6 +266,7 @@ def test_walk_accepts_slightly_more_blame_until_none_is_left(blames, limits, end
     estimates = record_calls(monkeypatch, kernels, "estimate", blames)
     changes = record_calls(monkeypatch, kernels, "_change")
     drains = drain_of([0, 1], 1), drain_of([0, 1], 1)
-    assert kernels.walk_to_drain(None, idle_packing(), None, None, drains, np.ones(2), limits, end) == succeeds
+    blame = kernels.walk_to_drain(None, idle_packing(), None, None, drains, np.ones(2), limits, end, np.nan)
+    assert (blame == 0) == succeeds
     assert [call[-1] for call in estimates] == pytest.approx(tried)
     assert len(changes) == max(len(tried), 2) - 1

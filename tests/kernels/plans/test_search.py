@@ -111,7 +111,7 @@ def test_annealing_draws_distinct_nodes_and_accepts_by_temperature(numbers, temp
     run = start(problem_of([9] * 6, [1]), is_open="111000", cost=[1, 1, 1, 2, 2, 2])
     steps = record_calls(monkeypatch, kernels, "_step", [False])
     draws += numbers
-    kernels.anneal(*run, temperature, 12)
+    kernels.anneal(*run, temperature, 12, False)
     assert [(run.search.toggled[:count].tolist(), ejections) for *_, count, ejections in steps] == (
         [(expected, 60)] if expected else []
     )
@@ -121,7 +121,7 @@ def test_annealing_draws_distinct_nodes_and_accepts_by_temperature(numbers, temp
 def test_annealing_toggles_no_more_nodes_than_there_are_and_ends_without_open_ones(draws):
     run = start(problem_of([9], [1]))
     draws += [0.99, 0.99]
-    kernels.anneal(*run, 0.0, 1000)
+    kernels.anneal(*run, 0.0, 1000, False)
     assert (run.open, run.search.best_cost[0], run.packing.totals[EFFORT]) == ([], 0, 12)
 
 

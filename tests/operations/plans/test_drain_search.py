@@ -261,10 +261,10 @@ def test_drain_that_costs_nearly_the_ceiling_is_not_enlarged(search, monkeypatch
 def test_walk_ends_after_its_effort_and_leaves_out_the_spare_nodes(search, monkeypatch):
     estimate = search._estimate
     estimate._packing.totals[0] = 100
-    calls = record_calls(monkeypatch, drain_estimate.kernels, "walk_to_drain", [True, False])
+    calls = record_calls(monkeypatch, drain_estimate.kernels, "walk_to_drain", [0.0, 1.0])
     arguments = ints(4, 2), ints(1, 2, 4), search._cost, (0.0, 1.0), search._orders, 7
     assert (estimate.walk(*arguments).tolist(), estimate.walk(*arguments)) == ([4, 2], None)
-    assert (calls[0][4][0].sequence.tolist(), calls[0][-1]) == ([4, 2, 1], 107)
+    assert (calls[0][4][0].sequence.tolist(), calls[0][-2]) == ([4, 2, 1], 107)
 
 
 def test_bound_adds_the_gap_of_the_search_to_the_saving(full, monkeypatch):

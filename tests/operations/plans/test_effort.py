@@ -1,7 +1,11 @@
 """The effort of a search, its cooling schedule, and Ctrl-C."""
 
+import time
+
 import pytest
 
+import k8slab
+from k8slab.errors import Interrupted
 from k8slab.kernels.plans.packing import EFFORT
 from k8slab.kernels.plans.search import new_search
 from k8slab.operations.plans import effort as module
@@ -20,13 +24,13 @@ def improve(monkeypatch, first, *, bound=0.0, spent=0, interrupted=False, **fiel
         closed.append((len(arguments[-2]), arguments[-1]))
         packing.totals[EFFORT] += spent
 
-    monkeypatch.setattr(module, "close_in_turn", close)
+    monkeypatch.setattr(module, "_close", close)
     rounds = record_calls(monkeypatch, module, "anneal", [None] * 200)
     effort = Effort(1, 0, progress=False)
     effort.interrupted = interrupted
     packing.totals[EFFORT] = 1000
     effort.improve(problem.model, packing, fleet, new_search(fleet, packing), ints(*range(first)), bound)
-    return closed, [call[-2:] for call in rounds]
+    return closed, [(call[-3], call[-2] - packing.totals[EFFORT]) for call in rounds]
 
 
 @pytest.mark.parametrize(("factor", "pods", "limit"), [(1, 1, 310_000), (2, 100, 62_000_000), (0.5, 1000, 20_000_000)])
@@ -73,3 +77,56 @@ def test_progress_is_counted_in_percent(monkeypatch):
     bars = record_calls(monkeypatch, module, "progress_bar")
     improve(monkeypatch, 1)
     assert bars == [("searching for a plan (%)", 100)]
+
+
+def test_calls_are_bounded_by_their_work_and_end_with_an_early_one():
+    packing = packing_of(problem_of([9], [1]))
+    ends = []
+    for end in module.ends_of_calls(packing, 2_500_000):
+        ends.append(end)
+        packing.totals[EFFORT] = end + 5
+    assert ends == [1_000_000, 2_000_005, 2_500_000]
+    assert len(list(module.ends_of_calls(packing, 10**12))) == 1
+
+
+@pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.usefixtures("one_order")
+def test_length_of_the_calls_does_not_change_a_plan(monkeypatch):
+    def plan():
+        found = k8slab.ClusterWhatIf(k8slab.datasets.example_snapshot()).consolidate(effort=0.1)
+        return found.drainable, found.moves.to_dict()
+
+    expected = plan()
+    monkeypatch.setattr(module, "_EFFORT_PER_CALL", 500)
+    assert plan() == expected
+
+
+@pytest.mark.long
+@pytest.mark.compiled
+def test_plan_has_no_commands_if_ctrl_c_leaves_no_time_to_simulate_them(monkeypatch):
+    def slow(*_):
+        if not calls:
+            calls.append(None)
+            raise KeyboardInterrupt
+        time.sleep(60)
+
+    calls = []
+    monkeypatch.setattr("k8slab._interrupts.WRAP_UP_S", 0)
+    monkeypatch.setattr(module, "_UNSIMULATED_S", 600)
+    monkeypatch.setattr("k8slab.operations.plans.drains.DrainSearch._simulate", slow)
+    plan = k8slab.ClusterWhatIf(k8slab.datasets.example_snapshot()).consolidate(effort=0.01)
+    assert (plan.interrupted, plan.ok, plan.commands) == (True, False, [])
+    assert plan.headline.startswith(f"The pods of {len(plan.removed)} of 24 nodes fit on the other nodes.")
+
+
+def test_question_without_a_plan_so_far_is_interrupted(monkeypatch):
+    def ask():
+        with effort.interruptible():
+            raise KeyboardInterrupt
+        time.sleep(60)
+
+    monkeypatch.setattr("k8slab._interrupts.WRAP_UP_S", 0)
+    effort = Effort(1, 0, progress=False)
+    with pytest.raises(Interrupted, match="before a plan was verified"):
+        effort.answer(ask)

@@ -12,7 +12,7 @@ from typing import Any, Final, Self
 
 import pandas as pd
 
-from k8slab.operations.plans.answers.plan import Plan, money, some
+from k8slab.operations.plans.answers.plan import NOT_SIMULATED, Plan, money, some
 from k8slab.operations.plans.commands.steps import REMOVE_DRAINED, Comment, Drain, Step
 from k8slab.operations.what_if.answers import UNSAFE, ChangeAnswer
 from k8slab.units import counted
@@ -104,6 +104,8 @@ class ConsolidationPlan(Plan):
             saving = f". The saving is unknown, because {self._missing_prices}"
         if self.drainable:
             return f"{len(self.drainable):,} of {nodes} can be drained together{saving}."
+        if NOT_SIMULATED in self.unevaluated:
+            return f"The pods of {len(self.removed):,} of {nodes} fit on the other nodes."
         return f"A plain drain can remove none of the {nodes}."
 
     def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:

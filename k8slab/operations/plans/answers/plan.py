@@ -34,6 +34,9 @@ if TYPE_CHECKING:
 _HOURS_PER_MONTH: Final = 730
 _MAX_NAMED: Final = 3
 _MAX_QUOTED: Final = 200
+NOT_SIMULATED: Final = Notice(
+    "interrupted", "Ctrl-C left no time to simulate the commands. For a shorter search, lower the effort."
+)
 # The notices about what can make the real commands fail although their simulation passes. The commands repeat them.
 _BEFORE_COMMANDS: Final = (
     "drain-blocker", "new-accelerators", "new-architecture", "node-autoscaler", "other-pending",
@@ -358,7 +361,7 @@ class Plan(Answer):
 
     @property
     def _has_commands(self) -> bool:
-        return not self._is_harmful and bool(self._steps())
+        return not self._is_harmful and NOT_SIMULATED not in self.unevaluated and bool(self._steps())
 
     @property
     def _disruptions(self) -> Disruptions:

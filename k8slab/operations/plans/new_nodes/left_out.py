@@ -157,7 +157,10 @@ def plan_usual_types(
         return CheapestNodes(settled, choice.catalogue(allowed), headroom, survive, limits)
 
     usual = search(allow, effort)
-    unlimited = usual.with_migration(usual.plan(), current, trial)
+    found = usual.plan()
+    if max_types is None:
+        effort.unsimulated = lambda: found
+    unlimited = usual.with_migration(found, current, trial)
     plan = unlimited if max_types is None else usual.with_type_limit(unlimited, max_types, current, trial)
     # For each type that was left out, the values of `allow` that it lacks.
     lacking = [needs - allow for needs in choice.needs.values() if not needs <= allow]
