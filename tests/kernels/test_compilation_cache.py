@@ -60,6 +60,7 @@ def package(tmp_path: Path) -> Path:
         "_collector.py",
         "_compat.py",
         "_compat.toml",
+        "_interrupts.py",
         "_lazy.py",
         "_public.py",
         "kernels/__init__.py",

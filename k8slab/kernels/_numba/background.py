@@ -48,7 +48,7 @@ def without_compiling() -> Iterator[None]:
 def _listen() -> None:
     event = call_in_thread(import_module, "numba.core.event")
 
-    class Listener(event.Listener):  # type: ignore[misc, name-defined]
+    class Listener(event.Listener):  # type: ignore[name-defined]
         def on_start(self, event: Any) -> None:
             _ACTIVE.depth = getattr(_ACTIVE, "depth", 0) + 1
             if _ACTIVE.depth == 1 and defers_compiling():
