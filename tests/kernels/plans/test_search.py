@@ -54,7 +54,7 @@ def test_new_search_starts_from_the_packing():
     problem = problem_of([9] * 3, [1, 1], [0, 2])
     search = start(problem, is_open="101", cost=[1, 2, 4], supply=supply, demand=np.ones(1)).search
     assert (search.slack.tolist(), search.group_open.tolist(), search.best_cost.tolist()) == ([0.25], [2], [5])
-    assert search.sizes.tolist() == [0, 0, 2]
+    assert search.sizes.tolist() == [0, 0, 2, 0, 0]
     assert search.fallback.tolist() == search.best_fallback.tolist() == [-1, -1]
 
 
@@ -131,7 +131,7 @@ def test_successful_step_is_kept_as_the_best():
     assert run.step(1)
     search = run.search
     assert (search.best_nodes.tolist(), search.best_open.tolist(), search.best_cost[0]) == ([0, 0], [True, False], 1)
-    assert (search.best_fallback.tolist(), search.sizes.tolist()) == ([1, 0], [0, 0, 4])
+    assert (search.best_fallback.tolist(), search.sizes.tolist()) == ([1, 0], [0, 0, 4, 0, 0])
 
 
 def test_reopened_node_gets_its_pods_back_and_an_equal_cost_is_not_better():
