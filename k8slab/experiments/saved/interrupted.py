@@ -9,7 +9,6 @@ from k8slab._interrupts import OutOfTime, end_of_wrap_up_s, time_limit
 from k8slab.domain.run_tables import TABLES
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.saved.folder import TABLES_KIND, ResultWriter
-from k8slab.experiments.saved.replacing import record_side_files
 from k8slab.files.output import OutputFolder
 
 if TYPE_CHECKING:
@@ -34,5 +33,4 @@ def write_interrupted(result: Run | QueueComparison, output: OutputFolder, **opt
         writer.add_frame(name, frame, **options)
     writer.add_manifest(result.manifest())
     writer.finish()
-    record_side_files(output)  # the tables that were finished in time
     return False
