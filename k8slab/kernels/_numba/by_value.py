@@ -1,4 +1,4 @@
-"""Pickling functions with their code. Import this module on first use, because it imports cloudpickle."""
+"""Pickling functions with their code. This module does not import Numba."""
 
 from __future__ import annotations
 
