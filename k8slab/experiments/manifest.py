@@ -9,6 +9,7 @@ and recorded like a custom plugin, and is recognized by its hashes.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -135,10 +136,13 @@ def _other_kind(manifest: Mapping[str, Any]) -> str | None:
         return None
     repetition = _REPETITIONS[kind]
     settings = joined([key for key in manifest if key not in _NOT_SETTINGS] or ["none"])
+    has_services = re.search(r"(Deployment|StatefulSet|DaemonSet)\(", str(manifest)) is not None
+    is_cold = has_services and "start_ready" not in str(manifest)
+    start = " Pass start_ready=False, which was the default up to release 0.16.0." if is_cold else ""
     return (
         f"this is the manifest of {repetition.result}, and rerun() repeats only comparisons. To repeat it, call "
-        f"{repetition.call} with {repetition.needs}. The manifest records: {settings}. To read a saved result "
-        "without running it, use k8slab.load(folder)."
+        f"{repetition.call} with {repetition.needs}.{start} The manifest records: {settings}. To read a saved "
+        "result without running it, use k8slab.load(folder)."
     )
 
 

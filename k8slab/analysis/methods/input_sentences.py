@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.jobs.workflow_frames import METHODS as WORKFLOW_METHODS
@@ -29,7 +30,7 @@ from k8slab.domain.resources import MEMORY
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.simulation.health.detection import all_detectors
 from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs
-from k8slab.simulation.health.specs import Health
+from k8slab.simulation.health.specs import Health, adopted_probes
 from k8slab.simulation.jobs.load_factor import has_arrival_times
 from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.simulation.workloads.overrides import with_overrides
@@ -41,6 +42,7 @@ from k8slab.units import counted, format_duration, joined
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.datasets import Cluster
+    from k8slab.domain.health.probe_times import Probes
     from k8slab.domain.notices import Notice
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.policies import Policy
@@ -203,6 +205,8 @@ def _failure_clauses(run: RunRecord) -> list[Clause]:
         return clauses
     health = simulation.health or Health()
     clauses += object_clauses([health])
+    if any(isinstance(fault, PodHangs) for fault in faults):
+        clauses += statements([_probes_sentence(adopted_probes(simulation.parts, health))])
     if all(isinstance(fault, PodCrashes | PodHangs | OomKills) for fault in faults):
         return [*clauses, *statements([_history_sentence(run)])]
     sentences = [
@@ -210,6 +214,22 @@ def _failure_clauses(run: RunRecord) -> list[Clause]:
         f"A zone's evictions slowed or stopped once {100 * health.unhealthy_zone_threshold:g} % of its nodes failed.",
     ]
     return [*clauses, *statements([*sentences, _history_sentence(run)])]
+
+
+def _probes_sentence(adopted: Mapping[str, Probes]) -> str:
+    """Name the probes that a run took from manifests; empty if it took none."""
+    texts = []
+    for name, probes in islice(adopted.items(), _MAX_NAMED):
+        phrases = [
+            f"a {probe.kind.value} probe every {probe.period_seconds} s with a failure threshold of "
+            f"{probe.failure_threshold}"
+            for probe in (probes.liveness, probes.readiness)
+            if probe is not None
+        ]
+        texts.append(f"{name} had {joined(phrases)}")
+    if len(adopted) > _MAX_NAMED:
+        texts.append(f"{counted(len(adopted) - _MAX_NAMED, 'other workload')} also had probes")
+    return f"The probes of the manifests detected hangs: {'; '.join(texts)}." if texts else ""
 
 
 def _history_sentence(run: RunRecord) -> str:

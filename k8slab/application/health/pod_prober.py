@@ -7,6 +7,7 @@ transitions become events; individual probes are not simulated.
 from __future__ import annotations
 
 import heapq
+import math
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
@@ -18,6 +19,7 @@ from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes32
 from k8slab.domain.health.probe_times import ContainerHistory, Probes, predict_probe_outcome
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
@@ -53,6 +55,18 @@ def ready_after(probes: Probes, startup_ns: int, where: str) -> int:
     return outcome.ready[0][0] if outcome.ready else 0
 
 
+def _started_earlier(history: ContainerHistory, probes: Probes) -> ContainerHistory:
+    """Move a container's start back until its startup and all initial delays are over, and keep the probes' phases."""
+    present = [probe for probe in (probes.startup, probes.liveness, probes.readiness) if probe is not None]
+    delays_s = sum(probe.initial_delay_seconds + probe.period_seconds * probe.success_threshold for probe in present)
+    cycle_ns = math.lcm(*(probe.period_seconds for probe in present)) * SECOND_NS
+    cycles = (history.up_ns - history.started_ns + delays_s * SECOND_NS) // cycle_ns + 1
+    age_ns = cycles * cycle_ns
+    return history._replace(
+        worker_ns=history.worker_ns - age_ns, started_ns=history.started_ns - age_ns, up_ns=history.up_ns - age_ns
+    )
+
+
 class PodProber:
     """Marks unhealthy pods not ready, and restarts those that fail a liveness or startup probe.
 
@@ -70,6 +84,8 @@ class PodProber:
     watches_nodes = False
     # The methods that are replicated commands. Raft logs store these names.
     COMMANDS: Final = ("fall_ill", "get_well", "run_once")
+    # Returns whether a pod's container stands for one that had been running for long when it was bound.
+    was_running: Callable[[int], bool] | None = None
 
     def __init__(
         self,
@@ -195,6 +211,8 @@ class PodProber:
         history = ContainerHistory(
             int(state.pod_started[row]), start_ns, start_ns + self._startup(row), unhealthy_ns, healthy_ns
         )
+        if self.was_running is not None and self.was_running(row):
+            history = _started_earlier(history, probes)
         outcome = predict_probe_outcome(probes, history)
         self._sequence += 1
         self._plan[row] = self._sequence

@@ -73,10 +73,7 @@ class Decisions:
     """The work of `count` schedulers. A `SchedulingController` owns the queue, and hands them its pods.
 
     length_ns : returns the length of a decision about some number of pods
-    is_free   : returns which of some pods take no time at time 0, because they belong to the initial state
     """
-
-    is_free: Callable[[Ints], Mask] | None = None
 
     def __init__(
         self,
@@ -140,16 +137,14 @@ class Decisions:
         if self.failed_ns.pop(row, None) is not None:
             self._unschedulable = None
 
-    def begin(self, rows: Ints, now_ns: int, *, is_free: bool = False) -> None:
-        """Let the scheduler that has been idle for longest decide about some pods. Free pods need no scheduler."""
-        if is_free:
-            scheduler = -1
-        elif self._used < self.count:
+    def begin(self, rows: Ints, now_ns: int) -> None:
+        """Let the scheduler that has been idle for longest decide about some pods."""
+        if self._used < self.count:
             scheduler, self._used = self._used, self._used + 1
         else:
             scheduler = self._idle.popleft()
-        proposal = self._binder.propose(rows, max(scheduler, 0))
-        end_ns = now_ns if is_free else min(now_ns + self._length_ns(len(rows)), NEVER - 1)
+        proposal = self._binder.propose(rows, scheduler)
+        end_ns = min(now_ns + self._length_ns(len(rows)), NEVER - 1)
         log, pods = self.log, proposal.rows.tolist()
         heappush(self._open, Decision(end_ns, len(log.pod), now_ns, self._state.version, scheduler, proposal))
         self.open_pods.update(pods)
@@ -170,8 +165,7 @@ class Decisions:
     def finish_next(self) -> tuple[Decision, list[int], list[int]]:
         """Bind the next decision to end. Return it, its pods that had a conflict, and those without a node."""
         decision = heappop(self._open)
-        if decision.scheduler >= 0:
-            self._idle.append(decision.scheduler)
+        self._idle.append(decision.scheduler)
         proposal = decision.proposal
         is_bound = self._binder.bind(proposal, decision.version).tolist()
         conflicts, failed = [], []

@@ -50,7 +50,8 @@ def read_health(reader: _Reader, settings: Table, cluster: Cluster, parts: Seque
     probes = reader.table(table.get("probes", {}), "[health.probes]")
     names = [part.name for part in parts if isinstance(part, Deployment | StatefulSet | Job | DaemonSet)]
     arguments["compare"] = {name: _detector(reader, item, f"[health.compare.{name}]") for name, item in compare.items()}
-    arguments["probes"] = {name: _probes(reader, item, f"[health.probes.{name}]") for name, item in probes.items()}
+    if "probes" in table:
+        arguments["probes"] = {name: _probes(reader, item, f"[health.probes.{name}]") for name, item in probes.items()}
     for name in probes:
         _check_name(reader, f"[health.probes.{name}]", "workload", name, names)
     arguments["budgets"] = tuple(_budgets(reader, settings, names))

@@ -41,4 +41,4 @@ def mark_unreachable(world: World, nodes: Ints) -> None:
         state.unbind(pods[owners < 0])
         for owner in np.unique(owners[owners >= 0]).tolist():
             world.workloads.remove(owner, pods[owners == owner])
-            start_ready(world, [owner])
+            start_ready(world, {owner: int(np.count_nonzero(owners == owner))})

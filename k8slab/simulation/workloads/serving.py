@@ -55,11 +55,11 @@ def application_startup_ns(world: World, rows: Ints | slice = slice(None)) -> In
     return np.where(startup_ns < 0, world.state.pod_startup_ns[rows], startup_ns)
 
 
-def started_before_run(world: World, rows: Ints) -> Mask:
-    """Return bool[n]: the pods whose containers need no startup if they start at time 0."""
+def started_before_run(world: World, rows: Ints, start_ns: Ints) -> Mask:
+    """Return bool[n]: whether the container of each pod that started at this time needed no startup."""
+    is_running: Mask = (rows < len(world.cluster.bound or ())) & (start_ns == 0)
     ready_start = world.find_controller(ReadyStart)
-    owners = [] if ready_start is None else ready_start.owners
-    return np.asarray((rows < len(world.cluster.bound or ())) | np.isin(world.state.pod_owner[rows], owners))
+    return is_running if ready_start is None else is_running | ready_start.has_skipped(rows, start_ns)
 
 
 def injected_hangs(world: World, first: int = 0) -> PodIntervals:
@@ -119,8 +119,8 @@ class IdlePods:
         if not self._is_ready_early:
             return hangs
         is_starting = at_ns - runs_ns[rows] < application_startup_ns(world, rows)
-        if (is_first := is_starting & (runs_ns[rows] == 0)).any():
-            is_starting[is_first] = ~started_before_run(world, rows[is_first])
+        if len(starting := rows[is_starting]):
+            is_starting[is_starting] = ~started_before_run(world, starting, runs_ns[starting])
         return np.asarray(hangs | is_starting)
 
 
@@ -130,7 +130,7 @@ def _not_started(world: World, pods: Ints, excerpt: Excerpt | None) -> tuple[Int
     is_first = np.diff(attempts.pod, prepend=-1) != 0
     is_last = np.roll(is_first, -1)
     startup_ns = application_startup_ns(world, attempts.pod)
-    startup_ns[started_before_run(world, attempts.pod) & is_first & (attempts.start_ns == 0)] = 0
+    startup_ns[started_before_run(world, attempts.pod, attempts.start_ns) & is_first] = 0
     # One interval leads up to the start of each attempt's application, and one follows the pod's last attempt.
     from_ns = np.where(is_first, 0, np.roll(attempts.end_ns, 1))
     until_ns = np.minimum(attempts.start_ns + startup_ns, attempts.end_ns)

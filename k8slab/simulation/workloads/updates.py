@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final
 
@@ -240,6 +240,8 @@ class Updater:
     rank: int = Rank.WORKLOADS - 1
     watches_pods = False
     watches_nodes = False
+    # Returns whether updates must wait for a later round of the time step, so that they find the initial replicas.
+    is_held: Callable[[int], bool] | None = None
 
     def __init__(
         self,
@@ -262,6 +264,8 @@ class Updater:
                 specs[update.workload] = _updated(spec, update, workloads)
 
     def next_ns(self, now_ns: int) -> int | None:
+        if self.is_held is not None and self.is_held(now_ns):
+            return None
         times = [duration_ns(self._due[0].at)] if self._due else []
         if self._applied:
             times.append(_APPLIED_NS)
