@@ -63,7 +63,7 @@ def test_day_under_the_threshold_rule_against_an_hpa():
     web = Deployment("web", {"cpu": 1}, replicas=10, startup="30s", load=Load(cpu=12, swing=0.7))
 
     def day_under(autoscaler):
-        simulation = k8slab.Simulation(k8slab.Cluster.synthetic(10), web, autoscalers=[autoscaler], start_ready=True)
+        simulation = k8slab.Simulation(k8slab.Cluster.synthetic(10), web, autoscalers=[autoscaler])
         return cpu(lambda: simulation.run(sized("1d", "1h"), progress=False).frames.scaling)
 
     hpa = day_under(HorizontalAutoscaler("web", 2, 50, target=60))

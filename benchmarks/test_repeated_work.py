@@ -36,7 +36,7 @@ def heal(timeout_s, seed):
     tolerations = [f"node.kubernetes.io/unreachable:NoExecute@{timeout_s}"]
     web = sim.Deployment("web", {"cpu": 1}, replicas=100, startup="20s", tolerations=tolerations)
     faults = [sim.NodeFailures(mtbf="12h", repair="15m")]
-    return k8slab.Simulation(k8slab.Cluster.synthetic(20), web, faults=faults, start_ready=True, seed=seed).run("12h")
+    return k8slab.Simulation(k8slab.Cluster.synthetic(20), web, faults=faults, seed=seed).run("12h")
 
 
 def test_sweep_of_short_runs(monkeypatch):

@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.overcommit import physical_size_in
-from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports import ClockPort, ClusterStatePort
 from k8slab.domain.resources import CPU
 from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import InputError
@@ -30,15 +30,20 @@ class JobInputs(OrderInputs):
 
     cpu_usage  : takes pod rows, and returns the milli-CPU that each uses while it runs, int64[n]
     cpu_demand : the same without CPU limits
+    call_ns    : the time of the current call of a speed or allocation function, or None between calls
     """
 
     progress: JobProgress
     read_neighbors = False
+    call_ns: int | None = None
+    # None in older pickles, which have the time of the last call instead.
+    _clock: ClockPort | None = None
 
     def __init__(
         self,
         inputs: OrderInputs,
         state: ClusterStatePort,
+        clock: ClockPort,
         cpu_usage: Callable[[Ints], Ints],
         cpu_demand: Callable[[Ints], Ints],
     ) -> None:
@@ -46,12 +51,21 @@ class JobInputs(OrderInputs):
         self.state = state
         self.cpu_usage = cpu_usage
         self.cpu_demand = cpu_demand
+        self._clock = clock
+
+    @property
+    def now_ns(self) -> int:  # type: ignore[override]
+        """The present, so that a job that is kept beyond a call stays up to date."""
+        if self.call_ns is not None:
+            return self.call_ns
+        return vars(self)["now_ns"] if self._clock is None else self._clock.now()
 
 
 class ActiveJob(QueuedJob):
     """A running or waiting job, as speed and allocation functions see it.
 
-    It has the attributes of `QueuedJob`, as plain values. It can be a dictionary key for the whole run.
+    It has the attributes of `QueuedJob`, as plain values. It can be kept for the whole run, also as a dictionary key,
+    and always describes the job as it is when it is read.
 
     Parameters
     ----------
@@ -59,15 +73,16 @@ class ActiveJob(QueuedJob):
         The state of the run.
     job : int
         The job's number.
-    trial : tuple of two int64[n], optional
-        Pods and their nodes. The job then appears as if it ran these pods on these nodes.
+    trial : sequence of two int64[n], optional
+        Pods and their nodes. The job then appears as if it ran these pods on these nodes, until the sequence is
+        emptied.
     """
 
     _inputs: JobInputs
     # The job's number. The name is plural because a `QueuedJob` can stand for an array of jobs.
     _jobs: int
 
-    def __init__(self, inputs: JobInputs, job: int, trial: tuple[Ints, Ints] | None = None) -> None:
+    def __init__(self, inputs: JobInputs, job: int, trial: Sequence[Ints] | None = None) -> None:
         super().__init__(inputs, job)
         self._trial = trial
 

@@ -14,8 +14,8 @@ SPIKY = replace(WEB, load=pd.Series([1.0, 8.0, 1.0, 1.0], index=[0, 200, 400, 60
 QUIET = {"workers": 1, "progress": False}
 
 
-def simulate(workload=WEB, cluster=NODES, **settings):
-    return k8slab.Simulation(cluster, workload, **settings).run("10m", progress=False)
+def simulate(workload=WEB, cluster=NODES, start_ready=False, **settings):
+    return k8slab.Simulation(cluster, workload, start_ready=start_ready, **settings).run("10m", progress=False)
 
 
 def after_start(run):
@@ -32,8 +32,6 @@ def test_service_with_spare_capacity_is_not_called_overloaded():
     assert (whole(run), after_start(run)) == ([10, 10], [0, 0])
     assert "overloaded" not in run.text
     assert "unavailable" not in run.text
-    assert "start_ready=True" in run.text
-    assert "start_ready" not in simulate(start_ready=True).text
 
 
 @pytest.mark.long
@@ -88,5 +86,5 @@ def test_experiments_lead_with_the_overload_after_the_first_start():
         result = k8slab.sweep(serve, {"replicas": [4, 8], "start_ready": [start_ready]}, seeds=1, **QUIET)
         assert result.leading_metrics[0] == metric
     scalers = {f"{count} replicas": sim.HorizontalAutoscaler("web", count, count) for count in (4, 8)}
-    result = k8slab.backtest(k8slab.Simulation(NODES, SPIKY), scalers, until="10m", seeds=1, **QUIET)
+    result = k8slab.backtest(k8slab.Simulation(NODES, SPIKY, start_ready=False), scalers, until="10m", seeds=1, **QUIET)
     assert "overload after the first start (% of CPU demand) is 0" in result.text

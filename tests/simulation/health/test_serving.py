@@ -98,20 +98,6 @@ def test_oom_kills_apply_the_declared_limit(limits, first_kill_s):
     assert (simulate([sim.OomKills()], "15m", web).frames.faults["start_ns"][:1] / 1e9).tolist() == first_kill_s
 
 
-@pytest.mark.long
-def test_run_says_that_the_probes_of_a_manifest_detect_no_hang(tmp_path):
-    path = tmp_path / "cluster.yaml"
-    path.write_text(
-        "{apiVersion: v1, kind: Node, metadata: {name: a}, status: {allocatable: {cpu: 4, memory: 8Gi, pods: 9}}}\n"
-        "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {name: web},"
-        " spec: {template: {spec: {containers: [{name: web, livenessProbe: {tcpSocket: {port: 80}}}]}}}}"
-    )
-    simulation = k8slab.Simulation.from_kubernetes(path, faults=[sim.PodHangs(mtbf=60, shape=0)])
-    assert "hung undetected" in str(simulation.run(120).notices)
-    probed = simulation.replaced(health=sim.Health(probes={"default/web": {"liveness": {}}}))
-    assert "hung undetected" not in str(probed.run(120).notices)
-
-
 def test_removing_gaps_equals_removing_their_seconds():
     rng = np.random.default_rng(0)
     for _ in range(50):

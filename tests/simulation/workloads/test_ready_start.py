@@ -1,4 +1,6 @@
-"""With `start_ready`, a simulation begins with its initial replicas ready."""
+"""By default, a simulation begins with its initial replicas ready."""
+
+import pickle
 
 import pytest
 
@@ -9,10 +11,23 @@ from k8slab.experiments.runtime.scenario import parse_scenario
 
 NODES = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 4, "memory": "16Gi"})
 WEB = sim.Deployment("web", {"cpu": 1}, replicas=4, startup="2m", load=sim.Load(cpu=1))
+NODE = {
+    "apiVersion": "v1",
+    "kind": "Node",
+    "metadata": {"name": "a"},
+    "status": {"allocatable": {"cpu": 8, "memory": "16Gi", "pods": 20}},
+}
+RUNNING_POD = {
+    "apiVersion": "v1",
+    "kind": "Pod",
+    "metadata": {"name": "old"},
+    "spec": {"nodeName": "a", "containers": [{"name": "app"}]},
+    "status": {"phase": "Running"},
+}
 
 
 def simulate(workload=WEB, **settings):
-    return k8slab.Simulation(NODES, workload, start_ready=True, **settings).run("10m", progress=False)
+    return k8slab.Simulation(NODES, workload, **settings).run("10m", progress=False)
 
 
 def serving(run):
@@ -60,9 +75,77 @@ def test_replicas_that_an_autoscaler_adds_take_their_startup_time():
     assert serving(simulate(autoscalers=[sim.HorizontalAutoscaler("web", 6, 6, target=50)])) == [[0, 4], [127, 6]]
 
 
+def test_cold_start_takes_the_startup_time():
+    assert serving(simulate(start_ready=False)) == [[120, 4]]
+
+
+@pytest.mark.parametrize("kind", [sim.Deployment, sim.StatefulSet])
+def test_initial_replicas_are_ready_when_the_scheduler_has_bound_them(kind):
+    run = simulate(kind("web", {"cpu": 1}, replicas=3, startup="2m"), schedulers=sim.Schedulers(1, "2s"))
+    assert serving(run) == [[2, 1], [4, 2], [6, 3]]
+
+
+def test_replica_for_which_a_slow_scheduler_finds_no_node_takes_its_startup_time():
+    batch = sim.Job("batch", {"cpu": 4}, durations="3m", priority=10)
+    web = sim.Deployment("web", {"cpu": 4}, replicas=2, startup="2m")
+    run = simulate([web, batch], schedulers=sim.Schedulers(1, "1s"))
+    assert run.frames.availability.query("workload == 'web'")["time_s"].tolist() == [2, 302]
+
+
+def test_application_behind_a_liveness_probe_serves_from_its_late_binding():
+    health = sim.Health(probes={"web": {"liveness": {"initial_delay_seconds": 200}}})
+    assert serving(simulate(health=health, schedulers=sim.Schedulers(1, "1s")))[-1] == [4, 4]
+
+
+@pytest.mark.parametrize("kind", [sim.Deployment, sim.StatefulSet])
+def test_replicas_of_a_scale_up_at_time_0_take_their_startup_time(kind):
+    web = kind("web", {"cpu": 1}, replicas=2, startup="2m")
+    stepped = k8slab.Simulation(NODES, web).start("10m", progress=False)
+    stepped.actions.scale("web", 3)
+    updated = simulate(web, updates=[sim.WorkloadUpdate("web", at=0, replicas=3)])
+    for run in stepped.finish(), updated:
+        assert serving(run) == [[0, 2], [120, 3]]
+
+
+def test_rollout_at_time_0_replaces_running_replicas():
+    run = simulate(updates=[sim.WorkloadUpdate("web", at=0, startup="1d")])
+    assert serving(run) == [[0, 3]]
+
+
+def test_store_delays_pods_at_time_0_in_a_run_without_replicas():
+    run = simulate(k8slab.Workload.from_frame({"pod": ["a"], "cpu": 1, "memory": "1Gi"}), store=sim.Store())
+    assert run.frames.pods["bound_s"].item() > 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("pods", "expected_s"), [([], 0), ([RUNNING_POD], 120)], ids=["without pods", "with pods"])
+def test_workloads_that_are_added_to_a_dump_take_their_startup_time(pods, expected_s):
+    template = {"spec": {"containers": [{"name": "app"}]}}
+    api = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "api"}, "spec": {"template": template}}
+    simulation = k8slab.Simulation.from_kubernetes([NODE, api, *pods], workload=WEB, startups={"default/api": "2m"})
+    frame = simulation.run("10m").frames.availability
+    assert dict(zip(frame["workload"], frame["time_s"], strict=True)) == {"default/api": expected_s, "web": 120}
+
+
 def test_scenario_has_the_key():
-    text = 'start_ready = true\n[cluster]\nnodes = 2\n[[deployment]]\nname = "web"\nrequests = { cpu = 1 }\n'
+    text = '[cluster]\nnodes = 2\n[[deployment]]\nname = "web"\nrequests = { cpu = 1 }\n'
     assert parse_scenario(text).simulation.start_ready
+    assert not parse_scenario(f"start_ready = false\n{text}").simulation.start_ready
+
+
+def test_pickle_from_before_the_argument_starts_cold():
+    simulation = k8slab.Simulation(NODES, WEB)
+    del simulation.start_ready
+    assert serving(pickle.loads(pickle.dumps(simulation)).run("10m")) == [[120, 4]]
+
+
+@pytest.mark.parametrize("start_ready", [False, True])
+def test_rerun_names_the_changed_default_for_a_manifest_without_the_key(start_ready):
+    manifest = simulate(start_ready=start_ready).manifest()
+    assert ("start_ready" in manifest) == start_ready
+    with pytest.raises(InputError) as error:
+        k8slab.rerun(manifest)
+    assert ("start_ready=False" in str(error.value)) != start_ready
 
 
 def test_text_is_no_truth_value():
