@@ -77,7 +77,7 @@ def test_setting_that_has_nothing_to_act_on_is_not_stated_as_used(tmp_path, undr
     assert k8slab.load(tmp_path / "run").methods() == run.methods()
     assert re.findall("pooled|ready from the start|a load factor|no effect", run.methods()) == ["a load factor"]
     gpus = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 4, "memory": "8Gi", "gpu": 1})
-    text = methods(cluster=gpus, gpu_model="pooled", start_ready=True, load_factor=2)
+    text = methods(sim.Deployment("web", {"cpu": 1}, startup=5), gpus, gpu_model="pooled", load_factor=2)
     assert re.findall("pooled|ready from|a load factor|no effect", text) == ["pooled", "ready from", "no effect"]
 
 
