@@ -121,7 +121,7 @@ def test_invalid_input_is_refused(build, message):
 @pytest.mark.long
 def test_start_without_replicas_and_changing_requests_warn():
     with pytest.warns(InputWarning, match="no replica served in the first 30s"):
-        simulation(startup=30).run(60)
+        simulation(startup=30, start_ready=False).run(60)
     with pytest.warns(InputWarning, match="its requests can change"):
         simulation(autoscalers=[VerticalAutoscaler("web")]).run(10)
 

@@ -79,7 +79,7 @@ def test_backtest_has_the_metrics_and_the_assumptions(run):
 @pytest.mark.long
 def test_sweep_has_the_metrics_also_of_runs_with_failed_requests(run, tmp_path):
     def simulate(startup, seed):
-        return run.simulation.replaced(startups={"web": startup}, seed=seed).run("1h")
+        return run.simulation.replaced(startups={"web": startup}, start_ready=False, seed=seed).run("1h")
 
     with pytest.warns(InputWarning):
         k8slab.sweep(simulate, {"startup": [0, 60]}, seeds=1, workers=1, out=tmp_path, progress=False)

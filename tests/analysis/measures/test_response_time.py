@@ -189,13 +189,15 @@ def test_slow_requests_are_flagged_because_their_queue_settles_slowly():
 @pytest.mark.long
 def test_requests_before_the_first_ready_replica_fail_unless_they_are_warmup():
     with pytest.warns(InputWarning, match="reached no serving replica"):
-        result = values(run_with(web(startup="10s")))
+        result = values(run_with(web(startup="10s"), start_ready=False))
     assert result["p99"] == pytest.approx(30_000)
     assert result["mean"] == pytest.approx((30_000 + 29 * 20) / 30)
     assert result["p95"] == pytest.approx(20 * math.log(29 / 0.5), rel=1e-5)
     assert result["missed_percent"] == pytest.approx(100 * (1 + 29 * math.exp(-2.5)) / 30)
     warmed_up = run_with(
-        web(startup="10s"), reporter=ResponseTime("web", "10ms", "50ms", threads=1, balancer="random", warmup="10s")
+        web(startup="10s"),
+        reporter=ResponseTime("web", "10ms", "50ms", threads=1, balancer="random", warmup="10s"),
+        start_ready=False,
     )
     assert values(warmed_up) == pytest.approx(values(run_with(web())))
 

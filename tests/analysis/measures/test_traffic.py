@@ -53,7 +53,7 @@ def test_pods_on_a_machine_that_is_down_send_nothing():
 @pytest.mark.parametrize("startup_s", [100, 1000])
 def test_traffic_without_a_serving_end_is_reported_as_unsent(startup_s):
     with pytest.warns(InputWarning, match="from web to db, is not counted"):
-        run = run_with(Traffic(FLOW), startup=startup_s)
+        run = run_with(Traffic(FLOW), startup=startup_s, start_ready=False)
     assert run.frames.traffic["unsent_bytes"].item() == startup_s * 1e6
     assert sum(values(run)) == pytest.approx(1 - startup_s / 1000)
 

@@ -33,7 +33,7 @@ def test_pod_is_split_between_bins_and_its_neighbor_bounds_what_it_could_get():
 def test_only_serving_pods_share_a_load_and_a_limit_bounds_what_is_available():
     load = pd.Series([2.0, 3.0], index=pd.to_timedelta([0, 90], unit="s"))
     web = Deployment("web", {"cpu": 1}, replicas=2, startup=30, load=load, limits={"cpu": "1200m"})
-    run = k8slab.Simulation(nodes(), [web, Deployment("other", {"cpu": 1})]).run(120)
+    run = k8slab.Simulation(nodes(), [web, Deployment("other", {"cpu": 1})], start_ready=False).run(120)
     usage = run.pod_usage(60, workload="web")
     assert usage["serving_s"].tolist() == [30, 60, 30, 60]
     assert usage["serving_from_s"].tolist() == [30, 60, 30, 60]

@@ -16,8 +16,8 @@ DRAIN = sim.Health(drains=[sim.Drain(node="a", at=500)])
 QUIET = {"workers": 1, "progress": False}
 
 
-def simulate(workload=WEB, cluster=NODES, **settings):
-    return k8slab.Simulation(cluster, workload, **settings).run(1000, progress=False)
+def simulate(workload=WEB, cluster=NODES, start_ready=False, **settings):
+    return k8slab.Simulation(cluster, workload, start_ready=start_ready, **settings).run(1000, progress=False)
 
 
 def measure(name, *arguments, **settings):

@@ -114,5 +114,5 @@ def test_contention_follows_limits_and_loads(use, limits, neighbor, end_s, usage
     node = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "32Gi"})
     job = sim.Job("job", {"cpu": 2}, durations="10m", usage=sim.Usage(cpu=use), limits=limits)
     parts = [job, sim.Deployment("other", {"cpu": 1}, **neighbor)]
-    run = k8slab.Simulation(node, parts, usage=usage, speed=sim.CpuContention()).run("completion")
+    run = k8slab.Simulation(node, parts, usage=usage, speed=sim.CpuContention(), start_ready=False).run("completion")
     assert run.frames.jobs["end_s"].item() == end_s

@@ -427,7 +427,7 @@ def test_scale_down_fails_if_eviction_is_blocked_for_two_minutes():
     one = Health(budgets=[DisruptionBudget(name="app", workload="app", max_unavailable=1)])
     run = simulate(groups, Deployment("app", ONE_CORE, replicas=4, startup="3m"), until="20m", health=one)
     # Each node has two pods. The second can be evicted only when the first one's replacement is ready, after 3 minutes.
-    assert steps(run, "time_ns", "action") == [(920 * S, "scale-down"), (1045 * S, "scale-down-failed")]
+    assert steps(run, "time_ns", "action") == [(620 * S, "scale-down"), (745 * S, "scale-down-failed")]
 
 
 STATIC = k8slab.Workload.of(

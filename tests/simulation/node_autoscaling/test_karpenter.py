@@ -48,7 +48,9 @@ ONE_CORE = {"cpu": "1", "memory": "1Gi"}
 UNLIMITED_BUDGET = (NodeBudget(nodes="100%"),)
 
 
-def simulate(pools, parts, until="30m", health=None, seed=0, faults=(), policy="kube-default", **options):
+def simulate(
+    pools, parts, until="30m", health=None, seed=0, faults=(), policy="kube-default", start_ready=True, **options
+):
     pools = [pools] if isinstance(pools, dict) else pools
     pools = [
         NodePool(**{"instance_types": [TWO, FOUR, EIGHT], "initial": {"two": 1}, **pool})
@@ -59,7 +61,14 @@ def simulate(pools, parts, until="30m", health=None, seed=0, faults=(), policy="
     autoscaler = Karpenter(node_pools=pools, **options)
     cluster = cluster_of(autoscaler.groups)
     run = k8slab.Simulation(
-        cluster, parts, autoscalers=[autoscaler], health=health, seed=seed, faults=faults, policy=policy
+        cluster,
+        parts,
+        autoscalers=[autoscaler],
+        health=health,
+        seed=seed,
+        faults=faults,
+        policy=policy,
+        start_ready=start_ready,
     ).run(until)
     check(run, autoscaler)
     return run
@@ -411,7 +420,7 @@ def test_always_allow_policy_permits_evicting_unready_pods():
         budget = DisruptionBudget(name="web", workload="web", max_unavailable=0, unhealthy_pod_eviction_policy=policy)
         web = Deployment("web", ONE_CORE, replicas=2, startup="2h")
         pool = {"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}
-        run = simulate(pool, web, until="10m", health=Health(budgets=[budget]))
+        run = simulate(pool, web, until="10m", health=Health(budgets=[budget]), start_ready=False)
         return run.frames.node_intervals["end"].tolist().count("removed")
 
     assert (gone("AlwaysAllow"), gone(None)) == (2, 0)
@@ -421,7 +430,9 @@ def test_always_allow_policy_permits_evicting_unready_pods():
 def test_nodes_are_reconsidered_when_budgeted_pods_become_ready():
     one = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=1)])
     web = Deployment("web", ONE_CORE, replicas=2, startup="6m")
-    run = simulate({"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}, web, until="10m", health=one)
+    run = simulate(
+        {"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}, web, until="10m", health=one, start_ready=False
+    )
     # The only event is that the pods become ready at 360 s. Validation takes another 15 s.
     assert min(at for (at,) in decisions(run, "time_ns")) == 375 * S
 

@@ -128,7 +128,7 @@ def test_random_leader_losses_match_mtbf():
 
 @pytest.mark.long
 def test_pods_are_bound_when_binding_is_committed():
-    run = simulation(Store(fsync="4ms", network="1ms")).run("10m")
+    run = simulation(Store(fsync="4ms", network="1ms"), start_ready=False).run("10m")
     pods = run.frames.pods
     assert (pods["pending_s"] > 0).all()
     # A controller batches the work that arrives during a commit, so a pod waits for at most two commits.
