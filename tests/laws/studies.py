@@ -55,7 +55,7 @@ def draw(seed):
         return draw_large(rng, seed)
     rng.is_stormy = seed % 3 == 2
     study = {"seed": seed, "until": rng.pick(600, 1200, 1800, 1800, 2400) if rng.chance(0.96) else rng.pick(1, 20)}
-    study |= rng.maybe(0.3, policy=rng.choice(POLICIES)) | rng.maybe(0.4, start_ready=True)
+    study |= rng.maybe(0.3, policy=rng.choice(POLICIES)) | rng.maybe(0.4, start_ready=False)
     study |= rng.maybe(0.25, usage="workloads")
     lists = "deployment statefulset daemonset job stream pods update autoscaler fault budget drain namespace"
     study |= {key: [] for key in lists.split()}

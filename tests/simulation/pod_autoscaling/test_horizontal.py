@@ -66,7 +66,12 @@ def test_replicas_follow_daily_load():
 
 @pytest.mark.long
 def test_constant_load_converges_without_flapping():
-    done = run([HorizontalAutoscaler("web", 1, 20, [Metric(utilization=50)])], [deployment(load=Load("2"))], "1h")
+    done = run(
+        [HorizontalAutoscaler("web", 1, 20, [Metric(utilization=50)])],
+        [deployment(load=Load("2"))],
+        "1h",
+        start_ready=False,
+    )
     # 2 cores over 3 pods of half a core: 133 %, so 8. Pods are ready after 20 s, and sampled for a whole 15 s at 45 s.
     # The HPA syncs 7 s after each scrape.
     assert steps(done) == [(52, 6), (67, 8)]
