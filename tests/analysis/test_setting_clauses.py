@@ -118,7 +118,7 @@ def test_users_class_is_described_by_its_own_names():
         members: int
         notes: str
 
-    assert words(Store(3, "x")) == "The Store had members set to 3 and notes set to x."
+    assert words(Store(3, "x")) == "The Store had members set to 3 and notes set to <text 2d71>."
 
 
 def test_long_value_is_left_to_the_manifest():

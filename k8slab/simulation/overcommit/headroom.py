@@ -18,7 +18,7 @@ import numpy as np
 from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.columns import NEVER, Codes32
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.kernels.runtime.fast_forward_columns import NO_HEADROOM, NO_SUCCESSORS, HeadroomColumns
@@ -209,7 +209,7 @@ class Headroom:
             self._read_pods(rows)
         return self._follow(np.arange(state.pod_count) if is_first else record.pod, state.pod_node)
 
-    def _follow(self, pod_rows: Ints, pod_node: Ints) -> bool:
+    def _follow(self, pod_rows: Ints, pod_node: Codes32) -> bool:
         ledger = self._charged.view, self._charges.view, self._free, self._short
         load_of = self._world.usage.load_columns()[-1]
         return bool(kernels.headroom.follow_pods(pod_rows, pod_node, self._state.pod_owner, load_of, *ledger))

@@ -77,7 +77,7 @@ class Throttling:
         self._due_ns.view[nodes] = NEVER
         pods = state.pods_on(nodes) if len(nodes) else nodes
         shares = np.ones(len(pods))
-        if (is_contended := self._headroom.tight_nodes(CPU, state.pod_node[pods])).any():
+        if (is_contended := self._headroom.tight_nodes(CPU, state.pod_node[pods].astype(np.int64))).any():
             shares[is_contended] = self._read_shares(pods[is_contended], now_ns)
         self._set_shares(
             dict.fromkeys(changed_pods, 1.0) | dict(zip(pods.tolist(), shares.tolist(), strict=True)), now_ns

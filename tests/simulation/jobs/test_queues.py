@@ -116,7 +116,7 @@ def test_many_zero_runtime_jobs_run_in_one_instant():
 
 def test_run_warns_if_it_ends_before_its_trace():
     with pytest.warns(InputWarning, match="ended at 1d, before its trace: of 2 pods, 1 had not arrived"):
-        result = k8slab.Simulation(nodes(4), trace(job("a"), job("b", 100_000))).run()
+        result = k8slab.Simulation(nodes(4), trace(job("a"), job("b", 100_000))).run("1d")
     assert [notice.code for notice in result.notices] == ["early-end"]
 
 
