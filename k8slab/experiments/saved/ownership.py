@@ -82,6 +82,8 @@ def owned_files(folder: Path) -> set[str]:
     others = [str(name) for name in read_index(folder).get(OTHER_FILES, ())]
     if may_have_unlisted_files(folder) and is_generated(folder / JOURNAL):
         others += _TABLES["sweep"]
+    if not (folder / INDEX).exists() and is_generated(folder / PARTIAL_RUNS):
+        others.append("runs.csv")  # A killed comparison has left it.
     return result_files(folder) | {name for name in others if (folder / name).is_file()}
 
 
