@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import importlib
 import os
+import signal
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,6 +29,8 @@ os.environ["MPLBACKEND"] = "Agg"
 # Other pytest workers use the remaining cores, so experiments run in one process by default.
 os.environ.setdefault("LOKY_MAX_CPU_COUNT", "1")
 share_kernel_cache()
+# A shell starts background jobs with SIGINT ignored. k8slab respects that, but tests press Ctrl-C.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 # A value from the caller applies to all tests. Otherwise, see `pytest_runtest_setup`.
 _CHOSEN_MODE = os.environ.get("K8SLAB_INTERPRET")
 _DEPRECATIONS = (

@@ -48,7 +48,7 @@ def test_series_and_node_groups_of_a_controller_are_in_words(argument):
             pass
 
     text = methods(cluster=sim.cluster_of([pool]), **{argument: [Scaler()]})
-    assert "rate = a series of 3 values from 146 to 176)" in text
+    assert "> = a series of 3 values from 146 to 176)" in text
     assert "table = a table of 3 rows and 1 column)" in text
     assert "a boot time of 47 s" in text
 
@@ -82,14 +82,14 @@ def test_setting_that_has_nothing_to_act_on_is_not_stated_as_used(tmp_path, undr
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("usage", "name"), [("workloads", "CPU demand above requests"), (None, "unserved load")])
-def test_load_that_pods_can_receive_is_not_called_unserved(usage, name):
+@pytest.mark.parametrize("usage", ["workloads", None])
+def test_load_that_pods_can_receive_is_not_called_unserved(usage):
     def simulate(request, seed):
         web = sim.Deployment("web", {"cpu": request}, load=sim.Load(cpu=2))
         return k8slab.Simulation(NODE, web, usage=usage, start_ready=True).run("1m", progress=False)
 
     result = k8slab.sweep(simulate, {"request": [2, 1]}, 1, metric="cpu_requested_mean", better="lower", **QUIET)
-    assert f"adds 50 percentage points to the {name}." in result.text
+    assert "adds 50 percentage points to the CPU demand above requests." in result.text
 
 
 @pytest.mark.long

@@ -59,6 +59,7 @@ def test_plots_count_the_runs_behind_a_mean():
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:A run failed with")
 def test_setting_does_not_win_by_raising_errors():
     with pytest.warns(RuntimeWarning, match="3 of 20 runs failed"):
         result = sweep_of(recovering("no number"), seeds=10)

@@ -163,12 +163,12 @@ def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypat
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-def test_sweep_command_with_only_a_metric_saves_the_default_tables(tmp_path, monkeypatch):
+def test_sweep_command_with_only_a_metric_saves_that_question(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "scenario.toml").write_text(CliRunner().invoke(app, ["simulate", "--example"]).stdout, encoding="utf-8")
     command = "sweep scenario.toml --set cluster.nodes=12,14 --until 2m --seeds 1 --workers 1 --no-report"
     assert "verdict" in CliRunner().invoke(app, f"{command} --metric pending_mean").stdout
-    assert {"pending_mean", "pods_placed"} <= set(k8slab.load("sweep").differences()["metric"])
+    assert set(k8slab.load("sweep").differences()["metric"]) == {"pending_mean"}
 
 
 @pytest.mark.long

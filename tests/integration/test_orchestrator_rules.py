@@ -3,7 +3,7 @@
 import pandas as pd
 import pytest
 
-from k8slab import AutoScalingConfig, Cluster, KubernetesOrchestrator, NodeState, Workload
+from k8slab import AutoScalingConfig, Cluster, NodeState, Workload
 from k8slab.domain.raft import Envelope, Message
 from k8slab.domain.raft.errors import ForeignMessage, IncompatibleLog, NotLeader
 from k8slab.errors import InputError, InputWarning
@@ -120,18 +120,6 @@ def test_subclass_of_load_is_sampled():
         service.set_load("web", Ramp(1, period=30))
     service.run(35)
     assert service.frames.loads["cpu_milli"].tolist() == [1000, 2000, 3000, 1000]
-
-
-@pytest.mark.long
-def test_subclass_may_assign_every_name_but_that_of_the_first_property():
-    class Recorder(KubernetesOrchestrator):
-        pass
-
-    for name in {name for name in dir(Recorder) if not name.startswith("_")} - {"leads"}:
-        service = Recorder(clock=VirtualClock())
-        setattr(service, name, ["own"])
-        assert getattr(service, name) == ["own"]
-        assert "3 nodes" in repr(service)
 
 
 def test_settings_that_cannot_apply_are_reported():

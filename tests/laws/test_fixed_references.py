@@ -183,9 +183,9 @@ def test_hpa_measures_no_cpu_of_hung_pods(usage):
 def test_hpa_measures_no_cpu_of_ready_pods_whose_application_has_not_started():
     health = sim.Health(probes={"web": {"liveness": {"initial_delay_seconds": 500}}})
     simulation = k8slab.Simulation(NODE, replace(LOADED, startup=400), autoscalers=[METER], health=health)
-    run = simulation.run(600)
+    run = simulation.replaced(start_ready=False).run(600)
     assert (measured_and_used(run, 360), measured_and_used(run, 450)) == ((0, 0), (60, 60))
-    assert measured_and_used(simulation.replaced(start_ready=True).run(600), 360) == (60, 60)
+    assert measured_and_used(simulation.run(600), 360) == (60, 60)
 
 
 @pytest.mark.long

@@ -54,7 +54,7 @@ def random_run(seed):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:Pods used more memory than their limits")
+@pytest.mark.filterwarnings("ignore:.* failed after being killed or evicted")
 def test_batch_answers_and_moves_equal_those_under_all_filters(monkeypatch):
     verdicts = {module: [] for module in USERS}
     for module, seen in verdicts.items():

@@ -50,7 +50,6 @@ class Headroom:
     name = "headroom"
     rank: int = Rank.FAULTS
     watches_nodes = False
-    moves_only_completions = True
 
     def __init__(self, world: World, delivered: DeliveredUsage, resources: Collection[str], *, tracks: bool) -> None:
         """Follow some resources. Pods get all that they want of any other.

@@ -36,7 +36,6 @@ class Throttling:
     # `Headroom` ends a fast-forward interval before a node becomes tight.
     watches_pods = False
     watches_nodes = False
-    moves_only_completions = True
 
     def __init__(self, world: World, delivered: DeliveredUsage, headroom: Headroom) -> None:
         self._world = world

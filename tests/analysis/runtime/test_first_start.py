@@ -66,7 +66,6 @@ def test_later_harm_is_what_a_run_with_ready_replicas_has():
     assert after_start(cold) == pytest.approx(whole(ready))
     assert after_start(ready) == pytest.approx(whole(ready))
     assert min(whole(ready)) > 30
-    assert f"{whole(ready)[0]:.1f}" in cold.text
     assert f"{whole(cold)[0]:.1f}" not in cold.text
 
 

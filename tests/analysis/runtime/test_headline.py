@@ -41,7 +41,7 @@ def test_unfinished_recovery_is_named_beside_the_time_of_the_others():
 def test_heavy_overload_comes_before_a_brief_failure():
     run = incident([{**DOWN, "duration": 10}], web(load=sim.Load(cpu=12, swing=0)))
     assert re.match(r"Pods were overloaded: 7\d\.\d % of the CPU demand exceeded their requests", plain(run))
-    assert "first start. 1 node" in plain(run)
+    assert "their requests. 1 node" in plain(run)
 
 
 @pytest.mark.long

@@ -288,7 +288,7 @@ def test_rejected_pod_is_admitted_after_requests_shrink(mode):
     ],
 )
 def test_recommendations_stay_within_limit_ranges(mode, limits, asked):
-    run = simulate_busy_deployment(mode, "2h", limits=[LimitRange(**limits)])
+    run = simulate_busy_deployment(mode, "3d", limits=[LimitRange(**limits)])
     assert alive(run)["cpu_milli"].tolist() == [asked] * 4
     assert not len(run.frames.events)
 

@@ -44,7 +44,7 @@ def assert_names_never_overlap(run):
 
 @pytest.mark.long
 def test_pods_start_in_order_after_predecessor_is_ready():
-    run = simulated(StatefulSet("db", ONE, replicas=4, startup="20s"))
+    run = simulated(StatefulSet("db", ONE, replicas=4, startup="20s"), start_ready=False)
     assert [(name, at) for name, at, *_ in pod_times(run)] == [("db-0", 0), ("db-1", 20), ("db-2", 40), ("db-3", 60)]
     at_once = simulated(StatefulSet("db", ONE, replicas=4, startup="20s", parallel=True))
     assert [at for _, at, *_ in pod_times(at_once)] == [0] * 4

@@ -63,7 +63,9 @@ def test_paused_rollout_is_held():
 
 @pytest.mark.long
 def test_pods_are_unready_while_they_start_and_while_their_node_is_down():
-    result = run(faults=[sim.ListedFailures(events=[{"node": "n0", "at": 100, "duration": 100}])], until=220)
+    result = run(
+        faults=[sim.ListedFailures(events=[{"node": "n0", "at": 100, "duration": 100}])], until=220, start_ready=False
+    )
     assert said(result, 19).startswith("had 2 unready pods, still starting (api-0 and api-1).")
     assert said(result, 20) == said(result, 99) == HEALTHY
     assert said(result, 100).startswith("had 1 unready pod, on a node that was down (api-")

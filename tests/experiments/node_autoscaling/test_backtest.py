@@ -201,7 +201,7 @@ def test_backtest_reports_the_overload_of_a_variant_with_too_few_replicas(tmp_pa
     three, eight = found.frame["overload_percent"]
     assert three == pytest.approx(25, abs=0.5)
     assert eight < 1
-    assert f"with eight and {three:.2f} with three" in found.answer()
+    assert f"with eight and {found.frame['cpu_throttled_percent'][0]:.2f} with three" in found.answer()
     assert found.pareto(x="overload_percent") == ["three", "eight"]
     found.save(tmp_path / "saved")
     assert k8slab.load(tmp_path / "saved").answer() == found.answer()

@@ -22,7 +22,7 @@ def started(*, cordoned=False, **settings):
     cluster = sim.cluster_of([POOL])
     if cordoned:
         cluster = replace(cluster, states=np.array([CORDONED, 0], dtype=np.int8))
-    return k8slab.Simulation(cluster, WEB, **settings).start("1h")
+    return k8slab.Simulation(cluster, WEB, start_ready=False, **settings).start("1h")
 
 
 @pytest.mark.long

@@ -47,10 +47,8 @@ def busy_end_s(share, **settings):
 
 
 @pytest.mark.long
-def test_sixteen_busy_cores_on_four_take_four_times_as_long_or_give_a_warning():
-    assert busy_end_s(4, speed=sim.CpuContention()) == 400
-    with pytest.warns(UserWarning, match="such as 16 cores of 4 on small, but ran at full speed"):
-        assert busy_end_s(4) == 100
+def test_sixteen_busy_cores_on_four_take_four_times_as_long():
+    assert busy_end_s(4) == busy_end_s(4, speed=sim.CpuContention()) == 400
     assert busy_end_s(1) == busy_end_s(1, speed=sim.CpuContention()) == 100
 
 

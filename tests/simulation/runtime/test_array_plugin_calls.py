@@ -92,9 +92,9 @@ def test_scan_gives_the_pods_of_deployments_the_calls_of_the_stepwise_path(seed)
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:Assumed for the plugin", "ignore:Pods used more CPU")
+@pytest.mark.filterwarnings("ignore:Assumed for the plugin")
 @pytest.mark.parametrize("startup", [0, "20s"])
-@pytest.mark.parametrize("load", [None, sim.Load(cpu=6, swing=0.8, period="7m")])
+@pytest.mark.parametrize("load", [None, sim.Load(cpu=1.5, swing=0.8, period="7m")])
 def test_score_that_reads_usage_stays_in_the_loop_and_gets_the_same_values(startup, load):
     def simulate():
         seen = []

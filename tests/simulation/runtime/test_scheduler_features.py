@@ -7,7 +7,6 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.errors import InputWarning
 from tests.support.claims.random_claims import competing_pods
 from tests.support.gpus.gpu_checker import check_journal
 from tests.support.simulation.bindings import broken_bindings
@@ -43,19 +42,13 @@ def test_score_that_reads_usage_spreads_a_burst():
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("settings", "is_advised"),
-    [
-        ({}, True),
-        ({"schedulers": RACING}, False),
-        ({"policy": k8slab.batch_policy(lambda pods: [0] * len(pods))}, False),
-    ],
+    "settings", [{}, {"schedulers": RACING}, {"policy": k8slab.batch_policy(lambda pods: [0] * len(pods))}]
 )
-def test_warning_advises_a_speed_model_only_where_it_runs(settings, is_advised):
+def test_throttled_jobs_take_longer_under_every_scheduler(settings):
     cluster = k8slab.Cluster.from_frame({"count": [1], "cpu": 4, "memory": "64Gi"}).with_overcommit(cpu=3)
     pods = k8slab.Workload.from_frame({"count": [3], "cpu": 4, "memory": "1Gi", "submit_s": 0, "duration_s": 100})
-    with pytest.warns(InputWarning, match="each job kept its run time") as caught:
-        k8slab.Simulation(cluster, pods, usage="workloads", **settings).run("completion")
-    assert any("CpuContention" in str(item.message) for item in caught) is is_advised
+    run = k8slab.Simulation(cluster, pods, usage="workloads", **settings).run("completion")
+    assert run.until_ns / 1e9 == pytest.approx(300, abs=10)
 
 
 @pytest.mark.long

@@ -130,6 +130,6 @@ def test_interrupted_plan_is_not_compared(interruptions, compares):
     plan = cluster.consolidate()
     plans = [replace(plan, interrupted=interrupted) for interrupted in interruptions]
     found = cluster._with_requests(
-        lambda *_: plans.pop(0), pd.DataFrame({"workload": ["db"], "cpu": ["2"]}), SizingRule.of()
+        lambda *_: plans.pop(0), cluster._effort(1), pd.DataFrame({"workload": ["db"], "cpu": ["2"]}), SizingRule.of()
     )
     assert (found.with_current_requests is not None, plans) == (compares, [])
