@@ -29,7 +29,7 @@ class RecordedMetric:
     values: Floats = field(repr=False, compare=False)
     sha256: str
     __k8slab_dates__: Dates | None = field(default=None, repr=False, compare=False)
-    _START_REMEDY: ClassVar = 'Subtract "{}" from the index of its series, so that it counts from time 0'
+    __k8slab_start_remedy__: ClassVar = 'Subtract "{}" from the index of its series, so that it counts from time 0'
 
     @classmethod
     def of(cls, times_ns: Ints, values: Floats, dates: Dates | None = None) -> RecordedMetric:

@@ -191,7 +191,7 @@ class Replay:
     at_ns: npt.ArrayLike
     _sorted: Ints = field(init=False, repr=False)
     __k8slab_dates__: Dates | None = field(default=None, init=False, repr=False)
-    _START_REMEDY: ClassVar = 'Subtract "{0}" from its dates, or give its table in a scenario start = "{0}"'
+    __k8slab_start_remedy__: ClassVar = 'Subtract "{0}" from its dates, or give its table in a scenario start = "{0}"'
 
     def __post_init__(self) -> None:
         kind = getattr(getattr(self.at_ns, "dtype", None), "kind", "")

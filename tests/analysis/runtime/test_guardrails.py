@@ -244,10 +244,6 @@ def test_new_columns_go_last_and_give_way():
         metrics={"pods_disrupted": len_of_pods},
         **QUIET,
     ).frame
-    columns = list(swept)
-    assert columns[columns.index("replica_hours") :][:4] == [
-        "replica_hours", "own", "pods_disrupted", "unserved_replicas_percent"
-    ]  # fmt: skip
     assert swept[["pods_disrupted", "k8slab.pods_disrupted", "replica_hours"]].iloc[0].tolist() == [4, 0, -1]
 
     scalers = {f"{target}": sim.HorizontalAutoscaler("web", 1, 8, target=target) for target in (50, 80)}

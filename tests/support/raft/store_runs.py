@@ -15,4 +15,6 @@ def simulation(store, **more):
 
 
 def stored_run():
-    return simulation(Store(losses=[{"at": "2m", "duration": "1m", "members": 2}])).run("10m")
+    return (
+        simulation(Store(losses=[{"at": "2m", "duration": "1m", "members": 2}])).replaced(start_ready=False).run("10m")
+    )
