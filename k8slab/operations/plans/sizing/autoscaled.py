@@ -18,7 +18,7 @@ from k8slab.simulation.adoption.horizontal import Scalable
 from k8slab.simulation.adoption.inputs import Adoption
 from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, HorizontalAutoscaler, Policy, ScalingBehavior
 from k8slab.simulation.workloads.imported import running_quantity
-from k8slab.simulation.workloads.usage import Load
+from k8slab.simulation.workloads.usage import Load, is_default_share
 from k8slab.units import duration_ns, parse_quantity
 
 # The HPAs sync so often for each sample, within these bounds. The shortest period is that of Kubernetes.
@@ -79,6 +79,8 @@ def _with_usage(part: Scalable, original: Scalable, series: Sequence[Series], re
     # The memory usage is a share of one pod's request. Convert it to bytes, and then to a share of the new request.
     used_bytes = original.usage.memory * float(running_quantity(original, MEMORY))
     memory = _constant_usage(series, MEMORY, requests)
+    if memory is None and is_default_share(original.usage, MEMORY):
+        return replace(part, load=load)  # An assumed share of the old request must not cause evictions.
     if memory is not None:
         used_bytes = memory.per_pod + memory.unmeasured * used_bytes
     new_request = float(running_quantity(part, MEMORY))
