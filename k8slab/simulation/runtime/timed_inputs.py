@@ -7,6 +7,7 @@ from typing import Any
 
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.dates import with_attributes
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
 from k8slab.simulation.runtime.settings import RunInputs, custom_controllers
 from k8slab.simulation.workloads.specs import Deployment, Part, PodStream, StatefulSet
 
@@ -59,7 +60,7 @@ def _visited_part(part: Part, position: int, inputs: RunInputs, visit: Visitor) 
 def _visited_autoscaler(autoscaler: Any, visit: Visitor) -> Any:
     if is_controller(autoscaler):
         return autoscaler
-    if not hasattr(autoscaler, "metrics"):
+    if not isinstance(autoscaler, HorizontalAutoscaler):
         return visit("an autoscaler", autoscaler)
     metrics = tuple(_visited_field(item, "source", f"the metric {item.name!r}", visit) for item in autoscaler.metrics)
     is_same = all(new is old for new, old in zip(metrics, autoscaler.metrics, strict=True))
