@@ -31,7 +31,7 @@ def services(nodes):
     batch = sim.PodStream("batch", k8slab.Workload.synthetic(pods=50, seed=1), arrivals, sim.LogNormal("30m", 1))
     cluster = k8slab.Cluster.synthetic(nodes=nodes, zones=3, seed=1)
     faults = [sim.NodeFailures(mtbf=sized("10d", "1d"), repair="30m")]
-    return k8slab.Simulation(cluster, [*web, batch], autoscalers=scalers, faults=faults, seed=1)
+    return k8slab.Simulation(cluster, [*web, batch], autoscalers=scalers, faults=faults, start_ready=False, seed=1)
 
 
 @cache

@@ -36,7 +36,9 @@ def study(nodes):
     web = services(nodes)
     groups = node_groups(nodes, nodes)
     autoscalers = [*hpas(web), sim.ClusterAutoscaler(groups=groups)]
-    return k8slab.Simulation(sim.cluster_of(groups), [*web, batch_pods(nodes)], autoscalers=autoscalers)
+    return k8slab.Simulation(
+        sim.cluster_of(groups), [*web, batch_pods(nodes)], autoscalers=autoscalers, start_ready=False
+    )
 
 
 def simulate_day(nodes):

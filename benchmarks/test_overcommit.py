@@ -42,8 +42,8 @@ def test_ratio_against_divided_requests(study, nodes, case):
     nodes = sized(nodes, nodes // 100 or 1)
     plain = k8slab.Cluster.from_frame({"count": [nodes], "cpu": 8, "memory": "256Gi"})
     twins = [
-        k8slab.Simulation(plain.with_overcommit(cpu=RATIO), policy="best-fit", **study(nodes, 1)),
-        k8slab.Simulation(plain, policy="best-fit", **study(nodes, RATIO)),
+        k8slab.Simulation(plain.with_overcommit(cpu=RATIO), policy="best-fit", fixed_durations=True, **study(nodes, 1)),
+        k8slab.Simulation(plain, policy="best-fit", fixed_durations=True, **study(nodes, RATIO)),
     ]
     rounds = [
         [once(lambda twin=twin: twin.run("2h", progress=False).metrics) for twin in twins] for _ in range(sized(7, 1))

@@ -41,7 +41,9 @@ def with_services(nodes, initial, *autoscalers, batch_priority=0):
     """Return `nodes` Deployments with HPAs, and batch pods, on `initial` nodes."""
     web = services(nodes)
     cluster = sim.cluster_of(node_groups(initial, initial))
-    return k8slab.Simulation(cluster, [*web, batch_pods(nodes, batch_priority)], autoscalers=[*hpas(web), *autoscalers])
+    return k8slab.Simulation(
+        cluster, [*web, batch_pods(nodes, batch_priority)], autoscalers=[*hpas(web), *autoscalers], start_ready=False
+    )
 
 
 def with_jobs(nodes, **settings):
