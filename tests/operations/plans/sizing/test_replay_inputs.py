@@ -114,6 +114,7 @@ def test_containers_without_a_request_have_no_share_of_the_usage():
 
 def test_pod_without_a_memory_request_uses_no_share_of_it(adoption):
     (part,) = adoption.parts
+    part = replace(part, usage=Usage(memory=0.5))
     unsized = replace(part, requests={"cpu": "1"})
     assert _with_usage(unsized, part, [], {}).usage.memory == _with_usage(part, unsized, [], {}).usage.memory == 0
 
