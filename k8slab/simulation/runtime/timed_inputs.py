@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Any, cast
 
 from k8slab.application.custom_controllers.protocol import is_controller, read_settings
 from k8slab.domain.dates import with_attributes
-from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric
 from k8slab.simulation.runtime.settings import RunInputs, custom_controllers
 from k8slab.simulation.workloads.specs import Deployment, Part, PodStream, StatefulSet
 
@@ -62,8 +62,9 @@ def _visited_autoscaler(autoscaler: Any, visit: Visitor) -> Any:
         return autoscaler
     if not isinstance(autoscaler, HorizontalAutoscaler):
         return visit("an autoscaler", autoscaler)
-    metrics = tuple(_visited_field(item, "source", f"the metric {item.name!r}", visit) for item in autoscaler.metrics)
-    is_same = all(new is old for new, old in zip(metrics, autoscaler.metrics, strict=True))
+    originals = cast("Sequence[Metric]", autoscaler.metrics)  # The constructor has converted any mappings.
+    metrics = tuple(_visited_field(item, "source", f"the metric {item.name!r}", visit) for item in originals)
+    is_same = all(new is old for new, old in zip(metrics, originals, strict=True))
     return autoscaler if is_same else with_attributes(autoscaler, metrics=metrics)
 
 
