@@ -89,7 +89,7 @@ def test_pending_pod_is_not_reported_twice():
 def test_drain_of_the_only_bare_pod_takes_the_endpoints():
     cluster = cluster_of(node("b"), live_pod("only", "a", spec(), labels={"tier": "front"}), stored(service()))
     assert list(found(cluster.drain("a"), "no endpoints")) == ["Service default/web"]
-    assert cluster.change(drain="a", fail_on="-no-endpoints").ok
+    assert cluster.change(drain="a", fail_on="-no-endpoints,-deleted").ok
 
 
 @pytest.mark.long

@@ -30,7 +30,6 @@ def test_kinds_are_added_and_removed_in_order():
     assert failing_kinds("outage, pending, -outage") == ("pending",)
     assert failing_kinds(["all", "-default"]) == (
         "outage",
-        "deleted",
         "undrainable",
         "other architecture",
         "virtual node",
