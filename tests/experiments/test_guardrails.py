@@ -225,7 +225,7 @@ def test_tenant_without_a_completed_job_leaves_the_fairness_undefined():
 def test_replay_shows_the_wait_of_a_job_that_never_started():
     cluster, jobs = bad.one_wide_job()
     result = k8slab.replay(jobs, cluster, ["easy", bad.STARVING], until="1h", **QUIET)
-    assert result.frame[["wait_max", "unstarted_wait_max"]].to_numpy().tolist() == [[670, 0], [0, 3590]]
+    assert result.frame[["wait_max", "unstarted_wait_max"]].to_numpy().tolist() == [[670, 0], [3590, 3590]]
     assert result.table()["longest wait of jobs never started (s)"].tolist() == ["0", "3,590"]
 
 

@@ -107,6 +107,12 @@ def of_nodes(x):
     }
 
 
+def cut_off_jobs(x):
+    jobs = x.frames.jobs
+    is_open = jobs.status.isin(["running", "waiting", "blocked"]) & (jobs.duration_s < float("inf"))
+    return is_open & (not x.run.built_frames.job_outcomes.gave_up)
+
+
 def of_jobs(x):
     jobs = x.frames.jobs
     done = jobs[jobs.status == "completed"]
@@ -114,18 +120,24 @@ def of_jobs(x):
     by_tenant = slowdown.groupby(done.tenant).mean()
     if set(jobs.tenant[(jobs.status != "too_large") & (jobs.duration_s < float("inf"))]) - set(done.tenant):
         by_tenant *= float("nan")
-    return {
-        **statistics("wait", jobs.start_s - jobs.submit_s),
+    of_ends = {
         **statistics("jct", done.end_s - done.submit_s),
         **statistics("bounded_slowdown", slowdown),
         **statistics("finish_time_fairness", jobs.finish_time_fairness),
+        "makespan": done.end_s.max() - jobs.submit_s.min(),
+        "jain_slowdown": by_tenant.mean() ** 2 / (by_tenant**2).mean(),
+    }
+    is_cut_off = cut_off_jobs(x)
+    start_s = jobs.start_s.mask(is_cut_off & jobs.start_s.isna(), x.end)
+    return {
+        **statistics("wait", start_s - jobs.submit_s),
+        # The frames lack the work that is left, so `earliest_ends` checks only bounds.
+        **(dict.fromkeys(of_ends) if is_cut_off.any() else of_ends),
         "jobs_submitted": len(jobs),
         "jobs_completed": len(done),
         "jobs_unfinished": len(jobs) - len(done),
         "jobs_too_large": (jobs.status == "too_large").sum(),
-        "total_wait_mean": jobs.total_wait_s[jobs.start_s.notna()].mean(),
-        "makespan": done.end_s.max() - jobs.submit_s.min(),
-        "jain_slowdown": by_tenant.mean() ** 2 / (by_tenant**2).mean(),
+        "total_wait_mean": jobs.total_wait_s[start_s.notna()].mean(),
         "job_requeues": jobs.requeues.sum(),
         "job_preemptions": jobs.preemptions.sum(),
         "overhead_mean": jobs.overhead_s.mean(),
@@ -228,6 +240,16 @@ def metrics(x):
             yield name, "" if family_of(name) in HAS_WORKED_TEST else "no law or worked test recomputes this metric"
         elif expected[name] is not None:
             yield name, differ(value, expected[name], TOLERANCES.get(name, 1e-5))
+
+
+@law()
+def earliest_ends(x):
+    if "jct_mean" in x.metric and (is_cut_off := cut_off_jobs(x)).any():
+        jobs = x.frames.jobs
+        elapsed = jobs.jct_s.mask(is_cut_off, x.end - jobs.submit_s)
+        yield "a cut-off job ends after the run", exceeds(elapsed.mean(), x.metric["jct_mean"])
+        from_scratch = elapsed + jobs.duration_s.where(is_cut_off, 0)
+        yield "it needs at most all its work", exceeds(x.metric["jct_mean"], from_scratch.mean())
 
 
 @law()

@@ -57,6 +57,11 @@ WORKED = {
         "test_load_without_requests_is_named_beside_the_overload": "unrequested_load_percent",
         "test_replay_shows_the_wait_of_a_job_that_never_started": "unstarted_wait_max",
     },
+    "experiments/test_verdicts.py": {
+        "test_stranded_jobs_are_counted": "jobs_stranded",
+        "test_replicas_that_are_no_longer_desired_are_given_up": "replicas_given_up",
+        "test_cordoned_capacity_is_a_share_of_the_time_and_the_cpu": "cordoned_percent",
+    },
     "simulation/disruption/test_moves.py": {"test_downtimes_add_up_and_are_no_evictions": "move_downtime"},
     "simulation/overcommit/test_ratios.py": {
         "test_overload_is_a_share_of_the_time_in_which_nodes_run_pods": "nodes_overloaded_percent",

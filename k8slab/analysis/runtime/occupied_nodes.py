@@ -21,6 +21,19 @@ def in_daemon_set(run: RunRecord) -> Mask:
     return np.isin(run.world.state.pod_owner, daemon_sets)
 
 
+def is_daemon_pod(run: RunRecord) -> Mask:
+    """Return `in_daemon_set`, and the pods of a cluster dump whose spec names a DaemonSet as their owner."""
+    state = run.world.state
+    specs = state.pod_columns(np.arange(state.pod_count)).specs
+    is_owned = [spec.owner is not None and spec.owner.kind == "DaemonSet" for spec in specs.values]
+    return np.asarray(in_daemon_set(run) | np.array([*is_owned, False])[specs.codes])
+
+
+def holds_pods(run: RunRecord) -> Mask:
+    """Return bool[N]: whether each node holds a pod at the end, apart from those of DaemonSets."""
+    return np.isin(np.arange(run.world.state.node_count), run.world.state.pod_node[~is_daemon_pod(run)])
+
+
 class OccupancyReporter(Reporter):
     """Reports the mean number of nodes that hold a pod, apart from the pods of DaemonSets."""
 

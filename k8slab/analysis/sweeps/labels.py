@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 # A number or string as it is, or the name of any other value.
 Label = str | int | float | bool
@@ -11,6 +11,17 @@ Label = str | int | float | bool
 def label_text(label: Label) -> str:
     """Return a label for display, without floating-point noise."""
     return f"{label:.10g}" if isinstance(label, float) else str(label)
+
+
+def of_one_type(labels: Sequence[Label]) -> list[Label]:
+    """Return the labels of a parameter for a frame: as text, if they mix texts, numbers and truth values.
+
+    >>> of_one_type(["None", 2]), of_one_type([0.5, 2])
+    (['None', '2'], [0.5, 2])
+    """
+    kinds = {(isinstance(label, str), isinstance(label, bool)) for label in labels}
+    texts: list[Label] = list(map(str, labels))
+    return texts if len(kinds) > 1 and len(set(texts)) == len(texts) else list(labels)
 
 
 def describe_combination(labels: Mapping[str, Label]) -> str:

@@ -173,7 +173,8 @@ def _shape(contrast: Contrast, curve: Ints, significance: float | None) -> _Shap
     def differ(start: int, end: int, limit: float | None) -> bool:
         test = trials.test_groups(contrast.metric, curve[[end]], curve[[start]])
         if limit is None:
-            return test is not None and not test.interval.low <= 0 <= test.interval.high and test.verdict != "equal"
+            is_tie = test is None or test.verdict == "equal" or test.is_unseen
+            return test is not None and not is_tie and not test.interval.low <= 0 <= test.interval.high
         return test is not None and test.distinguishable and not test.p_value > limit
 
     def verb(start: int, end: int, limit: float | None) -> str:

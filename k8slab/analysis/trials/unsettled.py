@@ -19,7 +19,7 @@ def unsettled_note(*contrasts: Contrast) -> str:
 
 def unsettled_text(tests: Iterable[Difference], *, is_resampled: bool = False) -> str:
     """Explain the unsettled difference that needs the most seeds, or else a lack of seeds that allowed no test."""
-    tests = list(tests)
+    tests = [test for test in tests if not test.is_unseen]
     open_tests = [test for test in tests if test.is_unsettled]
     if not open_tests and all(test.verdict in ("equal", "too few seeds") for test in tests):
         open_tests = [test for test in tests if test.verdict == "too few seeds"]

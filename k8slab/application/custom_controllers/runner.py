@@ -61,10 +61,6 @@ class ControllerRunner:
         self._has_watches = bool(settings.watches)
         self._resync = False
 
-    def has_drawn(self, unused: np.random.Generator) -> bool:
-        """Return whether the controller has used its random stream, given an unused copy of that stream."""
-        return self._rng.bit_generator.state != unused.bit_generator.state
-
     def shift_calls(self, phase_of: Callable[[int], int]) -> None:
         """Move the periodic calls to `phase_of(period)` ns after the multiples of the period.
 

@@ -30,8 +30,9 @@ from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTempl
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import is_gpu
 from k8slab.domain.run_tables import emit_node_scaling
+from k8slab.domain.streams import Streams
 from k8slab.errors import InputError
-from k8slab.simulation.distributions import as_distribution, draw_durations
+from k8slab.simulation.distributions import Fixed, as_distribution, draw_durations
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, NodeGroup, check_groups
 from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns, format_amount
@@ -82,11 +83,15 @@ class PriceSteps(NamedTuple):
 class _LaunchSampler:
     """A group's boot times and launch failures. The k-th launch gets the same draws whatever else happens."""
 
-    def __init__(self, group: NodeGroup, rng: np.random.Generator) -> None:
+    def __init__(self, group: NodeGroup, streams: Streams) -> None:
         # A mapping has already been converted to a distribution, which mypy cannot see.
         self._boot = as_distribution(group.instance_type.boot)  # type: ignore[arg-type]
         self._failure = group.instance_type.launch_failure
-        self._rng = rng
+        self._rng = streams.generator(f"cloud/{group.name}")
+        if 0 < self._failure < 1:
+            streams.mark_used(f"faults/launches/{group.name}")
+        elif isinstance(self._boot, Fixed):
+            self._rng = np.random.default_rng(0)  # No draw matters, so the run does not use its seed.
         self._boot_ns: Ints = np.zeros(0, dtype=np.int64)
         self._fails = np.zeros(0, dtype=np.bool_)
 
@@ -126,7 +131,7 @@ class Cloud:
         self._has_devices = [bool(row.any()) for row in device_capacity(world.state.schema.names, allocatable)]
         # Nodes usually join alone or in small sets, so the same keys recur.
         self._cached_columns = lru_cache(maxsize=256)(self._node_columns)
-        self._samplers = [_LaunchSampler(group, world.streams.generator(f"cloud/{group.name}")) for group in groups]
+        self._samplers = [_LaunchSampler(group, world.streams) for group in groups]
         self._group_index = {group.name: number for number, group in enumerate(groups)}
         # Names are never reused, so that a name identifies one node in the results.
         self._name_counters = [group.first_size for group in groups]
@@ -236,7 +241,7 @@ class Cloud:
         for number, group in enumerate(self.node_groups):
             if group.node_labels().get(ZONE) in zones:
                 failing = replace(group, instance_type=replace(group.instance_type, launch_failure=1.0))
-                self._samplers[number] = _LaunchSampler(failing, self._world.streams.generator(f"cloud/{group.name}"))
+                self._samplers[number] = _LaunchSampler(failing, self._world.streams)
 
     def take_failures(self, late_ns: int, now_ns: int) -> list[LaunchFailure]:
         """Return the new launch failures, and cancel upcoming nodes requested before `late_ns`."""

@@ -20,6 +20,7 @@ from k8slab._interrupts import call_in_thread
 from k8slab._suggestions import SuggestsNames
 from k8slab._versions import versions_field
 from k8slab.domain.arrays import Floats
+from k8slab.domain.streams import DEFAULT_SEED, report_draws
 from k8slab.errors import InputError, Interrupted
 from k8slab.kernels.raft import elections as kernels
 from k8slab.limits import TRIALS
@@ -269,7 +270,7 @@ def run_elections(
     setup: ElectionSetup,
     *,
     trials: int = 1000,
-    seed: int = 0,
+    seed: int = DEFAULT_SEED,
     until: str = "elected",
     crash: bool = False,
     horizon: float = HORIZON_MS,
@@ -318,6 +319,8 @@ def run_elections(
     TRIALS.check(trials, "trials")
     if crash and not setup.dead:
         raise InputError("crash=True, but dead=0: the crashed leader counts as dead; expected dead=1 or more")
+    report_draws("the study of elections", ["its timers"], has_seed=seed is not DEFAULT_SEED)
+    seed = int(seed)
     model = setup.model()
     crashed_leader = 0 if crash else -1  # the number of the member, or -1 for none
     # In the order of the kernel's outputs and of the fields of `Elections`.
@@ -358,7 +361,7 @@ def after_crash(
     timeout: tuple[float, float],
     *,
     trials: int = 1000,
-    seed: int = 0,
+    seed: int = DEFAULT_SEED,
     jitter: float | None = None,
     horizon: float = HORIZON_MS,
 ) -> Elections:
@@ -410,7 +413,7 @@ def after_crash(
     return run_elections(setup, trials=trials, seed=seed, until="heard", crash=True, horizon=horizon)
 
 
-def wide_area(dead: int, *, same_logs: bool, trials: int = 10_000, seed: int = 0) -> Elections:
+def wide_area(dead: int, *, same_logs: bool, trials: int = 10_000, seed: int = DEFAULT_SEED) -> Elections:
     """Simulate elections in the wide-area network of thesis figures 9.9 and 9.10.
 
     The cluster has five members, a one-way delay of 30-40 ms and an election timeout of 300-600 ms.
@@ -442,7 +445,7 @@ def wide_area(dead: int, *, same_logs: bool, trials: int = 10_000, seed: int = 0
 
 
 def split_votes(
-    members: int, dead: int, delay: tuple[float, float], *, trials: int = 20_000, seed: int = 0
+    members: int, dead: int, delay: tuple[float, float], *, trials: int = 20_000, seed: int = DEFAULT_SEED
 ) -> Elections:
     """Simulate elections in the normalized time of thesis §9.3, where timeouts are uniform from 1 to 2.
 

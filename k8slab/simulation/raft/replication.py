@@ -16,6 +16,7 @@ from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
 from k8slab._versions import versions_field
 from k8slab.domain.arrays import Floats
+from k8slab.domain.streams import DEFAULT_SEED, report_draws
 from k8slab.errors import InputError
 from k8slab.kernels.raft import replication as kernels
 from k8slab.simulation.raft.components import check_component
@@ -228,7 +229,7 @@ class Replication(Reported, SuggestsNames):
 
 @accepts_durations("horizon")
 def run_replication(
-    setup: ReplicationSetup, *, writes: int = 10_000, seed: int = 0, horizon: float = np.inf
+    setup: ReplicationSetup, *, writes: int = 10_000, seed: int = DEFAULT_SEED, horizon: float = np.inf
 ) -> Replication:
     """Simulate client writes until a given number has completed.
 
@@ -262,6 +263,8 @@ def run_replication(
     check_component(setup, ReplicationSetup, "setup")
     if writes < 2:
         raise InputError(f"writes={writes}: expected at least 2")
+    report_draws("the study of replication", ["its delays"], has_seed=seed is not DEFAULT_SEED)
+    seed = int(seed)
     latency, answered_at = np.empty(writes), np.empty(writes)
     done, sent, dropped = kernels.run_replication(setup.model(), np.uint64(seed), float(horizon), latency, answered_at)
     assert dropped == 0, f"the message buffer overflowed: {dropped} messages were dropped"
@@ -269,7 +272,7 @@ def run_replication(
 
 
 def log_cabin(
-    members: int, clients: int, *, writes: int = 20_000, seed: int = 0, parallel_write: bool = True
+    members: int, clients: int, *, writes: int = 20_000, seed: int = DEFAULT_SEED, parallel_write: bool = True
 ) -> Replication:
     """Simulate the LogCabin benchmark of thesis chapter 10: 1 KiB writes, 1 GbE, and an SSD with 0.25 ms syncs.
 
