@@ -6,6 +6,7 @@ import matplotlib.pyplot as plt
 import numpy as np
 import pytest
 from matplotlib.colors import to_hex, to_rgba_array
+from matplotlib.ticker import FixedLocator, NullLocator
 
 import k8slab
 from k8slab.analysis import page, style
@@ -82,6 +83,14 @@ def test_title_stays_until_the_user_sets_one_in_any_way():
     assert not ax.get_title("left")
     ax = plot_of("sweep.line")(ax=plt.figure().add_subplot(title=r"$\rho$"))
     assert (ax.get_title("left"), ax.get_title(), ax.title.get_parse_math()) == ("", r"$\rho$", True)
+
+
+@each_plot("run.pending", "run.store", "raft.latency")
+def test_every_axis_of_numbers_has_two_labels(name):
+    for ax in draw(name).figure.axes:
+        for axis in ax.xaxis, ax.yaxis:
+            has_names = isinstance(axis.get_major_locator(), FixedLocator | NullLocator)
+            assert has_names or len(axis._update_ticks()) >= 2
 
 
 @each_plot()

@@ -74,6 +74,24 @@ def successive_nodes_run():
     return k8slab.Simulation(cluster_of(karpenter.groups), workload, autoscalers=[karpenter]).run(9000, progress=False)
 
 
+def workflow_replay():
+    """Two workflows with stages of the same names, on 2 cores. Under fcfs, `query` runs from 20 s to 30 s."""
+    stages = {
+        "pod": ["scan", "join", "lookup"],
+        "job": ["scan", "join", "scan"],
+        "count": [4, 1, 2],
+        "workflow": ["report", "report", "query"],
+        "depends_on": [None, "scan", None],
+        "submit_s": 0,
+        "duration_s": [10, 20, 5],
+        "cpu": 1,
+        "memory": "1Gi",
+    }
+    workload = k8slab.Workload.from_frame(stages, columns={"workflow": "workflow"})
+    node = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 2, "memory": "8Gi"})
+    return k8slab.replay(workload, node, ["fcfs", "sjf"], progress=False)
+
+
 def page_data(explorer):
     """Return the document in an explorer's page."""
     packed = re.search(r'id="data" type="application/gzip">([^<]*)', explorer.html)[1]
