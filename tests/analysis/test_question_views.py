@@ -230,3 +230,22 @@ def test_latex_table_fits_seven_inches(metrics, blocks, tmp_path):
     assert len(tables) == blocks
     assert width <= 7 * 72.27
     assert width == pytest.approx(max(map(grouped_points, tables)), rel=0.04)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("metric", "order"), [("bill", [2, 1]), ("wait", [1, 2])])
+def test_differences_are_in_the_order_of_the_ranking(metric, order):
+    result = swept(policy=tuple(NAMES[:3])).focus(metric, better="lower")
+    ranked = [NAMES[rank] for rank in order]
+    levels, differences = result.plot().figure.axes
+    assert [label.get_text() for label in levels.get_yticklabels()] == [NAMES[0], *ranked]
+    for ax in differences, result.plot.differences():
+        assert [label.get_text() for label in ax.get_yticklabels()] == ranked
+
+
+@pytest.mark.long
+def test_axis_of_differences_between_shares_has_percentage_points():
+    ax = swept(**PAIR).plot.differences("hit_percent")
+    assert " ".join(ax.get_xlabel().split()).endswith("in hit (percentage points)")
+    assert ax.texts[0].get_text().split() == ["+1", "pp"]
+    assert "points" not in swept(**PAIR).plot.differences("bill").get_xlabel()

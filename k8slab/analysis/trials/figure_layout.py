@@ -62,6 +62,9 @@ def layout_of(contrast: Contrast) -> Layout:
         if len(set(series)) >= len(set(rows)):
             rows, series = series, rows
         shown = _with_room(contrast, (rows, _MAX_ROWS), (series, _MAX_SERIES))
+        if rows is contrast.short_names:  # The baselines come first, and then the best variants.
+            ranked = [variant for group in contrast.groups() for variant in group]
+            shown.sort(key=lambda variant: ranked.index(variant) if variant in ranked else -1)
         return Layout("", None, rows, series, [""] * len(keys), shown)
 
     def described(parameters: Sequence[str]) -> list[str]:
