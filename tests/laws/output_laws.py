@@ -40,6 +40,8 @@ def text(x):
                 differ(float(match[1].replace(",", "")), value, 0.501 / 10 ** len(match[1].partition(".")[2])),
             )
     yield "no raw values", said * bool(re.search(r"\b(nan|inf|None)\b| -\d", said))
+    yield "no columns or settings", said * bool(re.search(r"[a-z]_[a-z]|\w=|frames\.", said))
+    yield "one format of durations", said * bool(re.search(r"\d\s(ms|s|min|h)\b", said))
     yield "scheduled on arrival", rows(x.pods, (x.pods.pending_s > 0) & ("Every pod was scheduled" in said))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.runtime.metric_text import format_in_text
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -27,7 +27,7 @@ def assumption_sentence(workload: str, total: pd.Series[float], *, sigma: float 
     if balancer is None:
         assumed.append("random balancing")
         usual.append("either balancer")
-    p99, low, high = (format_metric(total[f"{name}_ms"], "ms") for name in ("p99", "p99_low", "p99_high"))
+    p99, low, high = (format_in_text(total[f"{name}_ms"], "ms") for name in ("p99", "p99_low", "p99_high"))
     text = f"The p99 response time of {workload} was {p99}"
     if total["unchecked_percent"] >= 1:  # These requests are enough to set the p99.
         text += " (rough)"

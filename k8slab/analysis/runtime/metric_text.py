@@ -65,6 +65,11 @@ def format_metric(value: float, unit: str) -> str:
     return f"{text} {unit_symbol(unit)}".rstrip()
 
 
+def format_in_text(value: float, unit: str) -> str:
+    """Return `format_metric`, with milliseconds as any other duration. A column of a table keeps its unit instead."""
+    return format_metric(value / 1000, "s") if unit == "ms" else format_metric(value, unit)
+
+
 def possible_range(metric: str) -> tuple[float, float]:
     """Return the lowest and the highest value of a metric, if its name shows that it is an amount and no difference.
 

@@ -97,7 +97,7 @@ def test_simulation_of_single_requests_agrees_with_formulas():
 @pytest.mark.long
 def test_text_names_the_assumed_values_and_the_range_of_the_p99(tmp_path, undrawn):
     run = run_with(web(), reporter=ResponseTime("web", "10ms", "50ms", threads=1))
-    assert run.text.startswith("The p99 response time of web was 92.1 ms, assuming exponential CPU times and random")
+    assert run.text.startswith("The p99 response time of web was 92.1ms, assuming exponential CPU times and random")
     assert "ms with a sigma of 0.5 to 1.5 and either balancer." in run.text
     low = simulated(Steady(1, 0.01, 0.5, 1, 0.5, "round-robin", replicas=2), 200_000)["p99"]
     high = simulated(Steady(1, 0.01, 0.5, 1, 1.5), 1_000_000)["p99"]

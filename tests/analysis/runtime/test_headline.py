@@ -9,6 +9,7 @@ from k8slab import simulation as sim
 from k8slab.analysis.outcomes import MAX_OUTCOMES
 from k8slab.analysis.runtime.headline import bad_outcomes
 from tests.support.simulation.incidents import DOWN, incident, nodes, random_run, web
+from tests.support.simulation.jobs import job, trace
 
 
 def plain(run):
@@ -110,3 +111,60 @@ def test_random_runs_name_exactly_the_events_that_happened():
         times = recoveries[["start_s", "detected_s", "evicted_s", "rescheduled_s", "recovered_s"]]
         assert all(row.dropna().is_monotonic_increasing for _, row in times.iterrows()), seed
     assert len(seen) == 2 * len(happened)
+
+
+@pytest.mark.long
+def test_mean_and_percentiles_describe_the_same_waits(tmp_path):
+    # The tasks start after 0, 100 and 200 s, and none of their pods is ever pending.
+    chain = {"pod": list("abc"), "job": list("abc"), "workflow": "w", "depends_on": [None, "a", "b"], "submit_s": 0}
+    tasks = {**chain, "duration_s": 100, "cpu": 1, "memory": "1Gi"}
+    workload = k8slab.Workload.from_frame(tasks, columns={"workflow": "workflow"})
+    run = k8slab.Simulation(nodes("a"), workload, queue="fcfs").run("completion", progress=False)
+    assert run.text.startswith(
+        "1 workflow took 5m. Single tasks waited 1m 40s on average, including the time for their"
+    )
+    assert "The p95 wait time was 3m 10s, and the p99 wait time was 3m 18s." in run.text
+    assert run.text.count("workflow") == 1
+    run.save(tmp_path)
+    assert k8slab.load(tmp_path).text == run.text
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_pod_of_an_oversized_job_is_not_counted_again():
+    alone = incident([], trace(job("huge", cores=9), job("long", run=2000, cores=4)), queue="fcfs")
+    assert alone.text.startswith("1 job was too large for the cluster.")
+    assert "scheduled" not in alone.text
+    others = incident([], trace(job("huge", cores=9), *(job(name, run=2000, cores=4) for name in "abcd")), queue="fcfs")
+    assert others.text.startswith("1 job was too large for the cluster. In all, 2 pods were never scheduled.")
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_eviction_for_memory_is_not_counted_again():
+    hungry = sim.Job(
+        "batch", {"memory": "4Gi"}, durations=99, completions=2, parallelism=2, usage=sim.Usage(memory=2.2)
+    )
+    run = k8slab.Simulation(nodes("a"), hungry, usage="workloads").run(60, progress=False)
+    assert run.metrics["memory_evictions"] == run.metrics["pods_evicted"] != (0, "count")
+    assert run.text.count("evicted") == 1
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_cause_of_a_brief_recovery_is_not_told_twice():
+    spot = sim.SpotInterruptions(per_hour=60, nodes={"name": "a"}, termination_handler=True)
+    run = incident([], web(startup=2), faults=[spot])
+    assert re.match(r"Spot interruptions took 1 node with 1 pod; recovery took 2s", run.text)
+    assert run.text.count("Spot") == 1
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_text_has_no_code_and_one_format_of_durations():
+    run = incident(
+        [{**DOWN, "at": 20.5}], web(load=None), autoscalers=[sim.HorizontalAutoscaler("web", 2, 9, target=50)]
+    )
+    assert "1 node failed at 20.5s" in run.text
+    assert "An assumed CPU usage" in run.text
+    assert not re.search(r"[=_]|\w\.[a-z]", run.text)

@@ -46,7 +46,7 @@ def simulation(load, *autoscalers):
 
 
 def test_backtest_warns_once_and_the_proposed_period_removes_the_advantage():
-    with pytest.warns(InputWarning, match="every 300 s, in step with .* load of 'web'") as caught:
+    with pytest.warns(InputWarning, match="every 5m, in step with .* load of 'web'") as caught:
         result = k8slab.backtest(simulation(square_wave()), [Track("5m")], until="2h", seeds=2, **QUIET)
     (warning,) = caught
     assert result.frame["overload_percent"].tolist() == [0, 0]
@@ -142,7 +142,7 @@ def run_beside_recording(reading, action, period="5m", column="time", shift_s=0)
     ],
 )
 def test_each_reading_of_a_recording_before_an_action_warns(reading, action, column):
-    with pytest.warns(InputWarning, match="every 300 s, in step with the samples of") as caught:
+    with pytest.warns(InputWarning, match="every 5m, in step with the samples of") as caught:
         run_beside_recording(reading, action, column=column)
     (warning,) = caught
     run_beside_recording(reading, action, re.search('period = "(.+)"', str(warning.message))[1], column)

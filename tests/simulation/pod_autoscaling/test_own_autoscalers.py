@@ -114,10 +114,10 @@ def test_threshold_rule_leaves_out_a_resource_without_a_request(requests):
 @pytest.mark.parametrize(("autoscaler", "replicas"), [(THRESHOLD, 6), (BOTH, 9)], ids=["holds", "drives"])
 def test_assumed_memory_is_named_if_it_decides(autoscaler, replicas):
     settings = {"requests": WITH_MEMORY, "load": sim.Load(1)}
-    with pytest.warns(InputWarning, match="assumed memory usage of 80 % .* of web"):
+    with pytest.warns(InputWarning, match=r"assumed memory usage of 80 % .* of web.*usage=Usage\(memory=...\)"):
         assumed = simulation(autoscaler, **settings).run("3m")
     given = simulation(autoscaler, usage=sim.Usage(memory=0.8), **settings).run("3m")
-    assert "usage=Usage(memory=...)" in assumed.text
+    assert "An assumed memory usage of 80 % of the request decided the replicas of web." in assumed.text
     assert len(assumed.frames.pods) == len(given.frames.pods) == replicas
 
 
