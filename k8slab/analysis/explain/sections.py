@@ -44,6 +44,8 @@ def longest_table(longest: pd.DataFrame, evidence: Sequence[Evidence] | None, ki
             "main cause": longest["cause"].to_numpy(),
         }
     )
+    if "workflow" in longest:
+        table.insert(0, "workflow", longest["workflow"].to_numpy())
     return table.join(pd.DataFrame([row.labeled() for row in evidence or ()]))
 
 

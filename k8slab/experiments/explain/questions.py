@@ -156,7 +156,8 @@ class RunExplanations:
         Returns
         -------
         pandas.DataFrame
-            The columns are `name`, `wait_s`, `cause` and `detail`. The cause is the most frequent in a few samples.
+            The columns are `name`, `wait_s`, `cause` and `detail`, and `workflow` if the run has workflows. The cause
+            is the most frequent in a few samples.
 
         Raises
         ------
@@ -224,7 +225,7 @@ class SavedExplanations(RunExplanations):
         rows = rows if name is None else rows[rows["name"] == str(name)]
         if at is not None or kind not in (None, self.waiting_kind) or not len(rows):
             raise InputError(_NO_JOURNAL)
-        name, wait_s, cause, detail = rows.iloc[0]
+        name, wait_s, cause, detail = rows[["name", "wait_s", "cause", "detail"]].iloc[0]
         answer = (
             f"{self.waiting_kind.capitalize()} {name} waited {format_duration(round(wait_s * SECOND_NS))}, mainly "
             f"because {reason_text(Cause(cause))}."
