@@ -7,10 +7,19 @@ from playwright.sync_api import expect
 
 import k8slab
 from k8slab.analysis.explorer import document
-from k8slab.simulation import Karpenter, NodePool
-from tests.support.explorer import MARKUP, shrinking_run, small_run, successive_nodes_run, two_cause_run
+from k8slab.simulation import Drain, Health, Karpenter, ListedFailures, NodePool
+from tests.support.explorer import (
+    MARKUP,
+    outage_run,
+    shrinking_run,
+    small_run,
+    successive_nodes_run,
+    two_cause_run,
+    workflow_replay,
+)
 from tests.support.paths import ROOT
 from tests.support.servers.browser import chromium, jupyter_lab
+from tests.support.simulation.incidents import DOWN
 
 pytestmark = pytest.mark.servers
 TIMEOUT_MS = 120_000  # only detects a hang
@@ -307,3 +316,73 @@ def test_run_of_an_earlier_release_shows_its_evidence_as_text(page, show):
     show(run.explore())
     page.locator(".longest .item").first.click()
     expect(page.locator(".selected").get_by_text(run.longest_waits()["detail"][0])).to_be_visible()
+
+
+def crowded_run(count):
+    """A pod fills each node. One node fails and one is drained, so that their pods are evicted and wait."""
+    nodes = {"node": ["east", "west"], "zone": ["east", "west"], "count": count // 2, "cpu": 4, "memory": "8Gi"}
+    pods = {"pod": ["pod"], "count": count, "cpu": 4, "memory": "1Gi", "arrival_s": 0, "duration_s": 2000}
+    simulation = k8slab.Simulation(
+        k8slab.Cluster.from_frame(nodes),
+        k8slab.Workload.from_frame(pods),
+        faults=[ListedFailures(events=[{**DOWN, "node": "east-0"}])],
+        health=Health(drains=[Drain(node="west-0", at=800, uncordon=100)]),
+    )
+    return simulation.run(1000, progress=False)
+
+
+def test_history_of_a_pod_has_its_eviction_when_it_happened(page, show):
+    show(outage_run().explore())
+    page.fill("#search", "web-0")
+    expect(page.locator(".selected")).to_contain_text(
+        "0s: bound to a7m 30s: web-0 was evicted: taint node.kubernetes.io/unreachable11m 40s: left the node"
+    )
+
+
+def test_wait_follows_its_eviction_and_a_drain_counts_once(page, show):
+    run = crowded_run(4)
+    show(run.explore())
+    expect(page.locator(".panel .labels")).to_contain_text("Failures1◆ Drains1▼ Evictions2")
+    page.fill("#search", run.frames.pod_intervals.query("node == 'east-0'")["pod"].item())
+    expect(page.locator(".selected")).to_contain_text(
+        "7m 30s: evicted (taint node.kubernetes.io/unreachable)7m 30s: pending for"
+    )
+
+
+@pytest.mark.parametrize("section", [".longest", ".pending"])
+def test_lists_take_clicks_during_play(page, show, section):
+    show(two_cause_run().explore())
+    page.locator("#slider").fill("410")
+    box = page.locator(f"{section} .item").first.bounding_box()
+    page.click("#play")
+    page.mouse.click(box["x"] + 30, box["y"] + 8, delay=200)  # The view is drawn several times during the press.
+    assert drawn(page, "view.variants[0].pods.name[view.panels[0].selectedPod]") == "huge"
+
+
+def test_two_runs_show_all_of_14_nodes_on_a_small_screen(page, show):
+    page.set_viewport_size({"width": 1280, "height": 720})
+    show(crowded_run(14).counterfactual(policy="most-allocated", seeds=1, progress=False).explore())
+    expect(page.locator(".name")).to_have_count(28)
+    hidden = "[...document.querySelectorAll('main, .names')].map((one) => one.scrollHeight - one.clientHeight)"
+    assert drawn(page, hidden) == [0, 0, 0]
+
+
+def test_narrow_page_does_not_scroll_sideways(page, show):
+    page.set_viewport_size({"width": 800, "height": 720})
+    show(two_cause_run().explore())
+    page.click("#longest")
+    expect(page.locator(".selected")).to_be_visible()
+    hidden = "[...document.querySelectorAll('html, .panel aside')].map((one) => one.scrollWidth - one.clientWidth)"
+    assert drawn(page, hidden) == [0, 0]
+
+
+def test_workflows_are_named_colored_and_found(page, show):
+    show(workflow_replay().runs["fcfs"].explore())
+    expect(page.locator("#legend")).to_contain_text("Pods:queryreport")
+    assert len(set(drawn(page, "view.panels[0].lanes.bars.source.data.fill_color"))) == 2
+    page.fill("#search", "report")
+    expect(page.locator("#matches")).to_have_text("5 pods")
+    page.locator(".longest .item", has_text="query: scan").first.click()
+    expect(page.locator(".selected")).to_contain_text("WorkflowqueryJobscan")
+    found = "[...view.panels[0].found.pods].map((pod) => view.variants[0].pods.name[pod])"
+    assert sorted(drawn(page, found)) == ["lookup-0", "lookup-1"]

@@ -18,6 +18,7 @@ from k8slab.simulation import (
     Metric,
     cluster_of,
 )
+from tests.support.simulation.incidents import DOWN, incident
 
 MARKUP = "</script><img src=x onerror=alert(1)>$$a$$"
 
@@ -72,6 +73,11 @@ def successive_nodes_run():
     workload = k8slab.Workload.from_frame({**pods, "duration_s": 1200})
     karpenter = Karpenter()
     return k8slab.Simulation(cluster_of(karpenter.groups), workload, autoscalers=[karpenter]).run(9000, progress=False)
+
+
+def outage_run():
+    """`web-0` is on node a, which is down from 100 s to 700 s. It is evicted at 450 s, and stays until the return."""
+    return incident([{**DOWN, "duration": 600}], Deployment("web", {"cpu": 1}, replicas=1), policy="first-fit")
 
 
 def workflow_replay():

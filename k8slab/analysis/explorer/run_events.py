@@ -9,6 +9,7 @@ import pandas as pd
 
 from k8slab.analysis.explorer.timeline import Condition, Event, Kind, condition_table, event_table, lasting_conditions
 from k8slab.domain.instants import SECOND_NS
+from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -20,12 +21,9 @@ _DRAIN_ACTIONS: Final = {
     "uncordon": "Uncordoned",
     "refuse": "Eviction rejected",
 }
-_EVICTIONS: Final = {
-    "evicted": "was evicted",
-    "preempted": "was preempted",
-    "requeued": "was requeued",
-    "node_removed": "lost its node",
-}
+_EVICTIONS: Final = {"evict": "was evicted", "preempt": "was preempted"}
+_LOSSES: Final = {"requeued": "was requeued", "node_removed": "lost its node"}
+_NODE_DECISIONS: Final = ("scale-up", "scale-down", "scale-down-empty")
 
 
 def run_events(frames: RunFrames, nodes: pd.DataFrame) -> pd.DataFrame:
@@ -45,21 +43,27 @@ def _joined(*parts: Any) -> str:
 
 
 def _failures(frames: RunFrames) -> Iterator[Event]:
+    spot_names = set(frames.faults.loc[frames.faults["detail"] == SPOT_WARNING, "fault"])
     for fault in frames.faults.itertuples():
         text = _joined("Fault", fault.pod, fault.fault, fault.detail)
-        yield Event(fault.node, fault.start_ns / SECOND_NS, Kind.FAILURE, text)
+        follows_warning = fault.fault in spot_names and fault.detail != SPOT_WARNING
+        yield Event(fault.node, fault.start_ns / SECOND_NS, Kind.FAILURE, text, counts=not follows_warning)
 
 
 def _drains(frames: RunFrames) -> Iterator[Event]:
     for row in frames.healing[frames.healing["action"].isin(_DRAIN_ACTIONS)].itertuples():
         text = _joined(_DRAIN_ACTIONS[row.action], row.pod, row.reason, row.detail)
-        yield Event(row.node, row.time_ns / SECOND_NS, Kind.DRAIN, text)
+        yield Event(row.node, row.time_ns / SECOND_NS, Kind.DRAIN, text, counts=row.action == "drain")
 
 
 def _evictions(frames: RunFrames) -> Iterator[Event]:
+    # A stay outlasts its eviction by the grace period, and on a down node until that node returns.
+    for row in frames.healing[frames.healing["action"].isin(_EVICTIONS)].itertuples():
+        text = _joined(f"{row.pod} {_EVICTIONS[row.action]}", row.reason)
+        yield Event(row.node, row.time_ns / SECOND_NS, Kind.EVICTION, text, evicted=row.pod)
     stays = frames._built_in("pod_intervals")
-    for stay in stays[stays["ended_by"].isin(_EVICTIONS)].itertuples():
-        text = _joined(f"{stay.pod} {_EVICTIONS[stay.ended_by]}", stay.reason)
+    for stay in stays[stays["ended_by"].isin(_LOSSES)].itertuples():
+        text = _joined(f"{stay.pod} {_LOSSES[stay.ended_by]}", stay.reason)
         yield Event(stay.node, stay.end_s, Kind.EVICTION, text)
 
 
@@ -69,9 +73,10 @@ def _scaling(frames: RunFrames) -> Iterator[Event]:
     for row in frames.node_scaling.itertuples():
         nodes = counted(row.nodes, "node") if row.action.startswith("scale-up") else ""
         text = _joined(row.autoscaler, row.action, row.group, nodes, row.reason)
-        yield Event(row.node, row.time_ns / SECOND_NS, Kind.SCALING, text)
+        yield Event(row.node, row.time_ns / SECOND_NS, Kind.SCALING, text, counts=row.action in _NODE_DECISIONS)
     for row in frames.disruptions[frames.disruptions["decision"].isin(("delete", "replace"))].itertuples():
-        yield Event(row.node, row.time_ns / SECOND_NS, Kind.SCALING, _joined(row.autoscaler, row.method, row.decision))
+        text = _joined(row.autoscaler, row.method, row.decision)
+        yield Event(row.node, row.time_ns / SECOND_NS, Kind.SCALING, text, counts=False)
     for row in frames.scaling[frames.scaling["desired"] != frames.scaling["replicas"]].itertuples():
         text = f"{row.workload} scaled from {row.replicas:,} to {counted(row.desired, 'replica')}"
         yield Event(None, row.time_ns / SECOND_NS, Kind.SCALING, text)

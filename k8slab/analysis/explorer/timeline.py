@@ -35,12 +35,18 @@ class Kind(StrEnum):
 
 
 class Event(NamedTuple):
-    """Something that happened at one time, on the node of this name or in the whole cluster."""
+    """Something that happened at one time, on the node of this name or in the whole cluster.
+
+    counts  : False for a further step of another event, such as the end of a drain
+    evicted : the name of the pod that an eviction told to leave
+    """
 
     node: str | None
     at: float
     kind: Kind
     text: str
+    counts: bool = True
+    evicted: str = ""
 
 
 class Condition(NamedTuple):
@@ -96,7 +102,7 @@ class Causes:
 
     periods : wait (a label of the index of `Timeline.waits`), start, end, cause
     pending : the number of pending pods with each cause
-    longest : name, wait, cause, detail, pod (-1 for none), evidence (pairs of a label and a value)
+    longest : name, workflow, wait, cause, detail, pod (-1 for none), evidence (pairs of a label and a value)
     kind    : "pod" or "job", the subject of `longest`
     samples : the number of moments from which the causes are estimated, or 0 if they are exact
     """
@@ -104,7 +110,7 @@ class Causes:
     periods: pd.DataFrame = field(default_factory=lambda: _no_rows("wait", "start", "end", "cause"))
     pending: Mapping[str, Steps] = field(default_factory=dict)
     longest: pd.DataFrame = field(
-        default_factory=lambda: _no_rows("name", "wait", "cause", "detail", "pod", "evidence")
+        default_factory=lambda: _no_rows("name", "workflow", "wait", "cause", "detail", "pod", "evidence")
     )
     kind: str = "pod"
     samples: int = 0
@@ -115,11 +121,11 @@ class Timeline:
     """The nodes and pods of one run or placement. The columns `pod` and `node` of other tables are row numbers.
 
     nodes      : name, zone, group, start, end, and the columns of `capacity_columns`
-    pods       : name, namespace, workload, job, tenant, wait, and one column of last requests per resource
+    pods       : name, namespace, workload, job, workflow, tenant, wait, and one column of last requests per resource
     stays      : pod, node, start, end, ended_by, and one column of requests per resource
     waits      : pod, start, end
     conditions : node, start, end, kind, text
-    events     : node (-1 for none), at, kind, text
+    events     : the fields of `Event`, with the node -1 for none
     nodes_over_time, cost_per_hour : for the overview; the cost is None if no node has a price
     workloads, workload_count      : the tracks of some of the workloads, and the number of all
     """
@@ -155,7 +161,7 @@ def described_pods(pods: pd.DataFrame, wait: npt.ArrayLike) -> pd.DataFrame:
     stem = pods["pod"].astype(object).str.replace(r"[-_.\d]+$", "", regex=True)
     workload = pods["workload"].astype(object).where(pods["workload"].notna(), stem)
     table = pods[["pod", "namespace", "job", "tenant", *request_columns(pods)]].rename(columns={"pod": "name"})
-    return table.assign(workload=workload, wait=wait, **{PODS: 1})
+    return table.assign(workload=workload, workflow=pods.get("workflow", ""), wait=wait, **{PODS: 1})
 
 
 def node_rows(nodes: pd.DataFrame, names: pd.Series, at: pd.Series) -> Ints:

@@ -80,6 +80,8 @@ function categoryColoring(variants, resource, categoryOf) {
     });
   }
   const values = [...areas.keys()].sort((first, second) => areas.get(second) - areas.get(first));
+  // The order of the names decides among the palette, so that a category keeps its color under another resource.
+  values.unshift(...values.splice(0, PALETTE.length).sort(NAME_ORDER));
   const muted = (rank) => `hsl(${(rank * 137) % 360}, 20%, 68%)`;
   const colors = new Map(values.map((value, rank) => [value, PALETTE[rank] ?? muted(rank)]));
   const legend = values.slice(0, PALETTE.length).map((value) => ({ label: value || "none", color: colors.get(value) }));

@@ -46,6 +46,7 @@ function podFacts(view, { pods }, pod) {
   });
   return [
     ["Workload", pods.workload[pod]],
+    ["Workflow", pods.workflow[pod]],
     ["Job", pods.job[pod]],
     ["Namespace", pods.namespace[pod]],
     ["Tenant", pods.tenant[pod] === pods.namespace[pod] ? "" : pods.tenant[pod]],
@@ -123,17 +124,31 @@ function podCauses(view, variant, pod) {
   });
 }
 
+/** Return the binding of a stay, any eviction that it outlasted, and its end. */
+function stayHistory({ stays, events, eventsOfNode, staysOfPod, pods, nodes }, stay) {
+  const { start, end } = intervalOf(stays, stay);
+  const pod = stays.pod[stay];
+  // An eviction at the start of a later stay ended the previous one.
+  const isWithin = (at) => at < end && (at > start || (at === start && stay === staysOfPod[pod][0]));
+  const isEviction = (row) => events.evicted[row] === pods.name[pod] && isWithin(events.at[row]);
+  const eviction = eventsOfNode[stays.node[stay]].find(isEviction);
+  const lines = [{ at: start, text: `bound to ${nodes.name[stays.node[stay]]}` }];
+  if (eviction !== undefined) lines.push({ at: events.at[eviction], text: events.text[eviction] });
+  if (stays.ended_by[stay] === "running") return lines;
+  return [...lines, { at: end, text: eviction === undefined ? stays.ended_by[stay] : "left the node" }];
+}
+
 /** Return a pod's waits and stays in time order, followed by its attributes. */
 function podDetails(view, variant, pod) {
-  const { stays, waits, pods, nodes } = variant;
-  const history = [
-    ...variant.waitsOfPod[pod].map((row) => ({ at: waits.start[row], text: waitText(view, variant, row) })),
-    ...variant.staysOfPod[pod].flatMap((row) => [
-      { at: stays.start[row], text: `bound to ${nodes.name[stays.node[row]]}` },
-      { at: stays.end[row], text: stays.ended_by[row] },
-    ]),
-  ].filter(({ text }) => text !== "running");
-  history.sort((first, second) => first.at - second.at);
+  const { stays, waits, pods } = variant;
+  // A wait begins when a stay ends, so whole intervals are sorted, by their middle.
+  const span = (table, row, lines) => ({ middle: (table.start[row] + table.end[row]) / 2, lines });
+  const waitHistory = (row) => [{ at: waits.start[row], text: waitText(view, variant, row) }];
+  const spans = [
+    ...variant.waitsOfPod[pod].map((row) => span(waits, row, waitHistory(row))),
+    ...variant.staysOfPod[pod].map((row) => span(stays, row, stayHistory(variant, row))),
+  ];
+  const history = spans.sort((first, second) => first.middle - second.middle).flatMap(({ lines }) => lines);
   return [
     heading(pods.name[pod]),
     ...history.map(({ at, text }) => element("p", "", element("span", "faint", `${view.axis.position(at)}: `), text)),

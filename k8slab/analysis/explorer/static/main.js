@@ -2,6 +2,8 @@
 "use strict";
 
 const DEFAULT_LANE_PIXELS = 24;
+// Compared runs share the page. This is the least height at which every node has its name.
+const COMPARED_LANE_PIXELS = 10;
 const MAX_DEFAULT_GROUPS = 6;
 const MAX_LAYOUT_PIXELS = 1e7;
 const PLAY_SECONDS = 15;
@@ -22,7 +24,8 @@ class View {
     this.causes = new Map(data.causes.map((cause) => [cause.name, cause]));
     this.unchecked = { name: data.unchecked, meaning: "", color: UNCHECKED_COLOR };
     this.variants = data.variants.map((variant) => new Variant(variant));
-    if (this.variants.length > 1) {
+    this.isComparison = this.variants.length > 1;
+    if (this.isComparison) {
       this.variants.forEach((variant, position) => (variant.color = PALETTE[position % PALETTE.length]));
     }
     this.kinds = Object.keys(KINDS).filter((kind) => this.variants.some(({ events }) => events.kind.includes(kind)));
@@ -34,8 +37,8 @@ class View {
     this.resource = 0;
     // The name of the workload whose tracks are shown, or null.
     this.workload = this.variants.flatMap(({ workloads }) => workloads).find(({ desired }) => desired)?.name ?? null;
-    // The height of an average lane: null for the default, and 0 to fit all nodes.
-    this.lanePixels = null;
+    // The least height of an average lane, or 0 to fit all nodes.
+    this.lanePixels = this.isComparison ? COMPARED_LANE_PIXELS : DEFAULT_LANE_PIXELS;
     this.cursor = this.hasTime ? this.busiestTime() : end;
     this.matches = [];
     this.nextMatch = 0;
@@ -88,8 +91,10 @@ class View {
     const distinct = (table, column) => Math.max(...this.variants.map((one) => new Set(one[table][column]).size));
     const hasFewGroups = (column) => distinct("nodes", column) > 1 && distinct("nodes", column) <= MAX_DEFAULT_GROUPS;
     byId("resource").append(...this.resources.map(({ name }) => element("option", "", name)));
-    byId("color").value = ["workload", "tenant"].find((column) => distinct("pods", column) > 1) ?? "request";
-    byId("group").value = ["zone", "group"].find(hasFewGroups) ?? "";
+    const columns = ["workflow", "workload", "tenant"];
+    byId("color").value = columns.find((column) => distinct("pods", column) > 1) ?? "request";
+    byId("color").querySelector("[value=workflow]").hidden = !this.variants[0].pods.workflow.some(Boolean);
+    byId("group").value = this.isComparison ? "" : (["zone", "group"].find(hasFewGroups) ?? "");
     byId("color").querySelector("[value=wait]").disabled = !this.hasTime;
     byId("longest").hidden = !this.hasTime || this.variants.every(({ waits }) => waits.pod.length === 0);
     byId("color").disabled = this.variants.every(({ aggregated }) => aggregated);
@@ -194,7 +199,7 @@ class View {
       return Math.max(height - headings, height / 4) / (totals[at] || 1);
     });
     const meanCapacity = Math.max(...totals.map((total, at) => total / (rows[at].length || 1))) || 1;
-    const wanted = (this.lanePixels ?? DEFAULT_LANE_PIXELS) / meanCapacity;
+    const wanted = this.lanePixels / meanCapacity;
     const pixelsPerUnit = clamp(wanted, Math.min(...fitting), MAX_LAYOUT_PIXELS / Math.max(...totals));
     this.drawnLanePixels = pixelsPerUnit * meanCapacity;
     this.panels.forEach((panel, at) => panel.arrange(groups[at], pixelsPerUnit));
@@ -343,17 +348,18 @@ class View {
     this.showSpan(this.cursor, 2 * (end - start));
   }
 
-  /** Highlight a pod and the rest of its job in all panels, or nothing if `pod` is null. */
+  /** Highlight a pod and the rest of its workflow or else its job in all panels, or nothing if `pod` is null. */
   select(panel, pod) {
-    const { name, job } = panel.variant.pods;
+    const { name, job, workflow } = panel.variant.pods;
     byId("search").value = pod === null ? "" : name[pod];
     this.search(byId("search").value);
     if (pod === null) return;
     panel.selectedPod = pod;
     panel.part("aside").scrollTop = 0;
     this.revealed.push({ panel, pod });
-    for (const { variant, found } of job[pod] ? this.panels : []) {
-      variant.pods.job.forEach((other, row) => other === job[pod] && found.pods.add(row));
+    const [column, owner] = workflow[pod] ? ["workflow", workflow[pod]] : ["job", job[pod]];
+    for (const { variant, found } of owner ? this.panels : []) {
+      variant.pods[column].forEach((other, row) => other === owner && found.pods.add(row));
     }
   }
 

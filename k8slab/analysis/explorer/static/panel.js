@@ -162,7 +162,8 @@ class Panel {
       const details = this.selectedPod === null ? [] : podDetails(this.view, this.variant, this.selectedPod);
       this.selection = { pod: this.selectedPod, section: sidebarSection("selected", details) };
     }
-    this.part("aside").replaceChildren(...sidebar(this.view, this));
+    // A click is lost if its element leaves the page between the press and the release.
+    if (!this.part("aside").matches(":active")) this.part("aside").replaceChildren(...sidebar(this.view, this));
   }
 
   visibleMiddle({ top, bottom }) {

@@ -74,7 +74,8 @@ function longestWaitList(view, panel) {
   const rows = [...longest.name.keys()];
   if (rows.length === 0) return [];
   const item = (row) => {
-    const line = (tag) => listItem(tag, longest.name[row], briefDuration(longest.wait[row]));
+    const name = [longest.workflow[row], longest.name[row]].filter(Boolean).join(": ");
+    const line = (tag) => listItem(tag, name, briefDuration(longest.wait[row]));
     if (longest.pod[row] < 0) return element("details", "", line("summary"), ...evidenceDetails(longest, row));
     const button = line("button");
     button.addEventListener("click", () => view.showLongestWait([panel], longest.pod[row]));

@@ -83,11 +83,13 @@ class EventTrack {
 
   draw(strip, top) {
     const { scale, theme } = this.view;
-    const times = this.rows.map((row) => this.variant.events.at[row]).filter((at) => scale.shows({ start: at, end: at }));
-    for (const at of times) strip.events.mark(this.kind, at, top + this.height / 2, scale, theme);
+    const { at, counts } = this.variant.events;
+    const rows = this.rows.filter((row) => scale.shows({ start: at[row], end: at[row] }));
+    for (const row of rows) strip.events.mark(this.kind, at[row], top + this.height / 2, scale, theme);
+    const count = rows.filter((row) => counts[row]).length;
     const symbol = element("span", "", `${KINDS[this.kind].symbol} `);
     symbol.style.color = theme[this.kind];
-    return trackLabel(this.height, element("small", "", symbol, KINDS[this.kind].label), formatNumber(times.length));
+    return trackLabel(this.height, element("small", "", symbol, KINDS[this.kind].label), formatNumber(count));
   }
 
   describe(at) {

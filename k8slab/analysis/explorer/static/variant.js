@@ -109,8 +109,8 @@ class Variant {
   /** Return the row of the longest waits that is about a pod or its job, or -1. */
   longestRowOf(pod) {
     const { longest, kind } = this.causes;
-    const { job, namespace } = this.pods;
-    const isSameJob = (other) => job[pod] !== "" && job[other] === job[pod] && namespace[other] === namespace[pod];
+    const { job, namespace, workflow } = this.pods;
+    const isSameJob = (other) => job[pod] !== "" && [job, namespace, workflow].every((key) => key[other] === key[pod]);
     return longest.pod.findIndex((other) => other === pod || (kind === "job" && isSameJob(other)));
   }
 
@@ -124,11 +124,12 @@ class Variant {
     return rows.sort((first, second) => this.waits.start[first] - this.waits.start[second]);
   }
 
-  /** Return the pods and nodes that have this name, job, workload or tenant, or else those that contain the text. */
+  /** Return the pods and nodes that have this name, owner or tenant, or else those that contain the text. */
   find(text) {
-    const { name, job, workload, tenant } = this.pods;
+    const { name, job, workflow, workload, tenant } = this.pods;
+    const columns = [name, job, workflow, workload, tenant];
     const search = (test) => ({
-      pods: [...name.keys()].filter((pod) => [name, job, workload, tenant].some((column) => test(column[pod]))),
+      pods: [...name.keys()].filter((pod) => columns.some((column) => test(column[pod]))),
       nodes: [...this.nodes.name.keys()].filter((node) => test(this.nodes.name[node])),
     });
     const exact = search((value) => value === text);

@@ -2,6 +2,7 @@
 "use strict";
 
 const WAIT_ROW_PIXELS = 13;
+const MIN_WAIT_ROWS = 2;
 const MAX_WAIT_ROWS = 4;
 // Shorter waits than these many would rarely find room.
 const MAX_TRIED_WAITS = 2000;
@@ -15,7 +16,8 @@ class WaitTrack {
     const { pending, waits } = this.variant;
     const length = (row) => waits.end[row] - waits.start[row];
     this.longestFirst = [...waits.pod.keys()].sort((first, second) => length(second) - length(first));
-    this.rowCount = clamp(peakBetween(pending, view.window.start, view.window.end), 2, MAX_WAIT_ROWS);
+    const most = view.isComparison ? MIN_WAIT_ROWS : MAX_WAIT_ROWS;
+    this.rowCount = clamp(peakBetween(pending, view.window.start, view.window.end), MIN_WAIT_ROWS, most);
     this.height = this.rowCount * WAIT_ROW_PIXELS + COUNTER_MARGIN_PIXELS;
     this.bars = [];
   }
@@ -41,7 +43,8 @@ class WaitTrack {
     const bars = new Map();
     for (const wait of rows) {
       const pod = waits.pod[wait];
-      const key = JSON.stringify([pods.job[pod] || pods.workload[pod], waits.start[wait], waits.end[wait]]);
+      const owner = [pods.workflow[pod], pods.job[pod] || pods.workload[pod]];
+      const key = JSON.stringify([...owner, waits.start[wait], waits.end[wait]]);
       if (bars.has(key)) {
         bars.get(key).pods += 1;
         continue;
