@@ -19,10 +19,10 @@ from scipy import stats
 
 from benchmarks.interval_cases import CASES, DAY_S, Case
 from benchmarks.queue_model import QUEUES, Jobs
+from k8slab.analysis.trials import statistics
 from k8slab.datasets.traces.resampling import Blocks
 from k8slab.domain.arrays import Floats
 from k8slab.domain.instants import SECOND_NS
-from k8slab.experiments import statistics
 from k8slab.experiments.jobs.doubts import Doubt, OwnRun, doubt_about, wait_doubts
 from k8slab.experiments.jobs.drift import load_drifts
 from k8slab.experiments.jobs.ranking import order_doubt

@@ -25,9 +25,9 @@ from benchmarks.autoscaler_settings import DAYS, MEAN_CORES, SETTINGS, STARTUPS
 from benchmarks.measuring import data_path, report
 from benchmarks.sizes import assert_full_size, check_answer, sized
 from benchmarks.test_suite_agreement import ranking, tau
-from k8slab.analysis.suites.text import number
 from k8slab.experiments.suites.aggregates import interquartile_mean
 from k8slab.experiments.suites.scaling import tuned_target
+from k8slab.experiments.suites.text import number
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 

@@ -13,8 +13,8 @@ import pytest
 import k8slab
 from benchmarks.measuring import cpu_seconds, data_path, report
 from benchmarks.sizes import SMALL, assert_full_size, check_answer, sized
+from k8slab.analysis.trials.statistics import bootstrap_mean
 from k8slab.experiments.fgd.trace import TRACES, read_trace
-from k8slab.experiments.statistics import bootstrap_mean
 
 POLICIES: Final = ("fgd", "first-fit", "least-stranded-0.2", "least-stranded")
 SEEDS: Final = range(sized(10, 1))

@@ -17,9 +17,9 @@ from scipy.stats import kendalltau
 import k8slab
 from benchmarks.measuring import data_path, report
 from benchmarks.sizes import assert_full_size, check_answer, sized
-from k8slab.analysis.suites.text import AGREEMENT
 from k8slab.datasets.suites.families import OpenbShapes
 from k8slab.experiments.suites.queues import SUITE_QUEUES
+from k8slab.experiments.suites.text import AGREEMENT
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 

@@ -26,7 +26,7 @@ _MEMBERS = {
     ),
     "k8slab.experiments.runtime.run": (
         "built_in_metrics", "custom_metrics", "custom_sections", "deliveries", "diagnosis", "failed_work",
-        "has_autoscalers", "input_summary", "journal_entries", "kueue_outcomes", "nodes_text", "replica_counts",
+        "input_summary", "journal_entries", "kueue_outcomes", "nodes_text", "replica_counts",
         "reporter_sentences", "reports_jobs", "usage_sentences", "usage_settings", "wait_checks", "wait_evidence",
         "wait_tables", "waiting_kind", "world",
     ),

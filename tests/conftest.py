@@ -206,6 +206,6 @@ def undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
     """
     monkeypatch.setattr("k8slab.analysis.page._save_svg", lambda figure, font_type: b"<svg/>")
     monkeypatch.setattr(
-        "k8slab.analysis.scheduling.report_figures.embed_plot",
+        "k8slab.experiments.scheduling.output.report_figures.embed_plot",
         lambda draw, height, alt, title="": {"alt": alt, "src": ""},
     )

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from itertools import filterfalse
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from k8slab.analysis.methods.clauses import AMOUNT_PATTERN, Clause
 from k8slab.analysis.methods.seeded_clauses import FIRST_SEED, SeededClauses
@@ -15,9 +15,9 @@ from k8slab.datasets.kubernetes.report import CODES as DUMP_CODES
 from k8slab.datasets.traces.card import CHANGE_CODES
 
 if TYPE_CHECKING:
+    import pandas as pd
+
     from k8slab.domain.notices import Notice
-    from k8slab.experiments.runtime.run import Run
-    from k8slab.experiments.scheduling.placement import Placement
 
 # Every notice that is not listed here is a caution, so that a new kind of notice is not lost. The listed ones are
 # left out because `methods` states the changes to a trace, the note of a resampled table explains its unreliable
@@ -145,6 +145,11 @@ def without_repeats(text: str, shown: str) -> str:
 class TableWithCautions:
     """Gives `to_latex` to a single run or placement."""
 
+    if TYPE_CHECKING:
+
+        def table(self) -> pd.DataFrame: ...
+        def caveats(self) -> list[str]: ...
+
     def to_latex(
         self,
         path: str | Path | None = None,
@@ -170,5 +175,4 @@ class TableWithCautions:
         """
         from k8slab.analysis.latex import latex_table
 
-        result = cast("Run | Placement", self)
-        return latex_table(result.table(), path, caption, label, note=with_cautions("", result.caveats()), width=width)
+        return latex_table(self.table(), path, caption, label, note=with_cautions("", self.caveats()), width=width)

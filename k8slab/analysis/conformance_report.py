@@ -27,7 +27,8 @@ def render(result: Conformance) -> str:
     kinds = _column_kinds(result)
     return template("conformance.html").render(
         title=_title(result),
-        answer=_answer(result),
+        answer=result.text,
+        scope=_answer(result),
         lead=_lead(result),
         facts=list(dict.fromkeys([(f"{result.suite.noun}s", f"{len(result.results):,}"), *_facts(result)])),
         suite=result.suite,

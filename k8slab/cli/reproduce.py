@@ -131,7 +131,7 @@ def reproduce_command(
         written = result.write_tables(output)
         report = None
         if not no_report:
-            from k8slab.analysis.fgd.reproduction import render
+            from k8slab.experiments.fgd.report import render
 
             with report_spinner():
                 result.write_figures(output, "figures/")

@@ -193,7 +193,7 @@ def simulate_command(
             tested = write_remedies(run, output, files, max_runs, workers) if remedies else None
             with report_spinner():
                 if not no_report:
-                    from k8slab.analysis.runtime.report import render
+                    from k8slab.experiments.runtime.report import render
 
                     sections = [] if tested is None else tested.sections()
                     files["report"] = output.write_text(REPORT, render(run, other, sections))

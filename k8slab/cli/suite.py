@@ -43,8 +43,8 @@ def suite_command(
     spellings   : the text on the command line for each policy name
     run         : runs the comparison, given the suite, the seeds, the metric and its direction
     """
-    from k8slab.analysis.suites import text
     from k8slab.datasets.suites.catalog import load_suite
+    from k8slab.experiments.suites import text
 
     options = context.params
     _check_options(context, [*_SHARED_OPTIONS, *own_options])

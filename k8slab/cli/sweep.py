@@ -27,7 +27,7 @@ from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 
 if TYPE_CHECKING:
-    from k8slab.analysis.sweeps.labels import Label
+    from k8slab.analysis.trials.labels import Label
     from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_ROWS_PRINTED = 60

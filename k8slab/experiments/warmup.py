@@ -59,7 +59,7 @@ def _run_example(policies: Sequence[Policy], name: str) -> list[Path | None]:
 
 
 def _simulate(policy: Policy | None) -> None:
-    from k8slab.analysis.runtime.report import render
+    from k8slab.experiments.runtime.report import render
 
     scenario = parse_scenario(example_scenario())
     render(scenario.simulation.replaced(policy=policy or "kube-default").run(scenario.until), None)

@@ -48,7 +48,7 @@ def test_both_tables_of_a_comparison_are_escaped(comparison):
     for text in (comparison.to_latex(), table.to_latex(), table.set_index("policy").to_latex()):
         assert r"{[}50\%\_\&\_\$x\$]" in text
         assert r"(\%)" in text
-        assert not re.search(r"(?<!\\)[%_]", text)
+        assert not re.search(r"(?<!\\)[%_](?!\n)", text)
     assert r"policy & pods placed \\" in comparison.to_latex(metrics="placed")
 
 

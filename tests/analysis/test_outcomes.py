@@ -11,7 +11,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.frames.run_metrics import OUTCOMES
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS, UNITS
-from k8slab.analysis.outcomes import MAX_WORDS, choose_outcomes
+from k8slab.analysis.outcomes import choose_outcomes
 from k8slab.domain.study_metrics import definition_of
 from k8slab.experiments.node_autoscaling.backtest import Backtest
 from k8slab.experiments.runtime.counterfactual import Counterfactual
@@ -87,15 +87,16 @@ def backtest_of(**waits):
 @pytest.mark.long
 def test_difference_whose_direction_depends_on_the_seed_is_no_finding():
     result = backtest_of(a=[10, 90, 20, 80, 30, 70, 40], b=[90, 10, 80, 20, 70, 30, 190])
-    assert "no outcome differs clearly" in result.text
-    assert result.text.endswith("it may be chance.")
+    assert result.differences(metric="pending_p95")["verdict"].tolist() == ["not distinguishable"]
+    assert "wait time does not differ clearly with b" in result.text
 
 
 @pytest.mark.long
 def test_significance_is_that_of_the_differences_from_the_baseline():
     short, long = np.arange(7.0), 100 + 2 * np.arange(7.0)
-    assert backtest_of(a=short, b=long, c=short + 9, d=short).text.endswith("The difference is significant.")
-    assert backtest_of(a=short, b=long, c=[-1, *short[1:]]).text.endswith("from the baseline are significant.")
+    text = backtest_of(a=short, b=long, c=[-1, *short[1:]]).text
+    assert re.search(r"higher with b: 1m 46s against 3s\. It is not clearly different with c", text)
+    assert "chance" not in text
 
 
 @pytest.mark.long
@@ -103,7 +104,7 @@ def test_tables_keep_their_columns_and_gain_the_leading_metrics():
     frame = backtest_of(a=[0], b=[0]).frame.assign(oom_kills=[0.0, 7.0])
     result = Backtest(frame, ("a", "b"), 60 * 10**9, 3600 * 10**9)
     assert result.leading_metrics == ["oom_kills"]
-    assert list(result.table())[1:] == [*map(result.heading, result.main_metrics), "OOM kills"]
+    assert list(result.table().filter(regex="^[^:]*$"))[1:] == [*map(result.heading, result.main_metrics), "OOM kills"]
     assert "OOM kills" in result.to_latex()
 
 
@@ -113,14 +114,14 @@ def test_sweep_of_a_dict_of_built_in_metrics_leads_with_an_outcome():
         return {"attempts": (10 * size, "count"), "pending_p95": (60.0 * size, "s"), "pending_mean": (size, "s")}
 
     assert k8slab.sweep(measure, {"size": [1, 2]}, seeds=1, **QUIET).leading_metrics == ["pending_p95"]
-    assert "no outcome differs" in k8slab.sweep(measure, {"size": [1, 1.01]}, seeds=1, **QUIET).text
+    assert "No outcome differs" in k8slab.sweep(measure, {"size": [1, 1.01]}, seeds=1, **QUIET).text
 
 
 @pytest.mark.long
 def test_small_change_of_a_custom_metric_is_not_rounded_to_zero():
     run = incident([])
     result = Counterfactual(run, run, [({"errors": (0.01, "percent")}, {"errors": (0.02, "percent")})])
-    assert "errors from 0.01 % to 0.02 %" in lead(result)
+    assert "0.02 against 0.01 %" in lead(result)
 
 
 @pytest.mark.long
@@ -166,7 +167,7 @@ def test_tie_in_allocation_gives_the_pods_that_each_policy_places():
     shapes = {"pod": ["small", "large"], "count": [40, 8], "cpu": [1, 4], "memory": "1Gi", "priority": [0, 9]}
     result = k8slab.compare(cluster, k8slab.Workload.from_frame(shapes), ["kube-default", "first-fit"], 8, **QUIET)
     placed = result.frame.groupby("policy")["placed"].mean()
-    counts = re.search(r"first-fit places ([\d.]+) of 48 pods, and kube-default places ([\d.]+)\. ", result.text)
+    counts = re.search(r"first-fit places ([\d.]+) of 48 and kube-default places ([\d.]+)\.", result.text)
     assert list(map(float, counts.groups())) == pytest.approx(placed[["first-fit", "kube-default"]].tolist(), abs=0.06)
 
 
@@ -174,7 +175,7 @@ def test_tie_in_allocation_gives_the_pods_that_each_policy_places():
 def test_counterfactual_reports_a_harm_that_only_one_side_can_have():
     result = incident([]).counterfactual(faults=[sim.ListedFailures(events=[{**DOWN, "duration": 30}])], **QUIET)
     lost = result.other.metrics["lost_replica_seconds"][0]
-    assert f"replica-seconds lost to failures from 0 to {lost:.0f}" in lead(result)
+    assert re.search(rf"replica-seconds lost to failures is .*: {lost:.0f} against 0\.", result.text)
 
 
 @pytest.mark.long
@@ -190,7 +191,7 @@ def test_counterfactual_gives_the_overload_that_a_store_outage_causes():
     service = web(replicas=4, startup=0, load=pd.Series([2.0, 5.0, 5.0], index=[0, 300, 600]))
     run = incident([], service, autoscalers=[sim.HorizontalAutoscaler("web", 4, 12, target=50)], store=sim.Store())
     result = run.counterfactual(store=sim.Store(losses=[{"at": 280, "duration": 360, "members": 2}]), **QUIET)
-    assert f"to {result.other.metrics['overload_percent'][0]:.1f} %" in lead(result)
+    assert f": {result.other.metrics['overload_percent'][0]:.3g} against" in result.text
     assert "wait" not in result.text
 
 
@@ -252,5 +253,4 @@ def test_random_study_leads_with_its_planted_effect(seed):
     else:
         result = k8slab.sweep(simulate, {"size": [0, size]}, seeds=2, **QUIET)
         assert re.search(effect, result.plot.means(ax=Figure().subplots()).get_xlabel(), re.IGNORECASE)
-    assert re.search(effect, lead(result).rpartition(" changed ")[2]), result.text
-    assert len(result.text.split()) <= MAX_WORDS
+    assert re.search(effect, lead(result)), result.text

@@ -7,8 +7,8 @@ import matplotlib.pyplot as plt
 import pytest
 
 import k8slab
-from k8slab.analysis import plots
 from k8slab.analysis.runtime.plots.run_plots import RunPlots
+from k8slab.experiments.scheduling.output import plots
 from tests.support.plots import other_plots, placement_plots, run_plots
 
 

@@ -3,14 +3,16 @@
 from itertools import pairwise
 
 import matplotlib.pyplot as plt
+import numpy as np
 import pandas as pd
 import pytest
 from matplotlib.colors import to_rgb
 
 import k8slab
-from k8slab.analysis import page, plots, style
+from k8slab.analysis import page, style
 from k8slab.analysis.figure_export import WIDTHS, _fit
 from tests.support.plots import clipped, drawn_texts, other_plots, placement_plots, run_plots
+from tests.support.scheduling.comparisons import comparison_with
 
 LONG_NAME = "first-fit+spare_cpu(cores_per_gpu=12)"
 
@@ -45,10 +47,10 @@ def test_no_text_is_clipped_at_column_width_or_dark_on_a_dark_background(kind):
 
 @pytest.mark.long
 def test_long_names_leave_the_width_to_the_data_and_intervals_show():
-    means = pd.Series([95.9, 95.25, 94.4, 92.1])
+    shares = np.add.outer([-0.03, 0, 0.03], [95.9, 95.25, 94.4, 92.1]).ravel()
     names = [LONG_NAME, "fgd", "first-fit", "kube-default"]
-    summary = pd.DataFrame({"policy": names, "metric": "gpu_allocated_percent", "mean": means, "seeds": 10})
-    ax = at_column_width(plots.policy_comparison(summary.assign(low=means - 0.07, high=means + 0.07)))
+    result = comparison_with(names, 3, gpu_allocated_percent=shares)
+    ax = at_column_width(result.plot.policies("gpu_allocated_percent"))
     assert ax.bbox.width > 0.5 * ax.figure.bbox.width
     assert clipped(ax.figure) == []
     labels = ax.get_yticklabels()

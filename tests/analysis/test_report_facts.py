@@ -10,8 +10,8 @@ import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.analysis.table_layout import column_groups
-from k8slab.analysis.trials.counterfactual import changed_settings
 from k8slab.errors import InputError
+from k8slab.experiments.runtime.counterfactual_output import changed_settings
 from k8slab.simulation.raft.setting_text import lab_sentences
 
 CLUSTER = k8slab.Cluster.from_frame({"node": list("abc"), "cpu": 8, "memory": "32Gi"})

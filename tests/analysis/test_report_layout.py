@@ -8,13 +8,14 @@ from matplotlib.colors import to_hex
 from matplotlib.figure import Figure
 
 import k8slab
-from k8slab.analysis import plots, style
+from k8slab.analysis import style
 from k8slab.analysis.count_plot import plot_counts
 from k8slab.analysis.page import section
 from k8slab.analysis.runtime.plots.outage_marks import shade_outages
-from k8slab.analysis.runtime.report import render
 from k8slab.analysis.table_layout import column_groups, has_long_word, is_long
 from k8slab.analysis.what_if import lead
+from k8slab.experiments.runtime.report import render
+from k8slab.experiments.scheduling.output import plots
 from tests.support.explorer import small_run
 
 HOUR_NS = 3600 * 10**9
@@ -145,5 +146,5 @@ def test_run_report_has_causes_before_remedies_and_folds_the_rest():
         "Longest wait times",
         "Tested remedies",
     ]
-    assert re.findall("<summary><h2>([^<]*)", page)[-3:] == ["Metrics", "Inputs and settings", "Methods"]
+    assert re.findall("<summary><h2>([^<]*)", page)[-4:-1] == ["Metrics", "Inputs and settings", "Methods"]
     assert re.findall('href="#([^"]*)', page) == re.findall(' id="([^"]*)', page)

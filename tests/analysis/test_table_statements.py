@@ -34,7 +34,7 @@ def run_queue(queue, seed=0):
 def test_table_has_the_total_wait_if_a_queue_suspends_jobs():
     result = replay("fcfs", "srtf")
     assert result.table().filter(like="wait").to_dict("list") == {"mean total wait (s)": ["45", "20"]}
-    assert "mean total wait (s)" in result.to_latex()
+    assert "mean total wait (s)" in result.to_latex().replace(r" \\ ", " ")
     assert result.summary["wait_mean"].tolist() == [45, 0]
 
 

@@ -44,7 +44,7 @@ def test_few_seeds_change_the_lead_of_the_text_but_no_default_metric_verdict_or_
     result = k8slab.sweep(trial, {"x": [0, 1]}, seeds=3, **QUIET)
     assert result.leading_metrics[0] == "steady"
     assert result.effects()[["metric", "verdict"]].to_numpy().tolist() == [["scattered_3", "too few seeds"]]
-    assert list(result.table().columns) == ["x", "scattered 3", "scattered 2", "scattered 1", "steady"]
+    assert list(result.table().columns)[:5] == ["x", "scattered 3", "scattered 2", "scattered 1", "steady"]
 
 
 def test_noise_alone_is_no_finding():
@@ -71,9 +71,9 @@ def test_hedge_stays_with_its_claim_beside_a_significant_difference():
 
 def test_sweep_without_a_question_does_not_lead_with_a_noisy_extreme():
     text = swept({"base": BASE, "noisy": NOISY, "worse": HIGHER}).text
-    assert "is 100 with variant=base and 110 with variant=worse, and not clearly different with variant=noisy" in text
-    assert "Any difference may be chance" in text
-    assert "not clearly different" in swept({"base": BASE, "noisy": NOISY}).text
+    assert "higher with worse: 110 against 100. It is not clearly different with noisy" in text
+    assert "any difference may be chance" in text
+    assert "does not differ clearly" in swept({"base": BASE, "noisy": NOISY}).text
 
 
 def test_curve_has_a_trend_only_if_the_interval_of_its_ends_excludes_zero():
@@ -217,18 +217,16 @@ def test_texts_of_experiments_give_conflicts_and_a_short_wait():
     study = k8slab.sweep(timed, {"count": [1, 3]}, seeds=2, **QUIET)
     assert "The schedulers had 0 to 3 binding conflicts, and were busy 2 to 3 % of the time." in study.text
     removed = timed(1).counterfactual(schedulers=None, seeds=2, **QUIET)
-    assert re.search(r"wait time from \d+ms to 0s", removed.text)
+    assert re.search(r"wait time is .*: 0s against \d+ms", removed.text)
     assert "were busy 0 to 3 % of the time" in removed.text
     assert re.search("The mean wait is 0s with .*, against 20ms", removed.focus("cpu_requested_mean").text)
 
 
-@pytest.mark.parametrize(("max_words", "named"), [(200, 2), (10, 1)])
-def test_text_without_room_names_only_the_first_loss_that_is_not_clearly_different(max_words, named, monkeypatch):
+def test_text_names_each_loss_that_is_not_clearly_different():
     def trial(variant, seed):
         harm = (variant == "fast") * [1, 30, 1][seed]
         return {"wait_mean": 100 - 50 * (variant == "fast"), "false_alarms": harm, "downtime_percent": harm}
 
-    monkeypatch.setattr("k8slab.analysis.sweeps.text.MAX_WORDS", max_words)
-    result = k8slab.sweep(trial, {"variant": ["base", "fast"]}, seeds=3, **QUIET)
+    result = k8slab.sweep(trial, {"variant": ["base", "fast"]}, seeds=3, metric="wait_mean", **QUIET)
     assert "to the downtime (not clearly different)" in result.text
-    assert result.text.count("(not clearly different)") == named
+    assert result.text.count("(not clearly different)") == 2

@@ -49,8 +49,9 @@ COMMANDS = {" ".join(path): options(command) for path, command in commands()}
 def _project(tmp_path, monkeypatch, undrawn):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", list(sys.path))
-    for module in ("runtime.sections", "jobs.report", "sweeps.report", "trials.report"):
-        monkeypatch.setattr(f"k8slab.analysis.{module}.embed_plot", lambda *_: {"alt": "", "src": ""})
+    reports = ("experiments.jobs.report", "experiments.sweeps.report", "experiments.result_report")
+    for module in ("analysis.runtime.sections", *reports):
+        monkeypatch.setattr(f"k8slab.{module}.embed_plot", lambda *_: {"alt": "", "src": ""})
     Path("study").mkdir()
     Path("study/mine.py").write_text(CODE)
     Path("study/neighbor.py").write_text("SIGN = -1")

@@ -112,7 +112,7 @@ def test_replay_sizes_the_pool_and_drops_negative_times(tmp_path):
 
 @pytest.mark.long
 def test_replay_shows_the_utilization_of_a_vendors_gpus(tmp_path, monkeypatch):
-    monkeypatch.setattr("k8slab.analysis.jobs.report.embed_plot", lambda *_: {"alt": "", "src": ""})
+    monkeypatch.setattr("k8slab.experiments.jobs.report.embed_plot", lambda *_: {"alt": "", "src": ""})
     (tmp_path / "t.csv").write_text("submit,duration,gpus\n0,60,2\n")
     (tmp_path / "n.csv").write_text("node,cpu,memory,nvidia.com/gpu\na,8,64Gi,8\n")
     result = replay(tmp_path / "t.csv", "--cluster", tmp_path / "n.csv", "-q", "fcfs", "--out", tmp_path / "out")

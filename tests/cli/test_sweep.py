@@ -33,7 +33,9 @@ requests = { cpu = "1" }
 @pytest.fixture
 def sweep(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("k8slab.analysis.sweeps.report.embed_plot", lambda draw, height, alt: {"alt": alt, "src": ""})
+    monkeypatch.setattr(
+        "k8slab.experiments.sweeps.report.embed_plot", lambda draw, height, alt: {"alt": alt, "src": ""}
+    )
     (tmp_path / "scenario.toml").write_text(SCENARIO)
     (tmp_path / "nodes.csv").write_text("node,cpu,memory\na,8,16Gi\n")
     return lambda *options: CliRunner().invoke(app, ["sweep", "scenario.toml", "-s", "2", "--workers", "1", *options])

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import k8slab
-from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.errors import InputError
+from k8slab.experiments.scheduling.output.report_code import example_code
 
 FOLDER = Path(__file__).parent / "least_stranded"
 MANIFEST = FOLDER / "manifest.json"

@@ -8,8 +8,7 @@ import pytest
 import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
-from k8slab.analysis.trials.findings import MAX_SENTENCE_WORDS
-from k8slab.experiments.statistics import paired_differences
+from k8slab.analysis.trials.statistics import paired_differences
 from tests.support.paths import SHARED
 
 QUIET = {"workers": 1, "progress": False}
@@ -283,7 +282,7 @@ def test_noise_rarely_has_a_trend_or_a_difference(grid, sweeps):
 @pytest.mark.long
 @pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("seed", range(20))
-def test_sentences_of_a_random_study_are_short(seed):
+def test_finding_of_a_random_study_has_at_most_two_sentences(seed):
     rng = np.random.default_rng(seed)
     values = [[1, 2], [1, 2, 4, 8], ["stock", "mine", "other"], [f"design-{i}" for i in range(7)]][seed % 4]
     loads = [None, [1, 2], [1, 2, 3]][seed % 3]
@@ -291,7 +290,6 @@ def test_sentences_of_a_random_study_are_short(seed):
     _, finding, *_ = answer(means, loads, seeds=rng.choice([2, 11]), noise=rng.choice([0, 1]), better="lower")
     sentences = finding.split(". ")
     assert len(sentences) <= 2
-    assert max(len(sentence.split()) for sentence in sentences) <= MAX_SENTENCE_WORDS
     assert not re.search(r"nan|n/a|3,45\d", finding)
 
 

@@ -5,8 +5,8 @@ import pytest
 
 import k8slab
 from k8slab.analysis import check_frame
-from k8slab.analysis.scheduling.report import render
-from k8slab.experiments import statistics
+from k8slab.analysis.trials import statistics
+from k8slab.experiments.scheduling.output.report import render
 
 CLUSTER = k8slab.Cluster.synthetic(12, seed=3)
 WORKLOAD = k8slab.Workload.synthetic(240, classes=20, seed=3)
@@ -25,7 +25,7 @@ def test_deterministic_policies_have_exact_differences(seeds):
     row = result.differences(metric="placed").iloc[0]
     assert row["difference"] == best - worst != 0
     assert row["verdict"] == ("higher" if best > worst else "lower")
-    assert result.answer().endswith("the differences are exact.")
+    assert "(exact, as the seed has no effect)" in result.text
     html = render(result)
     assert "(exact)" in html
     assert "sign-flip" not in html

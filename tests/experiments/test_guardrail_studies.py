@@ -165,13 +165,14 @@ def test_policies_that_refuse_pods_do_not_hide_a_win_between_the_others():
     policies = {"kube-default": "kube-default", "best-fit": "best-fit"}
     policies |= {f"refusing {number}": bad.REFUSING for number in range(4)}
     result = k8slab.compare(k8slab.Cluster.synthetic(30), k8slab.Workload.synthetic(120), policies, 6, **QUIET)
-    assert "That is 13 fewer than kube-default." in result.text
+    assert "43 % lower with best-fit: 17" in result.text
+    assert "chance" not in result.text
 
 
 @pytest.mark.long
 def test_raft_outage_that_the_end_cuts_short_is_noted():
     text = study(election_timeout, [150, 1400], "without_leader_max_ms", seeds=6).text
-    assert "higher with x=1400: at least 1,000 against" in text
+    assert "higher with x=1400: at least 1s against" in text
     assert text.endswith("6 outages with x=1400 were unfinished at the end, and count with their elapsed time.")
 
 

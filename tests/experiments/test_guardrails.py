@@ -210,7 +210,7 @@ def test_custom_metrics_keep_the_names_of_added_metrics():
 def test_occupied_capacity_stands_beside_the_count_of_unequal_nodes():
     cluster = k8slab.Cluster.from_frame({"node": ["huge", "s"], "cpu": [184, 4], "memory": "64Gi", "count": [1, 4]})
     result = k8slab.compare(cluster, pods(8, cpu=1), ["best-fit", "first-fit"], 1, **QUIET)
-    assert result.table().iloc[:, :3].to_numpy().tolist() == [["first-fit", "1", "92.00"], ["best-fit", "2", "4.00"]]
+    assert result.table().iloc[:, :3].to_numpy().tolist() == [["first-fit", "1", "92"], ["best-fit", "2", "4"]]
     assert "first-fit occupies 88 percentage points more of the cluster's capacity" in result.text
 
 
@@ -269,7 +269,7 @@ def test_baseline_alone_keeps_the_winner_and_the_cells_of_a_comparison():
     )
     focused = result.focus(baseline="kube-default")
     assert "62 % lower with best-fit: 3 against 8" in focused.text
-    assert focused.table().iloc[:, :-2].to_dict() == result.table().to_dict()
+    assert focused.table().to_dict() == result.table().to_dict()
 
 
 @pytest.mark.long

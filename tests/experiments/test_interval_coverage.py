@@ -8,8 +8,8 @@ from scipy import stats
 import k8slab
 from benchmarks import interval_coverage as coverage
 from benchmarks.interval_cases import CASES, Case
+from k8slab.analysis.trials.statistics import Interval
 from k8slab.errors import InputWarning
-from k8slab.experiments.statistics import Interval
 
 CASE = {f"{case.name} at {case.load}": case for case in CASES}
 EASY = CASE["Exponential at 0.6"]

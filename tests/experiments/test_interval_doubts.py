@@ -9,13 +9,13 @@ import pytest
 from scipy import stats
 
 import k8slab
+from k8slab.analysis.trials.statistics import Interval
 from k8slab.datasets import load_trace
 from k8slab.datasets.traces.resampling import Blocks
 from k8slab.errors import InputWarning, Interrupted
 from k8slab.experiments.jobs.doubts import Doubt, OwnRun, doubt_about, wait_doubts
 from k8slab.experiments.jobs.drift import load_drifts
 from k8slab.experiments.jobs.samples import caution_text, own_run
-from k8slab.experiments.statistics import Interval
 from tests.support.paths import ROOT
 
 HOUR, DAY = 3600, 86_400
@@ -171,17 +171,19 @@ def test_samples_that_disagree_with_the_trace_are_reported_everywhere(night_jobs
     assert night_jobs.summary["wait_mean"].min() > 600
     assert night_jobs.doubts("wait_mean") == dict.fromkeys(["fcfs", "sjf"], Doubt.DISAGREEMENT)
     assert "On the trace itself" in night_jobs.answer()
-    assert night_jobs.answer().endswith("is uncertain.")
-    assert len(night_jobs.answer().split()) <= 80
+    assert "Unreliable intervals" in night_jobs.focus("wait_mean").text
+    assert "Unreliable intervals" not in night_jobs.text  # The mean JCT is not in doubt.
     table = night_jobs.table(["wait_mean", "jobs_too_large"])
     assert [cell.endswith(") (*)") for cell in table.iloc[0, 1:3]] == [True, False]
     assert table.columns[3].endswith("trace itself")
     assert float(table.iloc[0, 3]) == 0
-    assert table["note"][1].startswith("(*) Unreliable intervals: for wait_mean under sjf, the samples disagree")
+    assert table["note"][1].startswith(
+        "(*) Unreliable intervals: for the mean first-start wait under sjf, the samples disagree"
+    )
     assert "note" not in night_jobs.table("jobs_too_large")
     latex = night_jobs.to_latex(metrics="wait_mean")
-    assert r") \dag{} \\" in latex
-    assert r"sjf, trace itself & 0 \\" in latex
+    assert "trace itself" in latex.replace(r" \\ ", " ")
+    assert r") \dag{} & 0 \\" in latex
     assert r"\dag{} Unreliable intervals" in latex
     assert "median" not in latex
     unreliable = night_jobs.differences().set_index("metric")["unreliable"]
@@ -196,7 +198,7 @@ def test_doubts_are_saved_and_shown_in_the_report(night_jobs, tmp_path, undrawn)
     assert loaded.to_latex() == night_jobs.to_latex()
     assert loaded.own_summary.equals(night_jobs.own_summary)
     report = (tmp_path / "report.html").read_text()
-    assert "fcfs, trace itself" in report
+    assert "mean JCT (s), trace itself" in report
     assert "(unreliable interval)" in report
     assert "lower in samples" in report
     assert loaded.ranking().equals(night_jobs.ranking())

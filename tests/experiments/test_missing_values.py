@@ -37,11 +37,10 @@ def test_sweep_warns_once_and_counts_the_runs_behind_a_mean(value, kind, lack):
     with pytest.warns(InputWarning, match=f"recovery_s is {kind} in 3 runs") as caught:
         text = result.text
     assert len(caught) == 1
-    assert text.startswith("Over 10 seeds, the mean of recovery s is 104.5 (")
-    assert text.endswith(
-        "with setting=safe. Not ranked: setting=risky, with 53.0 over 7 runs. "
-        f"3 of 10 runs with setting=risky have no {lack} and are left out."
-    )
+    assert text.splitlines()[1:] == [
+        "recovery_s is 104 with safe, and is not ranked with risky.",
+        f"Note: 3 of 10 runs with risky have no {lack} and are left out.",
+    ]
     assert result.summary()["seeds"].tolist() == [10, 7]
     assert result.differences()["verdict"].tolist() == ["not distinguishable"]
     assert result.table().iloc[1, 1].endswith("; 7 of 10 runs")
@@ -63,7 +62,7 @@ def test_plots_count_the_runs_behind_a_mean():
 def test_setting_does_not_win_by_raising_errors():
     with pytest.warns(RuntimeWarning, match="3 of 20 runs failed"):
         result = sweep_of(recovering("no number"), seeds=10)
-    assert "Not ranked: setting=risky, with 53.0 over 7 runs. 3 of 20 runs failed." in result.text
+    assert "is not ranked with risky.\nNote: 3 of 20 runs failed." in result.text
     assert result.differences()["verdict"].tolist() == ["not distinguishable"]
     assert result.table().iloc[1, 1].endswith("; 7 of 10 runs")
 
@@ -72,7 +71,7 @@ def test_setting_does_not_win_by_raising_errors():
 def test_seed_that_all_settings_lack_favors_none():
     result = sweep_of(lambda setting, seed: {"delay": len(setting) + seed / 9 if seed else math.nan}, seeds=8)
     with pytest.warns(InputWarning, match="delay is NaN in 2 runs"):
-        assert result.text.startswith("Over 7 seeds, the mean of delay ranges from")
+        assert "higher with risky" in result.text
     assert result.differences()["verdict"].tolist() == ["higher"]
 
 
@@ -83,8 +82,8 @@ def recoveries(mean_s, unfinished):
 @pytest.mark.long
 def test_setting_does_not_win_by_unfinished_recoveries():
     result = sweep_of(lambda setting, seed: recoveries(*((9 + seed, 0) if setting == "safe" else (seed, 1))), seeds=6)
-    assert "Not ranked: setting=risky" in result.text
-    assert "6 unfinished recoveries with setting=risky are left out." in result.text
+    assert "is not ranked with risky" in result.text
+    assert "6 unfinished recoveries with risky are left out." in result.text
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["not distinguishable"]
 
 
@@ -97,7 +96,7 @@ def test_undefined_metric_and_runs_without_failures_give_no_warning():
     result = sweep_of(measure, seeds=7)
     assert result.summary()["seeds"].tolist() == [7, 6, 7, 7, 0, 0]
     assert "The means also omit 1 run without a lost replica." in result.text
-    assert result.text.startswith("Over 6 to 7 seeds, the mean of recovery mean ranges from")
+    assert "in 6 shared seeds" in result.text
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
 
 
@@ -113,7 +112,7 @@ def test_autoscaler_with_missing_values_is_neither_best_nor_on_the_front(metric)
     result = Backtest.of(rows, ("safe", "risky"), HOUR_NS, HOUR_NS)
     with pytest.warns(InputWarning, match=f"{metric} is NaN in 1 run"):
         assert result.pareto() == ["safe"]
-    assert ("safe has the lowest cost" if metric == "cost" else "wait time (s) is 90 with safe.") in result.text
+    assert f"is {9 if metric == 'cost' else '1m 30s'} with safe, and is not ranked with risky." in result.text
     assert "1 of 3 runs with risky has no value for" in result.text
     assert result.table(metric).iloc[1, 1] == f"{1 if metric == 'cost' else 10}; 2 of 3 runs"
 
@@ -126,4 +125,4 @@ def test_counterfactual_counts_the_pairs_behind_a_difference():
     with pytest.warns(InputWarning, match="delay is NaN in 1 run"):
         row = result.frame.iloc[0]
     assert row[["other", "difference", "pairs", "verdict"]].tolist() == [1, -12, 7, "not distinguishable"]
-    assert "(7 of 8 runs)" in result.text
+    assert "1 of 8 runs with the alternative has no value" in result.text

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 import k8slab
-from k8slab.analysis.scheduling.report_code import example_code
+from k8slab.experiments.scheduling.output.report_code import example_code
 from k8slab.units import comment
 
 NAME = "ash\nundefined()\rundefined()\0"

@@ -1,15 +1,16 @@
 """The user states the metric and the baseline."""
 
 import json
+import re
 
 import pytest
 from typer.testing import CliRunner
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.cli import app
 from k8slab.errors import InputError, Interrupted, UnknownName
+from k8slab.experiments.scheduling.output.report_code import example_code
 
 QUIET = {"workers": 1, "progress": False}
 GRID = {"design": ["a", "b", "c"]}
@@ -156,8 +157,8 @@ def test_commands_take_a_question(command, metric, baseline, tmp_path, monkeypat
     arguments = f"{command} --metric {metric} --baseline {baseline} --seeds 1 --workers 1 --no-report -o out".split()
     assert "verdict" in CliRunner().invoke(app, arguments).stdout
     answer = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)["answer"]
-    hedge = "" if command == "replay" else " (any difference may be chance)"  # A replay of one trace is exact.
-    assert answer.startswith(f"Against {baseline}, with one seed{hedge}:\n")
+    hedge = "exact, as the seed has no effect" if command == "replay" else "any difference may be chance"
+    assert re.match(rf"Against {baseline}, (for .*, )?with one seed \({hedge}\):\n", answer)
     assert k8slab.load("out").leading_metrics == [metric]
 
 
@@ -186,7 +187,7 @@ def test_text_says_why_an_incomplete_mean_is_not_ranked():
         return {"cost": 100 + seed if design == "a" else seed or float("nan")}
 
     result = k8slab.sweep(gaps, {"design": ["a", "b"]}, metric="cost", **QUIET)
-    assert "but these means cannot be ranked.\nNote: 1 of 10 runs with design=b has no value" in result.text
+    assert "is not ranked with design=b.\nNote: 1 of 10 runs with design=b has no value" in result.text
 
 
 @pytest.mark.long

@@ -34,6 +34,11 @@ def study(values, name="cost", **options):
     return k8slab.sweep(run, {"design": designs}, len(values[0]), workers=1, **options)
 
 
+def in_seconds(text):
+    """Replace each duration of a minute or more, such as "2m 58s", with its seconds."""
+    return re.sub(r"(\d+)m\b(?: (\d+)s)?", lambda found: str(60 * int(found[1]) + int(found[2] or 0)), text)
+
+
 def assert_shows(text, *values):
     """Assert that the numbers of a text are these values, rounded to the digits that are shown."""
     for shown, value in zip(re.findall(NUMBER, text), values, strict=True):
@@ -104,7 +109,7 @@ def test_every_output_uses_the_shared_seeds_of_a_metric_that_some_runs_lack(lack
     assert row.verdict == ("lower" if pairs >= 6 else "too few seeds")
     percent = 100 * row.difference / old
 
-    text = result.text
+    text = in_seconds(result.text)
     assert_shows(re.search(f"{NUMBER} % lower with new.*? against {NUMBER}", text)[0], -percent, new, old)
     assert (f"in {pairs} shared seeds" in text) == any(lacking)
     assert (f"but only {pairs} of the 12 seeds give the mean time to recover" in text) == (pairs < 6)
@@ -124,7 +129,7 @@ def test_curve_follows_the_paired_seeds_if_its_means_go_the_other_way():
     values = {1: slow, 2: slow + 10, 3: np.where(np.arange(12) < 8, slow + 20, np.nan)}
     result = recoveries(values, metric="recovery_mean")
     assert result.means()["recovery_mean"].tolist() == [650, 660, 470]
-    assert "rises from 450 to 470 s (+4.4 %) in 8 shared seeds" in result.text
+    assert "rises from 7m 30s to 7m 50s (+4.4 %) in 8 shared seeds" in result.text
 
 
 @pytest.mark.parametrize(("seeds", "verdict"), [(4, "too few seeds"), (12, "not detectable")])
@@ -138,8 +143,8 @@ def test_effect_allows_for_the_choice_of_the_extremes():
     noise = np.random.default_rng(24).normal(100, 10, (6, 10))
     assert study(noise).effects()["verdict"][0] == "not detectable"
     assert study(noise + np.c_[[0, 0, 0, 8, 0, -8]]).effects()["verdict"][0] == "significant"
-    assert "not significant" in study(noise).text
-    assert "needs more seeds" in study(noise[:, :6]).text
+    assert "does not differ clearly" in study(noise).text
+    assert "needs at least 8 seeds" in study(noise[:, :6]).text
 
 
 @pytest.mark.parametrize(
@@ -155,7 +160,9 @@ def test_effect_allows_for_the_choice_of_the_extremes():
 def test_small_mean_keeps_two_digits_beside_a_large_one(small, cell):
     result = study([100 + 30 * np.arange(10), small])
     assert result.table().iloc[1, 1] == cell
-    assert f"from {cell} with" in result.text
+    shown = re.search(f"({NUMBER}) against", result.text)[1]
+    assert float(shown) == pytest.approx(np.mean(small), rel=0.01, abs=1e-12)
+    assert (shown == "0") == (cell == "0")
 
 
 def test_added_column_is_exact_only_if_the_seeds_agree():

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from k8slab.experiments.statistics import mean_interval, resampled_mean, resampled_p
+from k8slab.analysis.trials.statistics import mean_interval, resampled_mean, resampled_p
 
 # The mean is 3 and the variance 4. With 3 blocks, the squared error is 4 * (3/2 + 1/3) = 22/3, and there is
 # 1 / (1/2 + 1/2) = 1 degree of freedom. Student's distribution is then Cauchy's, whose quartiles are -1 and 1.

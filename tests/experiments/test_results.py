@@ -12,7 +12,6 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result import TrialResult
-from k8slab.experiments.saved.restored import SavedTables
 from k8slab.files.output import OutputFolder
 from tests.support.kueue.manifests import jobs, two_teams
 
@@ -151,14 +150,12 @@ def test_placement_and_run_have_the_table_of_their_latex():
 
 
 @pytest.mark.long
-def test_loaded_replay_keeps_the_members_of_saved_tables(tmp_path, without_replay_report):
+def test_loaded_replay_has_the_class_and_the_frames_of_a_new_one(tmp_path, without_replay_report):
     result = EXPERIMENTS[-1]()
     result.save(tmp_path)
     loaded = k8slab.load(tmp_path)
-    assert isinstance(loaded, SavedTables)
-    assert loaded.kind == "replay"
+    assert type(loaded) is type(result)
     for name in ("jobs", "summary"):
-        pd.testing.assert_frame_equal(loaded.frames[name], getattr(result, name))
         pd.testing.assert_frame_equal(getattr(loaded, name), getattr(result, name))
 
 
@@ -246,7 +243,7 @@ def test_counterfactual_with_none_turns_a_feature_of_jobs_off():
 def test_counterfactual_names_what_differs_and_leads_with_the_changes():
     result = queued("fcfs", 8).counterfactual(queue="sjf")
     assert result.names == ("queue=fcfs", "queue=sjf")
-    assert result.answer().startswith("Changing queue from fcfs to sjf changed")
+    assert re.match(r"Against fcfs, .*:\n.* lower with sjf", result.text)
     table, changed = result.table(), len(result.changed_metrics)
     assert table["metric"][0] == "mean JCT"
     assert result.frame.set_index("metric")["difference"].abs().gt(1e-9)[result.main_metrics].tolist() == [

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from scipy import special
 
-from k8slab.experiments import statistics
-from k8slab.experiments.statistics import (
+from k8slab.analysis.trials import statistics
+from k8slab.analysis.trials.statistics import (
     behind_best,
     bootstrap_mean,
     holm,

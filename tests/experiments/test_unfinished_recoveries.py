@@ -36,8 +36,8 @@ def slow_and_cut_off_once(seed):
 def test_slower_setting_keeps_its_rank():
     text, differences = compare(fast, slow_and_cut_off_once)
     assert differences[["difference", "verdict"]].to_numpy().tolist() == [[300 - 100 / 8, "higher"]]
-    assert "to 391 (" in text
-    assert "1 recovery with setting=second was unfinished at the end" in text
+    assert "second: 391 against" in text
+    assert "1 recovery with second was unfinished at the end" in text
 
 
 @pytest.mark.long
@@ -50,7 +50,7 @@ def test_slower_baseline_keeps_its_rank():
 def test_setting_that_never_recovers_loses_once_it_has_taken_longer():
     text, differences = compare(fast, lambda seed: ([], [900 + seed]))
     assert differences[["difference", "verdict", "pairs"]].to_numpy().tolist() == [[800, "higher", 8]]
-    assert "to 903.5 (" in text
+    assert "second: at least 904 against" in text
 
 
 @pytest.mark.long
@@ -71,7 +71,7 @@ def test_settings_that_were_both_cut_off_are_compared():
 def test_setting_cannot_win_by_its_unfinished_recoveries(second):
     text, differences = compare(fast, second)
     assert differences["verdict"].tolist() == ["not distinguishable"]
-    assert "Not ranked: setting=second" in text
+    assert "is not ranked with second" in text
 
 
 @pytest.mark.long
@@ -139,7 +139,7 @@ def test_result_without_elapsed_times_keeps_its_veto():
 
     result = k8slab.sweep(measure, {"setting": [100, 400]}, seeds=8, metric="recovery_mean", **QUIET)
     assert result.differences()["verdict"].tolist() == ["not distinguishable"]
-    assert "cannot be ranked" in result.text
+    assert "is not ranked with setting=400" in result.text
     assert "1 unfinished recovery with setting=400 is left out" in result.text
 
 
@@ -167,4 +167,5 @@ def test_late_failure_does_not_void_a_sweep():
     assert result.frame["recoveries_unfinished"].sum() == 1
     assert result.differences(metric="recovery_mean")["verdict"].tolist() == ["higher"]
     assert result.text.count("unfinished at the end") == 1
-    assert "difference is significant." in result.text
+    assert "higher with timeout_s=300" in result.text
+    assert "chance" not in result.text

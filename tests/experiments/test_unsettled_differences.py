@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import k8slab
+from k8slab.analysis.trials.statistics import paired_differences
 from k8slab.analysis.trials.unsettled import unsettled_text
-from k8slab.experiments.statistics import paired_differences
 
 
 def differences(*gaps):

@@ -130,7 +130,7 @@ def test_queue_that_strands_more_jobs_is_not_ranked(metric):
     result = k8slab.replay(jobs([900, 60, 60]), nodes(), queues, metric=metric, **QUIET)
     assert result.differences()["verdict"].tolist() == ["not distinguishable"]
     assert result.trials.omissions(metric).ranked.tolist() == [True, False]
-    assert "cannot be ranked with short." in result.text
+    assert "is not ranked with short." in result.text
     assert "1 stranded job with short" in result.text
     assert result.differences(metric="jobs_completed")["verdict"].tolist() == ["lower"]
 

@@ -14,16 +14,16 @@ import pytest
 
 import k8slab
 from k8slab import simulation
-from k8slab.analysis.jobs.report import ReplayPlots
-from k8slab.analysis.node_autoscaling.backtest_plots import BacktestPlots
-from k8slab.analysis.plots import ComparisonPlots, PlacementPlots
 from k8slab.analysis.raft.plots import LabPlots
 from k8slab.analysis.runtime.plots.run_plots import RunPlots
-from k8slab.analysis.sweeps.plots import SweepPlots
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe
+from k8slab.experiments.jobs.report import ReplayPlots
+from k8slab.experiments.node_autoscaling.backtest_plots import BacktestPlots
 from k8slab.experiments.runtime.scenario import AUTOSCALERS, TOP_LEVEL_KEYS, WORKLOADS, parse_scenario
 from k8slab.experiments.runtime.scenario_health import DETECTORS
+from k8slab.experiments.scheduling.output.plots import ComparisonPlots, PlacementPlots
+from k8slab.experiments.sweeps.plots import SweepPlots
 from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.health.faults import KINDS as FAULTS
 from k8slab.simulation.workloads.arrivals import ARRIVALS

@@ -10,7 +10,6 @@ from matplotlib.text import Text
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.analysis.outcomes import MAX_WORDS
 from tests.support import outcome_cases as cases
 from tests.support.planted_studies import QUIET, STUDIES
 from tests.support.simulation.incidents import DOWN, incident, nodes, web
@@ -112,7 +111,6 @@ def test_first_sentence_and_first_plot_show_the_planted_effect(name, first_plot)
     study, sentence, plot = STUDIES[name]
     result = study()
     assert re.search(sentence, result.text.partition(". ")[0], re.IGNORECASE), result.text
-    assert len(result.text.split()) <= MAX_WORDS
     assert re.search(plot, first_plot(result), re.IGNORECASE)
     if hasattr(result, "trials"):
         check_laws(result)

@@ -27,7 +27,7 @@ from k8slab.files.output import write_text
 from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.placement import Placement
+    from k8slab.analysis.scheduling.placed_pods import PlacedPods
 
 # The files in static/. They share one global scope.
 _SCRIPTS: Final = (
@@ -134,7 +134,7 @@ def explore_runs(runs: Mapping[str, RunRecord | None], start: str | float | None
     return Explorer(title, timelines, Axis.TIME, window)
 
 
-def explore_placement(placement: Placement) -> Explorer:
+def explore_placement(placement: PlacedPods) -> Explorer:
     """Return the view of a placement. See `Placement.explore`."""
     require_bokeh()
     timeline = placement_timeline(placement)

@@ -12,7 +12,7 @@ from k8slab.domain.run_metrics import WORKFLOW_JCT
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.experiments.jobs.comparison import QueueComparison
+    from k8slab.analysis.trials.trials import Trials
 
 FIRST_WAIT: Final = "wait_mean"
 FIRST_WAITS: Final = (FIRST_WAIT, "wait_p50", "wait_p95", "wait_max")
@@ -43,10 +43,10 @@ def omitted_wait_sentence(metrics: Iterable[str], runs: pd.DataFrame) -> str:
     names = list(metrics)
     if set(names).isdisjoint(FIRST_WAITS) or TOTAL_WAIT in names or not waits_again(runs):
         return ""
-    return f"The first-start wait omits the time for which jobs were suspended or requeued; {TOTAL_WAIT} has it."
+    return "The first-start wait omits the time for which jobs were suspended or requeued; the total wait has it."
 
 
-def completion_metric(result: QueueComparison) -> str:
+def completion_metric(trials: Trials) -> str:
     """Return the column with which a replay leads: the mean completion time of its workflows, or else of its jobs."""
-    column = result.trials.column(WORKFLOW_JCT)
-    return column if column and result.built_frame[column].notna().any() else "jct_mean"
+    column = trials.column(WORKFLOW_JCT)
+    return column if column and trials.built_runs[column].notna().any() else "jct_mean"

@@ -9,14 +9,14 @@ from k8slab.simulation import DaemonSet, Deployment, Job, StatefulSet
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation import Load, RecordedLoad
+    from k8slab.simulation.runtime.settings import RunInputs
     from k8slab.simulation.runtime.world import World
 
 Controlled = Deployment | StatefulSet | DaemonSet | Job
 
 
-def find_workload(simulation: Simulation, name: str, where: str) -> Controlled:
+def find_workload(simulation: RunInputs, name: str, where: str) -> Controlled:
     """Return the workload with this name or NAMESPACE/NAME. Raises UnknownName if there is none."""
     parts = [part for part in simulation.parts if isinstance(part, Controlled)]
     for part in parts:
@@ -25,7 +25,7 @@ def find_workload(simulation: Simulation, name: str, where: str) -> Controlled:
     raise UnknownName("workload", name, [part.name for part in parts], f"In {where}.")
 
 
-def find_load(simulation: Simulation, name: str, where: str, needed_for: str) -> Load | RecordedLoad:
+def find_load(simulation: RunInputs, name: str, where: str, needed_for: str) -> Load | RecordedLoad:
     """Return the load of a workload. Raises InputError if it has none, and says that `needed_for` is unknown."""
     part = find_workload(simulation, name, where)
     load = simulation.loads.get(part.name, getattr(part, "load", None))

@@ -44,8 +44,8 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster
     from k8slab.domain.health.probe_times import Probes
     from k8slab.domain.notices import Notice
-    from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.policies import Policy
+    from k8slab.simulation.runtime.settings import RunInputs
 
 _MAX_NAMED: Final = 6
 # Other sentences state these settings in full.
@@ -121,7 +121,7 @@ def run_clauses(run: RunRecord) -> list[Clause]:
     return [*clauses, *statements(_usage_sentences(simulation)), *_failure_clauses(run)]
 
 
-def _workload_clauses(simulation: Simulation) -> list[Clause]:
+def _workload_clauses(simulation: RunInputs) -> list[Clause]:
     sentences = []
     for number, part in enumerate(simulation.parts, start=1):
         pods = getattr(part, "pods", part)
@@ -136,7 +136,7 @@ def _workload_clauses(simulation: Simulation) -> list[Clause]:
     return [*statements(sentences), *object_clauses(_workloads_in_effect(simulation))]
 
 
-def _workloads_in_effect(simulation: Simulation) -> list[Any]:
+def _workloads_in_effect(simulation: RunInputs) -> list[Any]:
     """Return the workloads other than tables of pods, with the loads, startup times and usage that they had."""
     parts = with_overrides(simulation.parts, simulation.loads, simulation.startups)
     if simulation.usage is not None:
@@ -151,7 +151,7 @@ def _workloads_in_effect(simulation: Simulation) -> list[Any]:
         ]
 
 
-def _usage_sentences(simulation: Simulation) -> list[str]:
+def _usage_sentences(simulation: RunInputs) -> list[str]:
     """Say what the pods used in a run with the argument `usage`."""
     if simulation.usage is None:
         return []

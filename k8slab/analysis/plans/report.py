@@ -24,7 +24,7 @@ def render(plan: Plan) -> str:
     ]
     return template("plan.html").render(
         title=plan.question,
-        answer=plan.headline,
+        answer=plan.text,
         lead=lead,
         facts=[],
         figures=[memory],

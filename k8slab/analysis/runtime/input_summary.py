@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.simulation.runtime.settings import RunInputs
 
 InputRow = dict[str, str]
 IDLE: Final = "idle"
@@ -64,7 +64,7 @@ def idle_settings(runs: Iterable[RunRecord]) -> list[str]:
     return sorted(set.intersection(*by_run))
 
 
-def summarize_inputs(simulation: Simulation, *, is_policy_idle: bool = False) -> InputSummary:
+def summarize_inputs(simulation: RunInputs, *, is_policy_idle: bool = False) -> InputSummary:
     """Describe the inputs of a simulation."""
     pods = [getattr(part, "pods", part) for part in simulation.parts]
     sources = [simulation.cluster.source, *(item.source for item in pods if isinstance(item, Workload))]
@@ -74,7 +74,7 @@ def summarize_inputs(simulation: Simulation, *, is_policy_idle: bool = False) ->
     return InputSummary(rows, [source for source in dict.fromkeys(sources) if source])
 
 
-def input_rows(variants: Sequence[Simulation]) -> list[InputRow]:
+def input_rows(variants: Sequence[RunInputs]) -> list[InputRow]:
     """List the settings that some simulations use. Those that they share are listed once."""
     rows = []
     for setting in SETTINGS:
@@ -121,7 +121,7 @@ def inputs_table(rows: Iterable[InputRow]) -> pd.DataFrame:
     return table.rename(columns=headings)
 
 
-def inputs_html(simulation: Simulation) -> str:
+def inputs_html(simulation: RunInputs) -> str:
     """Return the notebook view of a simulation, without the fields that have their default values."""
     rows = [
         (row["kind"], shorten(row["text"], _MAX_NOTEBOOK_WIDTH, placeholder=" ...")) for row in input_rows([simulation])

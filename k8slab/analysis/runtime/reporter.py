@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
     from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.simulation.runtime.settings import RunInputs
 
 Metrics = dict[str, tuple[float, str]]
 Frames = Mapping[str, "pd.DataFrame | Callable[[], pd.DataFrame]"]
@@ -170,7 +170,7 @@ class Reporter:
         """
         return []
 
-    def check_inputs(self, simulation: Simulation) -> None:
+    def check_inputs(self, simulation: RunInputs) -> None:
         """Reject a simulation that the reporter cannot evaluate. It is called when the simulation is created.
 
         Parameters
@@ -190,7 +190,7 @@ def assumptions_of(reporter: Reporter, run: RunRecord) -> list[str]:
     return _listed_by(reporter, "assumptions", run, str, "sentences")
 
 
-def check_reporter_inputs(simulation: Simulation) -> None:
+def check_reporter_inputs(simulation: RunInputs) -> None:
     """Call `Reporter.check_inputs` of each custom reporter."""
     for reporter in simulation.reporters:
         if hook := find_hook(reporter, "check_inputs"):

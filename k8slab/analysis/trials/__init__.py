@@ -1,11 +1,10 @@
-"""Tables, plots and report sections that all experiments share.
+"""The statistics, the text, the tables and the figure that all experiments share.
 
 From trials to a text:
 
-1. A result builds its `Trials`, with one `Metric` record for each column: label, unit, direction and guardrail. The
-   result knows which columns are the user's, and `focus` replaces directions.
+1. A result builds its `Trials`, with one `Metric` record for each column: label, unit, direction and guardrail. With
+   its question, they form a `Study`. Without a stated metric, `effects` finds the outcomes that differ.
 2. A `Pairing` gives each variant its baseline, and a `Contrast` has the means and tests of one metric under it.
-3. `curves` or `findings` writes the sentences of a contrast, and returns the variants that they favor. Default texts
-   choose their metrics with `analysis.outcomes`.
-4. Every writer passes its favored variants to `guardrail_sentence`, which alone decides what they gave up.
+3. `curves` or `findings` writes the sentences of a contrast, and returns the variants that they favor.
+4. `answer` joins them with the result's own notes. `guardrail_sentence` alone decides what the favored gave up.
 """

@@ -7,9 +7,12 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.metric import Metric
+from k8slab.units import format_duration
 
 _LEVEL_DIGITS: Final = 3
+_DURATION_NS: Final = {"s": SECOND_NS, "ms": SECOND_NS // 1000}
 
 
 def number(value: float, digits: int = _LEVEL_DIGITS, *, is_whole: bool = False) -> str:
@@ -37,15 +40,39 @@ def gap_number(value: float, *, signed: bool = False, is_whole: bool = False) ->
 
 
 def level(record: Metric, value: float, *, is_whole: bool = False) -> str:
-    """Return a mean with its unit."""
+    """Return a mean with its unit.
+
+    >>> level(Metric("jct", "JCT", "s"), 10_500), level(Metric("used", "used", "percent"), 61.36)
+    ('2h 55m', '61.4 %')
+    """
+    if record.unit in _DURATION_NS:
+        return _duration(record, value, _LEVEL_DIGITS)
     return f"{number(value, is_whole=is_whole)} {record.symbol}".rstrip()
 
 
-def with_gap_unit(record: Metric, text: str) -> str:
-    """Append the unit of a difference to one or two numbers."""
+def gap_text(record: Metric, *ends: float, signed: bool = False) -> str:
+    """Return a difference, or a range of differences, with the unit.
+
+    >>> gap_text(Metric("wait", "wait", "s"), -1.234, 90, signed=True), gap_text(Metric("n", "pods", "count"), 2, 3)
+    ('-1.2s to +1m 30s', '2 to 3 pods')
+    """
+    if record.unit in _DURATION_NS:
+        texts = [("+" if signed and end > 0 else "") + _duration(record, end, 2) for end in ends]
+        return " to ".join(dict.fromkeys(texts))
+    text = " to ".join(dict.fromkeys(gap_number(end, signed=signed) for end in ends))
+    is_one = text.lstrip("+-") == "1"
     if record.is_share:
-        return f"{text} percentage point{'' if text.lstrip('+-') == '1' else 's'}"
-    return f"{text} {record.symbol}".rstrip()
+        return f"{text} percentage point{'' if is_one else 's'}"
+    things = "" if record.noun or is_one else record.things  # A label that needs a noun is no plural.
+    return f"{text} {things or record.symbol}".rstrip()
+
+
+def _duration(record: Metric, value: float, digits: int) -> str:
+    """Format a duration as all texts do. The significant digits apply below a minute."""
+    if not math.isfinite(value):
+        return "n/a"
+    span_ns = value * _DURATION_NS[record.unit]
+    return format_duration(round(float(f"{span_ns:.{digits}g}") if abs(span_ns) < 60 * SECOND_NS else span_ns))
 
 
 def percent_change(record: Metric, gap: float, reference: float) -> float:
@@ -60,9 +87,10 @@ def change(record: Metric, gap: float, reference: float, *, signed: bool = False
 
     >>> wait, share = Metric("wait", "wait", "s"), Metric("used", "used", "percent")
     >>> change(wait, -119, 242), change(wait, 3, 0, signed=True), change(share, 0.418, 12.7)
-    ('49 %', '+3 s', '0.42 percentage points')
+    ('49 %', '+3s', '0.42 percentage points')
     """
     percent = percent_change(record, gap, reference)
-    value = gap if math.isnan(percent) else percent
-    text = gap_number(value if signed else abs(value), signed=signed)
-    return with_gap_unit(record, text) if math.isnan(percent) else f"{text} %"
+    if math.isnan(percent):
+        # The subject of the sentence says what is counted.
+        return gap_text(record._replace(noun=record.subject), gap if signed else abs(gap), signed=signed)
+    return f"{gap_number(percent if signed else abs(percent), signed=signed)} %"

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.analysis.sweeps.labels import label_text
 from k8slab.analysis.trials.amounts import change, gap_number
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.findings import HEDGE, Finding, scope_text, sentence
+from k8slab.analysis.trials.labels import label_text
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.domain.arrays import Ints
 from k8slab.domain.directions import as_cost
@@ -64,7 +64,7 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
     lead = found[0]
     claim = f"Over the same range, {contrast.record.subject}" if follows_curve else _opening(contrast, curves[0])
     where = f" at {contrast.conditions[lead.points[0]]}" if len(curves) > 1 else ""
-    course, short_course = _courses(contrast, lead)
+    course = _course(contrast, lead)
     alike = sum(shape.verbs == lead.verbs for shape in found)
     if where and len(lead.verbs) == 1:
         unlike = [
@@ -74,17 +74,11 @@ def curve_finding(contrast: Contrast, significance: float, *, follows_curve: boo
         scope = scope_text(len(curves), exceptions, is_counted=is_untested)
         # In a condition without a trend, the means may still move in the same direction.
         scope = scope if all(shapes) or is_untested else f"significantly {scope}"
-        course, short_course = (
-            text.replace(" from ", f" {scope};{where}, from ", 1) for text in (course, short_course)
-        )
+        course = course.replace(" from ", f" {scope};{where}, from ", 1)
         where = ""
-    endings = (course + where, short_course + where, short_course)
-    sentences = [sentence(*(f"{claim} {ending}{hedge}" for ending in endings))]
+    sentences = [sentence(f"{claim} {course}{where}{hedge}")]
     if other := next((shape for shape in found if shape.verbs != lead.verbs), None):
-        versions = (
-            f"At {contrast.conditions[other.points[0]]}, it {text}{hedge}" for text in _courses(contrast, other)
-        )
-        sentences.append(sentence(*versions))
+        sentences.append(f"At {contrast.conditions[other.points[0]]}, it {_course(contrast, other)}{hedge}.")
     elif where and len(lead.verbs) > 1:
         sentences.append(f"It turns in {alike:,} of {len(curves):,} conditions{hedge}.")
     elif is_untested and not all(shapes):
@@ -200,8 +194,8 @@ def _is_unclear_in_table(contrast: Contrast, first: int, second: int) -> bool:
     return any(contrast.verdict(int(variant)) in unclear for variant in compared)
 
 
-def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:
-    """Return the words after the subject, with and without the change in percent."""
+def _course(contrast: Contrast, shape: _Shape) -> str:
+    """Return the words after the subject."""
     record = contrast.record
     start, end, *after = contrast.shared_means(shape.points)
     limits = [contrast.at_least(point) for point in shape.points]
@@ -214,8 +208,7 @@ def _courses(contrast: Contrast, shape: _Shape) -> tuple[str, str]:
         turn = (
             f" at {contrast.names[shape.points[1]]}, and then {shape.verbs[1]} to {limits[2]}{contrast.level(after[0])}"
         )
-    turn += contrast.shared_scope(shape.points)
-    return course + signed + turn, course + turn
+    return course + signed + turn + contrast.shared_scope(shape.points)
 
 
 def _best(contrast: Contrast, shape: _Shape) -> list[int]:

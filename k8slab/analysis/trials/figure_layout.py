@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.analysis.sweeps.labels import describe_combination, label_text
+from k8slab.analysis.trials.labels import describe_combination, label_text
 from k8slab.domain.arrays import Floats
 
 if TYPE_CHECKING:

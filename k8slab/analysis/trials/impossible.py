@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.units import shortened
 
 if TYPE_CHECKING:
-    from k8slab.experiments.trials import Trials
+    from k8slab.analysis.trials.trials import Trials
 
 _MAX_NAMES: Final = 3
 

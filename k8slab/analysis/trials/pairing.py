@@ -15,8 +15,10 @@ from k8slab.errors import QuantityError
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
-    from k8slab.experiments.trials import Trials
+    from k8slab.analysis.trials.trials import Trials
 
+DOUBT_MARK: Final = "(*)"
+OWN: Final = "trace itself"
 # A value that can stand without the name of its parameter.
 _NAME: Final = re.compile(r"(?!(?:on|off|yes|no|none|true|false|inf|nan)$)[^\W\d].+", re.IGNORECASE)
 
@@ -37,6 +39,9 @@ class Pairing(NamedTuple):
     unreliable : the names of the variants whose difference has an unreliable interval
     compared   : in a grid, the parameters of `names`
     given      : in a grid, the parameters of `conditions`
+    labels     : the names for sentences, if `names` do not fit into one
+    own_values : if the seeds draw samples of a trace, its value on the trace itself
+    doubted    : the names of the variants whose mean has an unreliable interval
     """
 
     trials: Trials
@@ -46,6 +51,9 @@ class Pairing(NamedTuple):
     unreliable: Container[str] = ()
     compared: tuple[str, ...] = ()
     given: tuple[str, ...] = ()
+    labels: Sequence[str] = ()
+    own_values: Sequence[float] = ()
+    doubted: Container[str] = ()
 
     @classmethod
     def by_name(cls, trials: Trials, baseline: str | None) -> Pairing:
@@ -63,7 +71,7 @@ class Pairing(NamedTuple):
     def short_names(self) -> Sequence[str]:
         """Return `names` without the name of the parameter, if its values are names themselves, such as of policies."""
         values = list(map(str, self.trials.built_keys[self.compared[0]])) if len(self.compared) == 1 else [""]
-        return values if all(map(_NAME.fullmatch, values)) else self.names
+        return values if all(map(_NAME.fullmatch, values)) else self.labels or self.names
 
     def scale(self, parameter: str) -> Floats | None:
         """Return each variant's value of a parameter, or None unless all are numbers, or durations such as "30s".

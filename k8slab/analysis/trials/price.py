@@ -13,7 +13,7 @@ from k8slab.domain.directions import HIGHER
 from k8slab.domain.run_metrics import PRICES
 
 if TYPE_CHECKING:
-    from k8slab.experiments.trials import Trials
+    from k8slab.analysis.trials.trials import Trials
 
 # The name of a parameter that sets or limits the number of nodes or replicas.
 _CAPACITY: Final = re.compile(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, TypeVar
 
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.notices import warn_of_input
@@ -13,11 +13,11 @@ from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.units import joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.result import TrialResult
+    from k8slab.analysis.trials.study import Study
 
 MetricNames = str | Iterable[str] | None
 Better = str | Mapping[str, str] | None
-Result = TypeVar("Result", bound="TrialResult")
+Result = TypeVar("Result", bound="Answering")
 # The key of a single direction in `Question.better`, until the runs show which metrics have none of their own.
 _UNASSIGNED: Final = ""
 
@@ -56,7 +56,7 @@ class Question:
 
     def ask(self, result: Result) -> Result:
         """Return the result with this question. An error keeps the finished runs as its `partial`."""
-        if not self or not result.trials.metrics:  # If every run failed, the default answer gives the error.
+        if not self or not study_of(result).trials.metrics:  # If every run failed, the default answer gives the error.
             return result
         try:
             return result.focus(self.metrics or None, self.baseline, self.better)
@@ -77,9 +77,24 @@ class Question:
         return self.ask(result)
 
 
-def question_of(result: TrialResult) -> Question:
+class Answering(Protocol):
+    """A result that answers a question."""
+
+    __k8slab_question__: Question
+
+    @property
+    def __k8slab_study__(self) -> Study: ...
+    def focus(self, metric: MetricNames = None, baseline: Any = None, better: Better = None) -> Self: ...
+
+
+def question_of(result: Answering) -> Question:
     """Return the question of a result."""
     return result.__k8slab_question__
+
+
+def study_of(result: Answering) -> Study:
+    """Return the data of a result that writers read."""
+    return result.__k8slab_study__
 
 
 def _metric_names(metric: MetricNames) -> tuple[str, ...]:

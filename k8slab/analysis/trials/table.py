@@ -1,55 +1,44 @@
-"""The table that answers a stated question."""
+"""The table of an experiment, with one row per variant."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from typing import Any
 
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.trials.contrast import Contrast, asked_contrasts, contrast_of
-from k8slab.analysis.trials.question import question_of
+from k8slab.analysis.trials.contrast import Contrast
+from k8slab.analysis.trials.pairing import OWN
+from k8slab.analysis.trials.study import Study
 from k8slab.analysis.trials.text import key_cells
 
-if TYPE_CHECKING:
-    from k8slab.experiments.result import TrialResult
+Column = tuple[str, list[str]]
 
 
-def focused_table(
-    result: TrialResult, metrics: Sequence[str], means: Callable[[Contrast], list[str]] = Contrast.cells
-) -> TextTable:
-    """Return the means of `metrics`, with the difference and the verdict in each metric of the question.
-
-    means : gives the cells of a metric's means
-    """
-    contrasts = asked_contrasts(result)
+def means_table(study: Study, metrics: Sequence[str], compared: Sequence[str] = (), baseline: Any = None) -> TextTable:
+    """Return the means of `metrics`, and the difference and the verdict in those that are `compared`."""
+    if not metrics:
+        return TextTable(key_cells(study.trials.built_keys), columns=list(study.trials.built_keys))
+    study.trials.warn(metrics)
+    contrasts = [study.contrast(metric, baseline) for metric in metrics]
+    stated = study.question.metrics
+    columns: list[Column] = []
+    last: list[Column] = []  # Further columns leave the main metrics in their positions.
+    for contrast in contrasts:
+        columns.append((contrast.heading, contrast.cells()))
+        if contrast.metric in compared and (contrast.others or stated):
+            (columns if stated else last).extend(_difference_columns(contrast, names_metric=len(stated) != 1))
+    last[:0] = [(f"{one.heading}, {OWN}", one.own_cells()) for one in contrasts if one.pairing.own_values]
+    columns += last
     keys = contrasts[0].trials.built_keys
-    columns = []
-    for metric in metrics:
-        contrast = contrast_of(result, metric)
-        columns.append((contrast.heading, means(contrast)))
-        if metric in question_of(result).metrics:
-            columns += _difference_columns(contrast, names_metric=len(contrasts) > 1)
-    if not question_of(result).metrics:  # The columns of the default table keep their positions.
-        columns += _difference_columns(contrasts[0], names_metric=True)
-    rows = [[*names, *(cells[variant] for _, cells in columns)] for variant, names in enumerate(key_cells(keys))]
+    names = key_cells(keys)
+    rows = [[*names[variant], *(cells[variant] for _, cells in columns)] for variant in study.row_order(contrasts[0])]
     return TextTable(rows, columns=[*keys, *(heading for heading, _ in columns)])
 
 
-def _difference_columns(contrast: Contrast, *, names_metric: bool) -> list[tuple[str, list[str]]]:
+def _difference_columns(contrast: Contrast, *, names_metric: bool) -> list[Column]:
     prefix = f"{contrast.heading}: " if names_metric else ""
     variants = range(len(contrast.names))
     return [
         (f"{prefix}difference", list(map(contrast.difference, variants))),
         (f"{prefix}verdict", list(map(contrast.verdict, variants))),
     ]
-
-
-def pairing_note(contrast: Contrast) -> str:
-    """Say how to read a table of differences."""
-    if not contrast.others:
-        return ""
-    scope = " in the same condition" if any(contrast.conditions) else ""
-    return (
-        f"A difference is the row minus {contrast.baseline}{scope}, paired by seed. Parentheses give 95 % confidence "
-        "intervals. Verdicts have Holm's correction within each metric; the intervals do not."
-    )

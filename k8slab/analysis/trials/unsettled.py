@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast
 
 if TYPE_CHECKING:
-    from k8slab.experiments.statistics import Difference
+    from k8slab.analysis.trials.statistics import Difference
 
 
 def unsettled_note(*contrasts: Contrast) -> str:

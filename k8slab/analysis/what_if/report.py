@@ -37,8 +37,8 @@ def render(answer: Answer) -> str:
     facts = [(name.replace("_", " "), f"{count:,}") for name, count in counts.items() if count or name in _MAIN_COUNTS]
     return template("what_if.html").render(
         title=answer.question,
-        answer=answer.headline,
-        text=answer.text,
+        verdict=answer.headline,
+        answer=answer.text,
         accept_to_pass=answer.accept_to_pass,
         lead=lead,
         facts=facts,

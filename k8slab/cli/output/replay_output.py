@@ -60,13 +60,12 @@ def print_replay_json(
 
 def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resampled: bool) -> None:
     """Print the trace's credit, the metrics of each queue, Kueue's queues and the confidence intervals."""
-    from k8slab.analysis.jobs.report import metric_table
-    from k8slab.analysis.jobs.sample_tables import narrow_table
     from k8slab.analysis.jobs.shown_waits import completion_metric, with_total_wait
     from k8slab.analysis.kueue.reporter import queue_tables
     from k8slab.analysis.trials.guardrails import with_guardrails
-    from k8slab.analysis.trials.question import question_of
-    from k8slab.analysis.trials.table import focused_table
+    from k8slab.analysis.trials.question import question_of, study_of
+    from k8slab.analysis.trials.table import means_table
+    from k8slab.experiments.jobs.report import metric_table
 
     Console().print(plain(f"{credit}\n"))
     metrics = [name for name in with_total_wait(_SHOWN_METRICS, comparison.frame) if name in comparison.frame]
@@ -82,13 +81,13 @@ def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resample
             print_table(table, text_columns=2)
     if is_resampled:
         print()
-        shown = dict.fromkeys([completion_metric(comparison), *_INTERVAL_METRICS])
-        print_table(narrow_table(comparison, with_total_wait(shown, comparison.frame)))
+        shown = dict.fromkeys([completion_metric(comparison.trials), *_INTERVAL_METRICS])
+        print_table(means_table(study_of(comparison), with_total_wait(shown, comparison.frame)))
         legend = "95 % confidence intervals are in parentheses, and (*) marks unreliable ones."
         Console().print(plain(f"{legend} The report has paired differences."))
     if question_of(comparison):
         print()
-        print_table(focused_table(comparison, comparison.leading_metrics))
+        print_table(means_table(study_of(comparison), comparison.leading_metrics, comparison.leading_metrics))
 
 
 def print_replay_answer(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Final, Literal, Never
+from typing import TYPE_CHECKING, Final, Literal
 
 from k8slab.analysis.explain.causes import Cause, reason_text
 from k8slab.domain.instants import SECOND_NS
@@ -30,6 +30,7 @@ class RunExplanations:
     """The explaining methods of a `Run`, whose `RunRecord` provides the attributes."""
 
     until_ns: int
+    _is_loaded: bool
 
     if TYPE_CHECKING:
 
@@ -91,9 +92,9 @@ class RunExplanations:
         """
         from k8slab.experiments.explain.subjects import explain
 
-        return explain(
-            self.diagnosis, None if name is None else str(name), None if at is None else self._time(at), kind
-        )
+        if self._is_loaded:
+            return self._saved_explanation(name, at, kind)
+        return explain(self._past(), None if name is None else str(name), None if at is None else self._time(at), kind)
 
     def wait_causes(self, kind: str | None = None, *, samples: int | Literal["all"] | None = None) -> pd.DataFrame:
         """Split the total wait by cause, such as a full cluster, a fragmented one, a quota or the queue's order.
@@ -143,7 +144,7 @@ class RunExplanations:
         if kind in (None, self.waiting_kind) and samples is None and self.wait_tables is not None:
             return ProseTable(self.wait_tables.wait_causes.copy())
         limit = math.inf if samples == "all" else samples
-        return ProseTable(causes_frame(self.diagnosis, kind or self.waiting_kind, limit))
+        return ProseTable(causes_frame(self._past(), kind or self.waiting_kind, limit))
 
     def longest_waits(self, kind: str | None = None) -> pd.DataFrame:
         """Return the ten pods or jobs with the longest total wait, and the main cause of each.
@@ -169,7 +170,7 @@ class RunExplanations:
 
         if kind in (None, self.waiting_kind) and self.wait_tables is not None:
             return ProseTable(self.wait_tables.longest_waits.copy())
-        return ProseTable(find_longest(self.diagnosis, kind or self.waiting_kind).frame)
+        return ProseTable(find_longest(self._past(), kind or self.waiting_kind).frame)
 
     def at(self, time: str | float) -> PastCluster:
         """Return the cluster as it was at a time, to draw it with `plot` or to pass it to `schedule`.
@@ -196,7 +197,7 @@ class RunExplanations:
         """
         from k8slab.experiments.explain.clusters import cluster_at
 
-        return cluster_at(self.diagnosis, self._time(time))
+        return cluster_at(self._past(), self._time(time))
 
     def _time(self, time: str | float) -> int:
         """Convert a time to nanoseconds. Raises InputError if it is after the end of the run."""
@@ -207,17 +208,13 @@ class RunExplanations:
             )
         return at_ns
 
+    def _past(self) -> Diagnosis:
+        """Return the earlier states of the run. Raises InputError if it was loaded."""
+        if self._is_loaded:
+            raise InputError(_NO_CAUSES if self.wait_tables is None else _NO_JOURNAL)
+        return self.diagnosis
 
-class SavedExplanations(RunExplanations):
-    """The explanations that remain without the journal."""
-
-    @property
-    def diagnosis(self) -> Never:
-        raise InputError(_NO_CAUSES if self.wait_tables is None else _NO_JOURNAL)
-
-    def explain(
-        self, name: str | None = None, at: str | float | None = None, *, kind: str | None = None
-    ) -> RunExplanation:
+    def _saved_explanation(self, name: str | None, at: str | float | None, kind: str | None) -> RunExplanation:
         """Return the saved cause of one of the longest waits. Raises InputError for all else, which needs the run."""
         from k8slab.experiments.explain.result import RunExplanation
 
@@ -232,8 +229,3 @@ class SavedExplanations(RunExplanations):
         )
         note = "The run was loaded from a folder. For the history and the scores, run the simulation again."
         return RunExplanation(self.waiting_kind, str(name), answer, (detail, note), cause=cause)
-
-    def explain_job(self, job: str, at: str | float | None = None) -> str:
-        """Return the start of `explain` for a job."""
-        explanation = self.explain(job, at, kind=self.waiting_kind)
-        return f"{explanation.answer} {explanation.details[0]}"

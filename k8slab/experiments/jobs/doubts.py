@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from k8slab.analysis.trials.statistics import Interval
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.notices import Notice
-from k8slab.experiments.statistics import Interval
 
 MEDIAN_WAIT: Final = "wait_p50"
 # The rules about long jobs examine the share of this many of the longest jobs.

@@ -103,7 +103,7 @@ def own_run(metrics: Metrics, jobs: pd.DataFrame, warmup_ns: int, block_s: float
 
 
 def caution_text(doubts: Mapping[str, Mapping[str, Doubt]]) -> str:
-    """Say in one sentence which intervals are unreliable, and why. `doubts` is keyed by metric and then by queue."""
+    """Say in one sentence which intervals are unreliable, and why. The keys are the metrics, and then the queues."""
     flagged = {metric: by_queue for metric, by_queue in doubts.items() if by_queue}
     if not flagged:
         return ""

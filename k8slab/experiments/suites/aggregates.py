@@ -11,9 +11,9 @@ from typing import Final, Literal, NamedTuple
 
 import numpy as np
 
+from k8slab.analysis.trials import statistics
+from k8slab.analysis.trials.statistics import CONFIDENCE, Interval
 from k8slab.domain.arrays import Floats, Mask
-from k8slab.experiments import statistics
-from k8slab.experiments.statistics import CONFIDENCE, Interval
 
 Outcome = Literal["win", "tie", "loss"]
 

@@ -12,7 +12,7 @@ from k8slab.errors import InputError
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.experiments.trials import Trials
+    from k8slab.analysis.trials.trials import Trials
 
 
 def counts_placed_work(metric: str) -> bool:

@@ -16,7 +16,7 @@ import numpy as np
 from k8slab import limits
 from k8slab._user_code.fingerprint import stable_repr
 from k8slab._user_code.redaction import redacted_value
-from k8slab.analysis.sweeps.labels import Label
+from k8slab.analysis.trials.labels import Label
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
 from k8slab.errors import InputError, UnknownName

@@ -9,7 +9,7 @@ from k8slab.analysis.cautions import MergedCautions
 from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.analysis.methods.seeded_clauses import SeededClauses
 from k8slab.analysis.methods.varied_settings import varied_sentences
-from k8slab.analysis.sweeps.labels import Label, label_text
+from k8slab.analysis.trials.labels import Label, label_text
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.sweeps.outcome import Outcome
 

@@ -10,7 +10,7 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
-from k8slab.analysis.sweeps.labels import describe_combination
+from k8slab.analysis.trials.labels import describe_combination
 from k8slab.datasets import Workload
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.runtime.run import Run

@@ -167,7 +167,7 @@ def test_backtest_and_sweep_have_the_metrics(tmp_path):
     k8slab.backtest(simulation(), variants, until=400, seeds=1, workers=1, progress=False).save(tmp_path)
     result = k8slab.load(tmp_path)
     assert result.frame.loc[0, NAMES].tolist() == pytest.approx(FIXED)
-    assert "the under-provisioning timeshare (%) is 0 with five and 25 with two" in result.text
+    assert "under-provisioning timeshare is 25 percentage points lower with five: 0 against 25 %" in result.text
     assert [bar.get_width() for bar in result.plot.elasticity().axes[1].patches] == [25, 0]
 
     def simulate(replicas, seed):

@@ -86,4 +86,5 @@ def test_experiments_lead_with_the_overload_after_the_first_start():
         assert result.leading_metrics[0] == metric
     scalers = {f"{count} replicas": sim.HorizontalAutoscaler("web", count, count) for count in (4, 8)}
     result = k8slab.backtest(k8slab.Simulation(NODES, SPIKY, start_ready=False), scalers, until="10m", seeds=1, **QUIET)
-    assert "overload after the first start (% of CPU demand) is 0" in result.text
+    assert result.leading_metrics[0] == "overload_after_start_percent"
+    assert "lower with 8 replicas: 0 against" in result.text.splitlines()[1]

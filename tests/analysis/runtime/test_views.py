@@ -64,7 +64,7 @@ def test_trace_view_summarizes_the_jobs(tmp_path):
 @pytest.mark.long
 @pytest.mark.usefixtures("undrawn")
 def test_report_and_views_show_no_metric_keys(tmp_path, monkeypatch):
-    monkeypatch.setattr("k8slab.analysis.runtime.report._sections", lambda run: [])
+    monkeypatch.setattr("k8slab.experiments.runtime.report._sections", lambda run: [])
     web = Deployment("web", {"cpu": 1}, load=Load(cpu=9))
     run = Simulation(k8slab.Cluster.synthetic(3), web, autoscalers=[HorizontalAutoscaler("web")]).run("10m")
     against = run.counterfactual(autoscalers=[], progress=False)

@@ -12,9 +12,10 @@ import matplotlib.pyplot as plt
 import pytest
 
 import k8slab
-from k8slab.analysis.scheduling.report import _differences, render
 from k8slab.errors import OutputError
+from k8slab.experiments.result_report import differences_sections
 from k8slab.experiments.scheduling.comparison import Comparison
+from k8slab.experiments.scheduling.output.report import render
 
 _VOID = {"meta", "img", "br", "link", "input", "hr"}
 
@@ -35,9 +36,8 @@ def test_notes_on_the_tests_do_not_depend_on_the_order_of_the_metrics(comparison
     without_values = replace(comparison, frame=comparison.frame.assign(imbalance_percent=float("nan")))
     metrics = [comparison.headline, "imbalance_percent"]
     for ordered in (metrics, metrics[::-1]):
-        group = _differences(without_values, "kube-default", ordered)
-        assert group["has_tests"]
-        assert group["smallest_p"] == 2 * 2 / 2**8  # two policies, two sides and eight seeds
+        assert "Holm" in str(differences_sections(without_values, ordered, "kube-default"))
+    assert "Holm" not in str(differences_sections(without_values, metrics[1:], "kube-default"))
 
 
 class _Page(HTMLParser):
@@ -233,7 +233,7 @@ def test_openb_report_shows_the_loader_and_citation() -> None:
 def test_allocation_panels_are_sorted_by_final_allocation(comparison: Comparison) -> None:
     from matplotlib.figure import Figure
 
-    from k8slab.analysis.scheduling.comparison_plots import allocation_panels
+    from k8slab.experiments.scheduling.output.comparison_plots import allocation_panels
 
     figure = Figure(layout="constrained")
     allocation_panels(comparison, figure.subplots())

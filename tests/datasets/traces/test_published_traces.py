@@ -143,7 +143,7 @@ def test_sacct_warns_of_unidentified_steps_and_of_gpu_shares():
 @pytest.mark.long
 @pytest.mark.parametrize("gpu", ["gpu", "nvidia.com/gpu"])
 def test_gpu_replay_shows_its_gpus_and_their_utilization(gpu, monkeypatch):
-    monkeypatch.setattr("k8slab.analysis.jobs.report.embed_plot", lambda *_: {"alt": "", "src": ""})
+    monkeypatch.setattr("k8slab.experiments.jobs.report.embed_plot", lambda *_: {"alt": "", "src": ""})
     nodes = Cluster.from_frame({"node": ["a", "b"], "cpu": 128, "memory": "2Ti", gpu: 8})
     size = {"gpus": 16} if gpu == "gpu" else {"cluster": nodes}
     result = k8slab.replay(SAMPLES / "tiresias_jobs.csv", queues="fcfs", progress=False, **size)

@@ -7,10 +7,10 @@ import pytest
 
 import k8slab
 from k8slab import Cluster, Workload, placement_bound
-from k8slab.analysis.scheduling.comparison_notes import bound_note
-from k8slab.analysis.scheduling.report import render
 from k8slab.errors import InputError
 from k8slab.experiments.bin_packing import shape_lp
+from k8slab.experiments.scheduling.output.comparison_notes import bound_note
+from k8slab.experiments.scheduling.output.report import render
 from k8slab.experiments.scheduling.placement_metrics import measured_row
 from tests.reference.naive_packing import all_placements
 
@@ -97,5 +97,5 @@ def test_comparison_has_a_bound_and_a_gap_for_each_policy(nodes, bound, gaps):
     assert bound_note(comparison).startswith(bound[:11].capitalize())
     if gaps[1]:
         html = render(comparison)
-        assert f"gap to {bound}" in html
+        assert f"{bound[:11].capitalize()} on nodes used: {bound[12:]}," in html
         assert "<td>200.0\u00a0%</td>" in html

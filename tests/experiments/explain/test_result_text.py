@@ -5,7 +5,7 @@ import pytest
 
 from k8slab.analysis.explain.reporter import WaitTables
 from k8slab.errors import InputError
-from k8slab.experiments.explain.questions import SavedExplanations
+from k8slab.experiments.explain.questions import RunExplanations
 from k8slab.experiments.explain.result import RunExplanation, history_frame
 
 
@@ -30,7 +30,8 @@ def test_json_keeps_the_times():
     assert RunExplanation.from_json(explanation(3).to_json()).text == explanation(3).text
 
 
-class Saved(SavedExplanations):
+class Saved(RunExplanations):
+    _is_loaded = True
     waiting_kind = "job"
     wait_tables = WaitTables(
         pd.DataFrame({"cause": ["full"]}),

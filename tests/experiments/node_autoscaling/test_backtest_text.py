@@ -3,7 +3,7 @@
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.node_autoscaling.backtest_text import REQUESTED, answer
+from k8slab.analysis.node_autoscaling.backtest_metrics import REQUESTED
 from k8slab.experiments.node_autoscaling.backtest import Backtest
 
 
@@ -12,4 +12,4 @@ def test_answer_says_that_no_node_was_ready():
         {"autoscaler": ["hpa"], "seed": 0, REQUESTED: np.nan, "pending_p95": 0, "pods_never_placed": 1}
     )
     result = Backtest(frame, ("hpa",), slo_ns=60 * 10**9, until_ns=3600 * 10**9)
-    assert answer(result).endswith("never scheduled is 1. In these runs, no node with CPU was ready.")
+    assert result.text.endswith("never scheduled is 1.\nNote: No node with CPU was ready.")

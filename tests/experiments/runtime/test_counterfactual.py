@@ -10,10 +10,10 @@ import pytest
 
 from k8slab import Cluster, Simulation, Workload
 from k8slab.analysis.frames import check_frame
+from k8slab.analysis.trials.statistics import bootstrap_mean
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.runtime import counterfactual as module
-from k8slab.experiments.statistics import bootstrap_mean
 from k8slab.simulation import Deployment, DisruptionBudget, Drain, Exponential, Health, NodeFailures, PodStream, Poisson
 from k8slab.simulation.namespaces import Namespace, Quota
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
@@ -166,7 +166,7 @@ def test_ctrl_c_keeps_complete_pairs(run, monkeypatch):
 @pytest.mark.long
 @pytest.mark.usefixtures("undrawn")
 def test_report_says_which_parts_show_only_the_first_seed(run, tmp_path, monkeypatch):
-    monkeypatch.setattr("k8slab.analysis.runtime.report._sections", lambda run: [])
+    monkeypatch.setattr("k8slab.experiments.runtime.report._sections", lambda run: [])
     against = run.counterfactual(policy="best-fit", seeds=2, workers=1, progress=False)
     page = run.to_html(tmp_path / "report.html", against=against).read_text(encoding="utf-8")
     assert "the plots over time and the pod table show only kube-default with seed 5" in page

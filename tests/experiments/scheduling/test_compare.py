@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
 import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -451,7 +452,7 @@ def test_identical_policies_tie(cluster: k8slab.Cluster, workload: k8slab.Worklo
     result = compare(cluster, workload, twins, range(6), progress=False)
     assert set(result.differences()["verdict"]) == {"equal"}
     assert not result.differences()["distinguishable"].any()
-    assert result.answer().startswith("All 2 policies tie")
+    assert "is the same with twin" in result.text
 
 
 @pytest.mark.long
@@ -467,9 +468,9 @@ def test_seeds_do_not_affect_a_deterministic_policy_in_given_order(
 def test_answer_names_the_best_and_indistinguishable_policies() -> None:
     frame = {"gpu": {"a": 90.0, "b": 90.2, "c": 80.0}, "noise": 0.5}
     result = _comparison_with_means(frame["gpu"], noise=0.5)
-    assert result.answer().startswith("b allocates the most CPU, 90.")
-    assert "; a is not distinguishable from it" in result.answer()
-    assert "more than c" in result.answer()
+    assert result.text.startswith("Against c, ")
+    assert "higher with b: 90." in result.text
+    assert "The best variant, b, is not clearly different from a." in result.text
 
 
 @pytest.mark.long
@@ -480,7 +481,7 @@ def test_interrupted_comparison_uses_only_common_seeds() -> None:
     frame.loc[frame["seed"] == 9, column] = 99.0
     # b did not reach the seed that would have helped it equally.
     partial = replace(whole, frame=frame[(frame["policy"] == "a") | (frame["seed"] < 9)])
-    assert partial.answer().startswith("b allocates the most CPU, 81.00 %")
+    assert re.search("over 9 seeds.*\n.* 81( %)?", partial.text)
     assert set(partial.summary(column)["seeds"]) == {9}
 
 
@@ -508,8 +509,8 @@ def test_answer_compares_node_counts_if_all_pods_fit() -> None:
     cluster = k8slab.Cluster.synthetic(20)
     result = compare(cluster, k8slab.Workload.synthetic(100), ["least-allocated", "best-fit"], range(6), progress=False)
     assert result.headline == "nodes_used"
-    assert result.answer().startswith("Every policy places all pods; best-fit uses the fewest nodes")
-    assert "fewer than least-allocated" in result.answer()
+    assert re.match("Against least-allocated, .*\nThe number of nodes used is .* lower with best-fit", result.text)
+    assert "Every policy places all pods." in result.text
     assert result.ranked() == ["best-fit", "least-allocated"]
 
 
@@ -524,7 +525,7 @@ def test_answer_states_that_no_pod_fits() -> None:
 @pytest.mark.long
 def test_answer_notes_too_few_seeds(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     result = compare(cluster, workload, POLICIES, range(2), progress=False)
-    assert result.answer().endswith("2 seeds are too few to distinguish the policies: 3 policies need at least 7.")
+    assert "A significant difference needs at least 7 seeds." in result.text
     assert set(result.differences()["verdict"]) <= {"too few seeds", "equal"}
 
 

@@ -11,10 +11,10 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.analysis import check_frame
-from k8slab.analysis.scheduling.report import render
 from k8slab.cli import app
 from k8slab.domain.notices import Notice
 from k8slab.errors import UnknownName
+from k8slab.experiments.scheduling.output.report import render
 
 pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("undrawn")]
 POLICIES = ["least-allocated", "first-fit"]
@@ -52,7 +52,7 @@ def test_policies_are_ranked_by_nodes_with_workload_pods(dump, node_order):
     assert (result.current["workload_nodes"], result.current["idle_node_capacity_percent"]) == (3, 25.0)
     assert result.differences("current placement", "workload_nodes")["difference"].tolist() == [1, -1]
     assert result.placement("current placement", 0).to_frame()["node"].tolist() == list("bcdd")
-    assert "first-fit uses the fewest nodes, 2 of 4" in result.answer()
+    assert "lower with first-fit: 2 against 4" in result.answer()
     assert "The current placement uses 3 nodes." in result.answer()
     assert result.plot.policies(ax=Figure().subplots()).get_lines()[-1].get_xdata()[0] == 3
 
@@ -66,8 +66,8 @@ def test_policy_cannot_win_by_leaving_pods_unscheduled(dump):
     idle = k8slab.policy("first-fit").with_filter(reject_all).renamed("idle")
     result = k8slab.compare(*k8slab.read_inputs(dump), [idle, "first-fit"], [0], order="given", progress=False)
     assert result.ranked() == ["first-fit", "idle"]
-    assert result.answer().endswith("Some pods are unschedulable with idle.")
-    assert "fewer than" not in result.answer()
+    assert "first-fit places all pods, on 4 of the nodes. Some are unschedulable with idle;" in result.text
+    assert "lower with idle" not in result.text
 
 
 def test_another_cluster_has_no_current_placement(dump):
@@ -132,8 +132,8 @@ def test_manifest_without_daemons_first_shuffles_all_pods():
 @pytest.mark.long
 def test_pod_that_fits_nowhere_does_not_hide_the_node_counts():
     result = k8slab.compare(*chart(cpu="100"), POLICIES, progress=False)
-    assert result.answer().startswith("first-fit uses the fewest nodes, 2 of 4.")
-    assert "Unschedulable pods with first-fit: 1 of 9" in result.answer()
+    assert "lower with first-fit: 2 against 4" in result.text
+    assert "Every policy places 8 of 9 pods" in result.answer()
     assert "4 Insufficient cpu" in render(result)
 
 

@@ -4,11 +4,11 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.application.jobs.queue_policy import KUBERNETES
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.fgd.reproduce import _policies
 from k8slab.experiments.kueue.replay_inputs import configurations
+from k8slab.experiments.scheduling.output.report_code import example_code
 from k8slab.policies import as_policies
 
 CLUSTER = k8slab.Cluster.from_frame({"node": list("abcd"), "cpu": 10, "memory": "32Gi"})

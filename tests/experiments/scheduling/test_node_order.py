@@ -10,10 +10,10 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.analysis import check_frame
-from k8slab.analysis.scheduling.report import render
 from k8slab.cli import app
 from k8slab.cli.options import NodeOrder
 from k8slab.experiments.scheduling.orders import NODE_ORDERS, arrival_order, order_nodes
+from k8slab.experiments.scheduling.output.report import render
 
 CLUSTER = k8slab.Cluster.from_frame({"node": ["medium", "large", "small"], "cpu": [3, 8, 1], "memory": ["8Gi"] * 3})
 PODS = k8slab.Workload.from_frame({"pod": list("abcde"), "cpu": [1] * 5, "memory": ["1Gi"] * 5})

@@ -37,7 +37,7 @@ def test_only_the_second_of_two_runs_is_timed(monkeypatch):
     monkeypatch.setattr("k8slab.experiments.scheduling.schedule.time", SimpleNamespace(perf_counter=readings.__next__))
     result = k8slab.compare(*INPUTS, POLICIES, 1, order="given", metric="seconds", workers=2)
     assert result.frame["seconds"].tolist() == result.timings["seconds"].tolist() == pytest.approx([0.005, 0.013])
-    assert sorted(result.table("seconds")["placement time (s)"]) == ["0.00500", "0.0130"]
+    assert sorted(result.table("seconds")["placement time (s)"]) == ["0.00500", "0.01300"]
     assert result.differences()["verdict"].tolist() == ["too few seeds"]
     assert result.seed_independent == tuple(POLICIES)
     assert "exact" not in result.methods()
@@ -74,7 +74,7 @@ def test_times_are_saved_and_a_rerun_measures_them_again(tmp_path, undrawn):
     result.save(tmp_path)
     for copy in k8slab.load(tmp_path), pickle.loads(pickle.dumps(result)):
         assert (copy.text, copy.methods()) == (result.text, result.methods())
-    assert "Placement time (s)" in result.__k8slab_report__()
+    assert "placement time (s)" in result.__k8slab_report__()
     again = k8slab.rerun(result.focus("placed").manifest(), *INPUTS)
     assert again.content_hash() == result.content_hash()
     assert not again.frame["seconds"].equals(result.frame["seconds"])

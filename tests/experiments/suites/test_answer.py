@@ -86,14 +86,13 @@ def test_starvation_is_measured_against_the_baseline_first():
     assert "doubles fcfs's longest wait on 2 inputs" in result_of(slowdowns, waits).text
 
 
-def test_answer_with_every_finding_is_short():
+def test_answer_has_every_finding():
     slowdowns = {"f1": [1, 1, 5, 100], "easy": [1, 1, 1, 125], "fcfs": [1, 1, 90, 900]}
     slowdowns = {name: [*values, values[-1]] for name, values in slowdowns.items()}
     waits = {"f1": [0, 0, 900, 900, 900], "easy": [0, 0, 100, 100, 100], "fcfs": [0, 0, 100, 100, 100]}
     result = result_of(slowdowns, waits, generated=True)
     assert [notice.code for notice in result.__k8slab_cautions__] == ["no-waits", "ranking-disagrees", "starvation"]
     assert "No job waits in log/1 and log/2, which decide nothing." in result.text
-    assert len(result.text.split()) <= 80
 
 
 @pytest.mark.long

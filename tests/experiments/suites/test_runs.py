@@ -12,11 +12,11 @@ import pytest
 from typer.testing import CliRunner
 
 import k8slab
-from k8slab.analysis.suites.text import input_table
 from k8slab.cli import app
 from k8slab.datasets import load_suite, load_trace, window_suite
 from k8slab.datasets.suites.suite import SuiteInput
 from k8slab.errors import InputError, InputWarning, Interrupted, PluginError
+from k8slab.experiments.suites.text import input_table
 
 QUIET = {"progress": False, "workers": 1}
 POLICIES = ["worst-fit", "best-fit"]

@@ -1,15 +1,15 @@
-"""Fit the main facts of a plan into ten lines, or into 80 words."""
+"""Fit the main facts of a plan into ten lines, or write them as a paragraph."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from k8slab.analysis.outcomes import MAX_WORDS
 from k8slab.operations.plans.commands.shell import filled
 
 MAX_LINES: Final = 10
 _MAX_NAMED_IN_TEXT: Final = 5
+_MAX_LOSSES_IN_TEXT: Final = 2
 
 
 class Fact(NamedTuple):
@@ -90,13 +90,6 @@ def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequen
 
 
 def paragraph(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequence[Fact]) -> str:
-    """Return the same facts with as many names as fit into 80 words. Only required facts can exceed that limit."""
-    required = [fact for fact in facts if not fact.is_optional]
-    # From the longest text to the shortest: the number of items to name in each list, and the facts to state.
-    attempts = [(_MAX_NAMED_IN_TEXT, [*facts, *losses]), (3, [*facts, *losses]), (3, [*required, *losses])]
-    attempts += [(1, [*required, *losses]), *((count, [*required, *brief_losses]) for count in (3, 1, 0))]
-    for count, shown in attempts:
-        words = " ".join(part for fact in shown for part in fact.parts(count)).split()
-        if len(words) <= MAX_WORDS:
-            break
-    return " ".join(words)
+    """Return the same facts as one paragraph, with the first names of each list. Many losses get their brief form."""
+    shown = [*facts, *(losses if len(losses) <= _MAX_LOSSES_IN_TEXT else brief_losses)]
+    return " ".join(" ".join(part for fact in shown for part in fact.parts(_MAX_NAMED_IN_TEXT)).split())

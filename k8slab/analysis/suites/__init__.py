@@ -1,1 +1,0 @@
-"""The text, plots and report of a run on a suite."""

@@ -1,1 +1,0 @@
-"""Plots, tables and the report of a parameter sweep."""

@@ -1,0 +1,158 @@
+"""What a replay adds to the text of an experiment: the ranking of its samples, and notes on its jobs.
+
+With `resample`, each seed runs on a *sample* that is drawn from the blocks of the trace, and `trials.blocks` is set.
+The queues are then also run on the trace itself, and `own_summary` has these results to check the samples against.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from k8slab.analysis.jobs.shown_waits import completion_metric, mean_wait, omitted_wait_sentence
+from k8slab.analysis.methods.paragraphs import paragraph
+from k8slab.analysis.overcommit import reporter as overcommit
+from k8slab.analysis.trials.amounts import level
+from k8slab.analysis.trials.findings import Finding
+from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.run_metrics import STRANDED, WORKFLOW_JCT
+from k8slab.experiments.jobs.doubts import Doubt
+from k8slab.experiments.jobs.ranking import OrderDoubt, Rank
+from k8slab.experiments.jobs.ranking_table import format_ratio
+from k8slab.units import counted, joined
+
+if TYPE_CHECKING:
+    from k8slab.analysis.trials.contrast import Contrast
+    from k8slab.experiments.jobs.comparison import QueueComparison
+
+WARNED_METRICS: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
+_EQUAL_SEEDS: Final = (
+    "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
+    "--resample 20."
+)
+_ORDER_DOUBTS: Final[dict[str, str]] = {
+    OrderDoubt.SPREAD: "the samples vary too much",
+    OrderDoubt.DISAGREEMENT: "the trace itself disagrees",
+    OrderDoubt.OMISSIONS: "other jobs completed",
+}
+
+
+def scope(result: QueueComparison) -> str:
+    """Count the jobs or the workflows."""
+    runs = result.built_frame
+    count = int(runs["jobs_submitted"].max())
+    noun = "task" if result.trials.column(WORKFLOW_JCT) else "job"
+    if completion_metric(result.trials) != "jct_mean":
+        completed, unfinished = (result.trials.column(f"workflows_{status}") for status in ("completed", "unfinished"))
+        count = int((runs[completed] + runs[unfinished]).max())
+        noun = "workflow"
+    return f"for {'up to ' if result.trials.blocks else ''}{counted(count, noun)}"
+
+
+def replay_notes(result: QueueComparison, metrics: Sequence[str]) -> list[str]:
+    """Return what limits a text about these metrics."""
+    runs = result.built_frame
+    trials = result.trials
+    harm = ""
+    if set(overcommit.METRICS) <= set(runs).difference(metrics):
+        harm = overcommit.summary(runs[list(overcommit.METRICS)].max().to_dict(), "up to ").strip()
+    lacks_workflows = (
+        trials.column(WORKFLOW_JCT) and completion_metric(result.trials) == "jct_mean" and result.warmup_ns
+    )
+    return [
+        "No workflow began after the warm-up, so the metrics count single tasks." if lacks_workflows else "",
+        _unfinished(result),
+        harm,
+        omitted_wait_sentence(metrics, runs),
+        _trace_itself(result, metrics),
+        result.caution(metrics),
+        _EQUAL_SEEDS if len(trials.seeds) > 1 and trials.seed_independent.all() else "",
+    ]
+
+
+def _unfinished(result: QueueComparison) -> str:
+    runs = result.built_frame
+    counts = runs["jobs_unfinished"]
+    # Another note counts the unfinished workflows.
+    if not counts.any() or completion_metric(result.trials) != "jct_mean":
+        return ""
+    fewest = "Up to " if counts.min() < counts.max() else ""
+    rule = "A job that a time limit cut off counts with its earliest possible end."
+    return paragraph(f"{fewest}{counted(int(counts.max()), 'job')} did not complete.", "" if STRANDED in runs else rule)
+
+
+def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding) -> Finding:
+    """Add the ranking of the samples to the finding about a metric.
+
+    An order can stand although the size of the difference is unclear. The ranking then replaces the finding, which
+    would deny that order.
+    """
+    ranks = _ranks(result, contrast.metric)
+    unequal = [rank for rank in ranks if rank.lower or rank.higher]
+    if not unequal:
+        return finding
+    if contrast.direction == HIGHER:
+        ranks.reverse()
+    sentences = [_wins(ranks, contrast.record.subject, contrast.direction), _order_doubts(ranks)]
+    standing = [contrast.names.index(rank.queue) for rank in unequal if not rank.doubt]
+    if all(map(contrast.is_distinguishable, standing)):
+        return finding._replace(sentences=[*finding.sentences, *sentences])
+    favored = []
+    for variant in contrast.others:
+        favored += contrast.better_sides(variant, contrast.means[variant], contrast.means[contrast.baselines[variant]])
+    baseline = f"With {contrast.baseline}, it is {contrast.level(contrast.means[contrast.baselines[0]])}."
+    return Finding([sentences[0], baseline, sentences[1]], favored, is_firm=bool(standing))
+
+
+def _ranks(result: QueueComparison, metric: str) -> list[Rank]:
+    """Return the rows of the ranking. Only samples of the trace give one."""
+    if not result.trials.blocks:
+        return []
+    return [Rank(*row) for row in result.ranking(metric=metric).itertuples(index=False) if row.samples]
+
+
+def _wins(ranks: list[Rank], subject: str, direction: str | None = LOWER) -> str:
+    """Say in how many samples each queue beat the baseline, and by what ratio."""
+    # `lower` and `higher` count the samples in which a queue's mean was below and above the baseline's.
+    ties = [rank.queue for rank in ranks if not rank.lower and not rank.higher]
+    sentences = [f"In every sample, {joined(ties)} tied with {ranks[0].baseline}."] if ties else []
+    if len(ties) < len(ranks):
+        first, *others = (rank for rank in ranks if rank.queue not in ties)
+        wins = {rank.queue: rank.higher if direction == HIGHER else rank.lower for rank in ranks}
+        verb = "beat" if direction in (LOWER, HIGHER) else "was below"
+        lead = f"In {wins[first.queue]:,} of {counted(first.samples, 'sample')}, {first.queue} {verb} {first.baseline}"
+        clauses = [f"{rank.queue} did in {wins[rank.queue]:,}" for rank in others]
+        if all(math.isfinite(rank.ratio) for rank in ranks):
+            lead += f", at {format_ratio(first.ratio)} times {subject}"
+            clauses = [f"{text}, at {format_ratio(rank.ratio)}" for text, rank in zip(clauses, others, strict=True)]
+        else:  # The baseline's mean is 0.
+            lead += f" in {subject}"
+        sentences.insert(0, f"{'; '.join([lead, *clauses])}.")
+    return " ".join(sentences)
+
+
+def _order_doubts(ranks: list[Rank]) -> str:
+    """Name the queues whose order is in doubt. Another note says if nothing was checked against the trace."""
+    clauses = []
+    for doubt, reason in _ORDER_DOUBTS.items():
+        if queues := [rank.queue for rank in ranks if rank.doubt == doubt]:
+            clauses.append(f"for {joined(queues)} ({reason})")
+    if clauses:
+        return f"The ranking is in doubt {joined(clauses)}."
+    if ranks and not any(rank.doubt for rank in ranks):
+        return "The trace itself gives the same order."
+    return ""
+
+
+def _trace_itself(result: QueueComparison, metrics: Sequence[str]) -> str:
+    """Give the first result of the trace itself that contradicts the samples."""
+    for metric in [*metrics, mean_wait(result.built_frame)]:
+        for queue, doubt in result.doubts(metric).items():
+            if doubt is Doubt.DISAGREEMENT:
+                record = result.trials.record(metric)
+                row = list(result.runs).index(queue)
+                own = level(record, result.summary_of_trace(metric)[metric][row])
+                sampled = level(record, result.trials.used_means(metric)[row])
+                return f"On the trace itself, {record.subject} is {own} with {queue}, not {sampled}."
+    return ""

@@ -1,0 +1,1 @@
+"""The notes, plots and reports of placements and comparisons."""

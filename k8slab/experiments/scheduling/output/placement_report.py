@@ -1,0 +1,75 @@
+"""The report of one placement, a self-contained HTML file."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import pandas as pd
+
+from k8slab.analysis import style
+from k8slab.analysis.latex import TextTable
+from k8slab.analysis.page import embed_plot, section, template
+from k8slab.domain.job_columns import ignored_job_columns
+from k8slab.experiments.methods import placement_methods
+from k8slab.experiments.scheduling.output.packing_plots import packing
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    from k8slab.experiments.scheduling.placement import Placement
+
+_UNSCHEDULABLE_GROUPS: Final = 10
+
+
+def table(placement: Placement) -> TextTable:
+    """Return the main figures of a placement as text."""
+    rows = [("pods placed", f"{placement.placed:,}"), ("pods not placed", f"{len(placement) - placement.placed:,}")]
+    for resource, percent in placement.allocated_percent().items():
+        rows.append((f"{style.resource_name(resource)} allocated (%)", f"{percent:.2f}"))
+    return TextTable(rows, columns=["metric", placement.policy.name])
+
+
+def render(placement: Placement) -> str:
+    """Return the report as HTML with embedded plots."""
+    manifest, name = placement.manifest(), placement.policy.name
+    settings = {key: value for key, value in manifest.items() if key not in ("order", "departures")}  # one per pod
+    return template("sections.html").render(
+        kind="placement",
+        title=f"{name} on {counted(len(placement.cluster), 'node')}",
+        answer=placement.text,
+        lead=_packing(placement),
+        facts=list(table(placement).itertuples(index=False, name=None)),
+        notices=(
+            *dict.fromkeys([*placement.cluster.notices, *placement.workload.notices]),
+            *ignored_job_columns(placement.workload.labels),
+        ),
+        sections=[*_unschedulable(placement), *_nodes(placement)],
+        methods=placement_methods(placement),
+        plot_call="plot.packing()",
+        manifest=settings,
+    )
+
+
+def _unschedulable(placement: Placement) -> list[dict[str, Any]]:
+    groups = placement.unschedulable(limit=_UNSCHEDULABLE_GROUPS)
+    listed = pd.DataFrame({"first pod": groups["first_pod"], "pods": groups["unplaced"], "reason": groups["message"]})
+    text = "The largest groups of identical pods that have no node."
+    return [section("Unschedulable pods", text, table=listed, plain=True)] if len(groups) else []
+
+
+def _packing(placement: Placement) -> dict[str, str] | None:
+    allocated = placement.allocated_percent()
+    if not allocated:
+        return None
+    fullest = max(allocated, key=allocated.__getitem__)
+    return embed_plot(partial(packing, placement, 60, fullest), 3.9, "Allocation per node")
+
+
+def _nodes(placement: Placement) -> list[dict[str, Any]]:
+    if not placement.allocated_percent():
+        return []
+    figures = [
+        embed_plot(lambda ax: placement.plot.utilization(ax=ax), 3.6, "Distribution of node utilization"),
+        embed_plot(lambda ax: placement.plot.stranding(ax=ax), 3.6, "Distribution of stranded capacity"),
+    ]
+    return [section("Allocation per node", figures=figures)]

@@ -1,0 +1,308 @@
+"""The answer, the tables and the methods paragraph of a run on a suite."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from k8slab.analysis.latex import TextTable
+from k8slab.analysis.methods.input_sentences import checksum_sentence
+from k8slab.analysis.methods.paragraphs import data_sentences, paragraph, seeds_text, software
+from k8slab.analysis.trials.guardrails import guardrail_sentence, with_guardrails
+from k8slab.analysis.trials.pairing import Favored, Pairing
+from k8slab.analysis.trials.question import question_of
+from k8slab.application.jobs.papers import paper_sentences
+from k8slab.domain.directions import HIGHER, LOWER
+from k8slab.domain.study_metrics import SUITE_SOURCES, direction_of
+from k8slab.units import comment, counted, joined
+
+if TYPE_CHECKING:
+    from k8slab.experiments.suites.result import SuiteComparison
+
+_FAILED_RUNS: Final = (
+    "A run that left out more pods or jobs than another policy, overfilled a node, or had no finite value, counted as "
+    "the worst."
+)
+_TESTED: Final = (
+    "It won or lost if the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave "
+    "p <= 0.05, for a loss after Bonferroni's correction for the number of other policies. There was no correction "
+    "across inputs."
+)
+_UNTESTED: Final = "Differences that the seed does not affect were not tested, and won or lost whatever their size."
+_PARTS: Final = {"report": "the reporting part of ", "tune": "the tuning part of ", "all": "both parts of "}
+# The real data of each suite, and Kendall's tau of the two rankings. benchmarks/test_suite_agreement.py checks them.
+AGREEMENT: Final = {
+    "gpu-v1": ("openb", 0.18),
+    "packing-v1": ("openb", 0.78),
+    "queues-v1": ("real logs", -0.07),
+    "queues-v2": ("real logs", 0.87),
+}
+_SIMILAR_TAU: Final = 0.7
+
+
+def number(value: float, *, signed: bool = False) -> str:
+    """Format a value of the metric. An infinite one comes from failed runs.
+
+    >>> number(1234.567), number(-0.004, signed=True), number(2, signed=True)
+    ('1,234.57', '0.00', '+2.00')
+    """
+    if math.isinf(value):
+        return "failed" if not signed or value < 0 else "others failed"
+    # A value that rounds to zero has no sign. The format option z drops the minus of a negative zero.
+    sign = "+" if signed and round(value, 2) else ""
+    return f"{value:{sign}z,.2f}"
+
+
+def ratio_text(ratio: float) -> str:
+    """Format a geometric mean ratio. It has three decimals, because ratios of allocations differ only in the third."""
+    return "failed" if math.isinf(ratio) else f"{ratio:,.3f}"
+
+
+def with_interval(value: float, row: Any, *, signed: bool = False) -> str:
+    """Format a value with the `low` and `high` of its row, unless they are equal or missing."""
+    if not row.high > row.low:  # also true for NaN
+        return number(value, signed=signed)
+    return f"{number(value, signed=signed)} ({number(row.low, signed=signed)} to {number(row.high, signed=signed)})"
+
+
+def suite_text(result: SuiteComparison) -> str:
+    """Name the suite and its part, as a noun phrase."""
+    suite = result.manifest()["suite"]
+    of_one = "one log of " if suite["selection"] in suite.get("logs", ()) else "one input of "
+    return f"{_PARTS.get(suite['selection'], of_one)}the suite {suite['name']}"
+
+
+def inputs_text(result: SuiteComparison) -> str:
+    """Count the inputs, and say whether they are synthetic."""
+    suite = result.manifest()["suite"]
+    count = len(result.inputs)
+    noun = "window" if "logs" in suite else "input"
+    synthetic = _synthetic_count(result)
+    if synthetic == count:
+        return counted(count, f"synthetic {noun}")
+    return f"{counted(count, noun)}, {synthetic:,} synthetic" if synthetic else counted(count, noun)
+
+
+def _synthetic_count(result: SuiteComparison) -> int:
+    suite = result.manifest()["suite"]
+    return len(result.inputs) if suite["generated"] else len(suite.get("synthetic", ()))
+
+
+def metric_arguments(result: SuiteComparison) -> dict[str, str]:
+    """Return the arguments `metric` and `better` that repeat this ranking. Defaults are left out."""
+    suite = result.manifest()["suite"]
+    if not suite.get("other_metric"):
+        return {}
+    better = HIGHER if result.higher_is_better else LOWER
+    if better == direction_of(result.metric, SUITE_SOURCES[suite["command"]]):
+        return {"metric": result.metric}
+    return {"metric": result.metric, "better": better}
+
+
+def worst_row(result: SuiteComparison, policy: str) -> Any:
+    """Return the row of `by_input` for a policy's worst input."""
+    return worst_first(result, policy)[0]
+
+
+def worst_first(result: SuiteComparison, policy: str) -> list[Any]:
+    """Return a policy's rows of `by_input`, by the factor by which it is behind, and then by its lead."""
+    return sorted(result.by_input(policy).itertuples(), key=lambda row: (-row.ratio, row.lead))
+
+
+def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) -> str:
+    """Give the wins, the aggregates and the cautions.
+
+    differ_in_scale : whether the inputs differ so much in scale that the geometric mean ratio is the main figure
+    is_unclear      : whether the interquartile mean and the geometric mean ratio have different leaders
+    """
+    name = result.subject
+    rows = list(result.summary().itertuples())
+    subject = next(row for row in rows if row.policy == name)
+    others = [row for row in rows if row.policy != name]
+    rival = "the best other policy on each" if len(others) > 1 else others[0].policy
+    heading = result.heading(result.metric)
+    cautions = list(map(str, result.__k8slab_cautions__))
+    wins = (
+        f"On {suite_text(result)} ({inputs_text(result)}, {counted(len(result.seeds), 'seed')}), "
+        f"{name} wins {subject.wins}, ties {subject.ties} and loses {subject.losses} against {rival}."
+    )
+    interquartile = (
+        f"Its interquartile mean of {heading} is {with_interval(subject.iqm, subject)}, against "
+        f"{with_interval(others[0].iqm, others[0])} for {others[0].policy}; "
+        f"{'higher' if result.higher_is_better else 'lower'} is better."
+    )
+    # If the winner is unclear, a caution names both leaders and gives their ratios.
+    ratios = _ratio_sentence(heading, subject, others) if differ_in_scale and not is_unclear else ""
+    worst = "" if cautions else worst_sentence(result)
+    return paragraph(wins, ratios, interquartile, worst, trade_off(result), _realism_sentence(result), *cautions)
+
+
+def leaders(result: SuiteComparison) -> list[Favored]:
+    """Return the leaders by either aggregate, and the subject if it wins on any input."""
+    rows = result.summary().set_index("policy")
+    names = [result.subject] if rows["wins"][result.subject] else []
+    names += [result.ranked()[0], str(rows["geomean_ratio"].round(9).idxmin())]
+    return Pairing.by_name(result.trials, result.manifest()["baseline"]).favoring(map(result.policies.index, names))
+
+
+def trade_off(result: SuiteComparison) -> str:
+    """Say what the `leaders` gave up, unless the answer to a question has done so."""
+    is_starving = any(notice.code == "starvation" for notice in result.__k8slab_cautions__)
+    said = ["wait_max", "jct_max"] if is_starving else []
+    text = "" if question_of(result) else guardrail_sentence(leaders(result), [result.metric], omitted=said)
+    return text.replace(":", " per run:", 1)
+
+
+def _realism_sentence(result: SuiteComparison) -> str:
+    """Give the utilization of windows, or the agreement of a built-in suite with real data on its own metric."""
+    rows = result.by_input(result.subject)
+    if "busy_percent" in rows and rows["busy_percent"].notna().any():
+        ends = dict.fromkeys(f"{percent:.0f}" for percent in rows["busy_percent"].agg(["min", "max"]))
+        return f"Under {result.subject}, utilization was {' to '.join(ends)} %."
+    suite = result.manifest()["suite"]
+    if not suite["generated"] or suite.get("other_metric") or suite["name"] not in AGREEMENT:
+        return ""
+    data, tau = AGREEMENT[suite["name"]]
+    agreement = "well" if tau >= _SIMILAR_TAU else "poorly"
+    return f"The suite agrees {agreement} with {data} (Kendall's tau {number(tau)})."
+
+
+def _ratio_sentence(heading: str, own: Any, others: Sequence[Any]) -> str:
+    other = min(others, key=lambda row: row.geomean_ratio)
+    return (
+        f"Its geometric mean ratio to the best {heading} is {ratio_text(own.geomean_ratio)}, against "
+        f"{ratio_text(other.geomean_ratio)} for {other.policy}."
+    )
+
+
+def unclear_winner(result: SuiteComparison, by_iqm: str, by_ratio: str) -> str:
+    """Say that the two aggregates have different leaders."""
+    ratios = result.summary().set_index("policy")["geomean_ratio"]
+    return (
+        f"No clear winner: {by_iqm} leads by interquartile mean, but {by_ratio} by geometric mean ratio to the best "
+        f"({ratio_text(ratios[by_ratio])} against {ratio_text(ratios[by_iqm])})."
+    )
+
+
+def worst_sentence(result: SuiteComparison) -> str:
+    worst = worst_row(result, result.subject)
+    behind = "Its worst input" if worst.lead < 0 else "It is never behind. Its closest input"
+    means = f"{number(worst.mean)} against {number(worst.best_other_mean)} for {worst.best_other}"
+    return f'{behind} is "{worst.input}", with {means}.'
+
+
+def worst_call(result: SuiteComparison, policy: str) -> str:
+    """Return the Python call that repeats a policy's worst input."""
+    manifest = result.manifest()
+    worst = worst_row(result, policy)
+    seeds = result.seeds
+    names = {"policy": policy, "other": worst.best_other}
+    # A custom policy cannot be passed by name, so the call uses a variable, which a comment explains.
+    custom = {variable: name for variable, name in names.items() if name not in manifest["built_in"]}
+    listed = ", ".join(variable if variable in custom else repr(name) for variable, name in names.items())
+    command = manifest["suite"]["command"]
+    suite = repr(f"{manifest['suite']['name']}:{worst.input}")
+    if manifest["suite"].get("in_memory"):
+        suite = f"suite.select({worst.input!r})"
+    argument = "policies" if command == "compare" else "queues"
+    seed_text = len(seeds) if seeds == list(range(len(seeds))) else seeds
+    legend = ", ".join(f"{variable} is {name}" for variable, name in custom.items())
+    metrics = ", metrics=metrics" if result.metric in manifest["custom_metrics"] else ""
+    ranking = "".join(f", {name}={value!r}" for name, value in metric_arguments(result).items())
+    call = f"k8slab.{command}(suite={suite}, {argument}=[{listed}], seeds={seed_text}{metrics}{ranking})"
+    return f"{call}  {comment(legend)}" if custom else call
+
+
+def summary_table(result: SuiteComparison) -> TextTable:
+    """Return one row of text per policy."""
+    rows = [
+        [
+            row.policy,
+            with_interval(row.iqm, row),
+            *map(str, (row.wins, row.ties, row.losses)),
+            number(row.worst_lead, signed=True),
+            row.worst_input,
+            ratio_text(row.geomean_ratio),
+        ]
+        for row in result.summary().itertuples()
+    ]
+    columns = ["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input", "geomean ratio"]
+    table = TextTable(rows, columns=columns)
+    for metric in with_guardrails(result.trials, [result.metric])[1:]:
+        means = result.built_frame.groupby("policy")[metric].mean()
+        heading = result.trials.record(metric).heading
+        table[heading] = [number(means[name]) for name in result.ranked()]
+    return table
+
+
+def table_note(result: SuiteComparison) -> str:
+    """Explain the columns of `summary_table`."""
+    interval = ", with its 95 % interval" if result.summary()["low"].notna().any() else ""
+    return paragraph(
+        f"IQM: the interquartile mean of {result.heading(result.metric)} on {suite_text(result)}{interval}. "
+        "Wins, ties and losses are against the best other policy on each input. The worst lead is on the "
+        "input where a policy is behind by the largest factor. Geomean ratio: the geometric mean of the factors "
+        "behind the best policy on each input.",
+        "Further columns are means per run." if len(with_guardrails(result.trials, [result.metric])) > 1 else "",
+        "The inputs are synthetic." if _synthetic_count(result) == len(result.inputs) else "",
+    )
+
+
+def input_table(result: SuiteComparison, policy: str) -> TextTable:
+    """Return one row of text per input, worst first."""
+    rows = [
+        [
+            row.input,
+            number(row.mean),
+            row.best_other,
+            number(row.best_other_mean),
+            with_interval(row.lead, row, signed=True),
+            row.outcome,
+        ]
+        for row in worst_first(result, policy)
+    ]
+    table = TextTable(rows, columns=["input", "mean", "best other policy", "its mean", "lead (95 % CI)", "outcome"])
+    if "busy_percent" in result.by_input():
+        table["utilization (%)"] = [f"{row.busy_percent:.0f}" for row in worst_first(result, policy)]
+    return table
+
+
+def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Sequence[str] = ()) -> str:
+    """Describe the experiment for a paper."""
+    manifest = result.manifest()
+    has_intervals = result.summary()["low"].notna().any()
+    has_zero = (result.by_input()["mean"] == 0).any()
+    interval = (
+        "Its 95 % confidence interval is an expanded percentile bootstrap of the seeds, stratified by input, with "
+        "2,000 resamples. It holds for these inputs, and not for others."
+    )
+    return paragraph(
+        f"We ran {joined(result.policies)} on {suite_text(result)} ({inputs_text(result)}) with "
+        f"{software(manifest['versions'])} and {seeds_text(result.seeds)}.",
+        *input_sentences,
+        *_papers(manifest),
+        "Each seed drew a new workload for each input, the same for all policies."
+        if manifest["suite"]["generated"]
+        else "For each seed, all policies had the same input in the same order.",
+        f"The metric was {result.heading(result.metric)}. We report its interquartile mean over all runs (Agarwal et "
+        "al., NeurIPS 2021), and performance profiles of each input's mean (Dolan and More, Mathematical Programming "
+        "91, 2002).",
+        interval if has_intervals else "With so few seeds, the interquartile mean has no confidence interval.",
+        "We also report the geometric mean, over the inputs, of the factor by which a policy's mean was worse than the "
+        "best mean.",
+        "Where a mean was 0, all means on that input were first increased by 1." if has_zero else "",
+        f"No job waited in {joined(result.inputs_without_waits)}." if result.inputs_without_waits else "",
+        "On each input, a policy was paired by seed with the other policy that had the best mean.",
+        _TESTED if len(result.seeds) > 1 and not result._exact.all() else "",
+        _UNTESTED if result._exact.any() else "",
+        _FAILED_RUNS if result.built_frame["failed"].any() else "",
+        _realism_sentence(result),
+        checksum_sentence(manifest),
+        data_sentences(sources),
+    )
+
+
+def _papers(manifest: dict[str, Any]) -> Iterable[str]:
+    queues = manifest["policies"] if manifest["suite"]["command"] == "replay" else []
+    return [paper_sentences(queue, manifest["versions"]["k8slab"]) for queue in queues]
