@@ -14,6 +14,7 @@ import numpy as np
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
 from k8slab.kernels.jobs.capacity import NEVER
+from k8slab.kernels.jobs.checkpoint_writes import written_by
 from k8slab.kernels.jobs.expressions import INPUT, Program, evaluate
 
 # The attributes of `QueuedJob` that change, in the order of their numbers as inputs of a program.
@@ -31,6 +32,7 @@ class Accounts(NamedTuple):
     position    : the job's position in the queue after the last pass, or NEVER if it had none
     last_key    : the job's first sort key in the last pass
     duration_ns : the total work, or NEVER if the job does not end
+    interval_ns, write_ns : two numbers, the time between checkpoints and the time to write one
     """
 
     done_ns: Ints
@@ -44,12 +46,18 @@ class Accounts(NamedTuple):
     submit_ns: Ints
     duration_ns: Ints
     gpus: Floats
+    interval_ns: int
+    write_ns: int
 
 
 @inlined_kernel
 def _work(accounts: Accounts, number: int, job: np.uint64, now_ns: int) -> float:
     """Return DONE_S or REMAINING_S of a job. Unlike the attained service, work excludes the start cost."""
     ran_ns = max(now_ns - max(accounts.since_ns[job], accounts.resume_ns[job]), 0)
+    if accounts.write_ns > 0:
+        advanced_ns = max(accounts.since_ns[job] - accounts.resume_ns[job], 0)
+        before_ns = written_by(advanced_ns, accounts.interval_ns, accounts.write_ns)
+        ran_ns -= written_by(advanced_ns + ran_ns, accounts.interval_ns, accounts.write_ns) - before_ns
     done_ns = float(accounts.done_ns[job] + np.rint(ran_ns * min(accounts.speed[job], float(NEVER))))
     done_ns = min(done_ns, float(accounts.duration_ns[job]))
     if number == DONE_S:
@@ -96,10 +104,15 @@ def _load_inputs(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) 
 
 
 def _load_inputs_in_numpy(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> None:
-    rows = Accounts._make(column[jobs] for column in accounts)
+    writes = accounts.interval_ns, accounts.write_ns
+    rows = Accounts._make([*(column[jobs] for column in accounts[: -len(writes)]), *writes])
     is_running = rows.since_ns < NEVER
     held_ns = np.where(is_running, now_ns - rows.since_ns, 0)
     ran_ns = np.maximum(now_ns - np.maximum(rows.since_ns, rows.resume_ns), 0)
+    if accounts.write_ns > 0:
+        advanced_ns = np.maximum(rows.since_ns - rows.resume_ns, 0)
+        for_arrays = written_by.py_func  # type: ignore[attr-defined]
+        ran_ns -= for_arrays(advanced_ns + ran_ns, *writes) - for_arrays(advanced_ns, *writes)
     done_ns = np.minimum(rows.done_ns + np.rint(ran_ns * np.minimum(rows.speed, float(NEVER))), rows.duration_ns)
     values = {
         IS_RUNNING: is_running,

@@ -1,4 +1,4 @@
-"""Sort the waiting jobs by a recorded order in which only their waits change.
+"""Sort the waiting jobs by a recorded order in which only their waits and the work left of their workflows change.
 
 Few jobs overtake others between two passes, so an insertion sort of the previous order takes nearly linear time.
 """
@@ -8,24 +8,48 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
-from k8slab.kernels.arrays import Ints
+from k8slab.kernels.arrays import Floats, Ints
+from k8slab.kernels.jobs.accounts import WAIT_S
 from k8slab.kernels.jobs.expressions import INPUT, Program, evaluate
 
 # Beyond this many moves for each job, as after a burst of arrivals, a sort in Python is faster.
 MOVES_PER_JOB = 32
 
 
+class WorkLeft(NamedTuple):
+    """The work of W workflows, in microseconds. All arrays are empty if the loop does not follow it.
+
+    workflow : int64[P]        each pod's workflow, or -1
+    work_us  : float64[P]
+    left_us  : float64[W + 1]  the work of the pods that have not succeeded. The last entry is for the workflow -1
+    """
+
+    workflow: Ints
+    work_us: Floats
+    left_us: Floats
+
+
 class AgingOrder(NamedTuple):
     """An order that the loop evaluates without Python.
 
-    program   : its only input is the wait. Without results, Python must evaluate the order
+    program   : its inputs are the wait and the work left. Without results, Python must evaluate the order
     submit_ns : int64[J]
+    workflow  : int64[J]  empty without workflows
     positions : int64[J]  scratch
     """
 
     program: Program
     submit_ns: Ints
+    workflow: Ints
     positions: Ints
+    work_left: WorkLeft
+
+
+@inlined_kernel
+def count_work_done(work: WorkLeft, pod: int) -> None:
+    """Subtract a pod that has succeeded from its workflow."""
+    if pod < work.workflow.shape[0]:
+        work.left_us[work.workflow[pod]] -= work.work_us[pod]
 
 
 @inlined_kernel
@@ -48,9 +72,12 @@ def sort_aging(order: AgingOrder, queue: Ints, copy: Ints, now_ns: int) -> bool:
     if program.results.shape[0] == 0:
         return False
     for at in range(program.code.shape[0]):
-        if program.code[at, 0] == INPUT:
+        if program.code[at, 0] == INPUT and program.code[at, 1] == WAIT_S:
             for i in range(count):
                 program.registers[at, i] = (now_ns - order.submit_ns[queue[i]]) / 1e9
+        elif program.code[at, 0] == INPUT:
+            for i in range(count):
+                program.registers[at, i] = order.work_left.left_us[order.workflow[queue[i]]] / 1e6
     if not evaluate(program, queue):
         return False  # Python reports the NaN.
     # The keys are stored by position in `queue`, so the insertion sort orders these positions and leaves `queue` alone.

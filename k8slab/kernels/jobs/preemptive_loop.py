@@ -37,6 +37,7 @@ from k8slab.kernels.jobs.backlog import (
     take_out,
 )
 from k8slab.kernels.jobs.capacity import NEVER, add_pod, covers, fits_any
+from k8slab.kernels.jobs.checkpoint_writes import pauses_ns, written_by
 from k8slab.kernels.jobs.expressions import CHANGING, CONSTANT_RESULTS, Program
 from k8slab.kernels.jobs.loop_state import (
     ARRIVED,
@@ -52,14 +53,16 @@ from k8slab.kernels.jobs.loop_state import (
     Loop,
     Placing,
     add_time,
+    arrive_due,
     emit,
     job_fits,
     member_span,
+    next_step_ns,
     place_job,
     record_delay,
     release_pods,
 )
-from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ENDED
+from k8slab.kernels.runtime.fast_forward_columns import BOUND, ENDED
 
 # An entry of `Queue.victims` for a job that may keep running after all.
 SPARED = -1
@@ -74,6 +77,7 @@ class Work(NamedTuple):
 
     saved_ns, end_ns : int64[J]  the work at the last checkpoint, and the time at which a running job ends
     interval_ns      : the time between checkpoints, or -1
+    write_ns         : the time to write one
     saves            : whether a preempted job keeps all its work
     has_speeds       : whether the loop calls `SetSpeed`. Otherwise, every job runs at speed 1
     """
@@ -97,6 +101,7 @@ class Work(NamedTuple):
     duration_ns: Ints
     gpus: Floats
     interval_ns: int
+    write_ns: int
     start_cost_ns: int
     restart_cost_ns: int
     saves: bool
@@ -165,9 +170,19 @@ def _time_to_finish(work: Work, job: int) -> int:
     left_ns = work.duration_ns[job] - work.done_ns[job]
     if work.duration_ns[job] == NEVER or (speed <= 0 and left_ns > 0):
         return NEVER
-    if speed == 1 or left_ns == 0:  # exact, unlike a division
-        return int(left_ns)
-    return int(np.rint(left_ns / speed)) if left_ns / speed < 2.0**63 else NEVER
+    if speed != 1 and left_ns > 0:  # A division is not exact.
+        left_ns = int(np.rint(left_ns / speed)) if left_ns / speed < 2.0**63 else NEVER
+    return int(add_time(left_ns, pauses_ns(left_ns, work.interval_ns, work.write_ns)))
+
+
+@inlined_kernel
+def _worked_ns(work: Work, job: int, from_ns: int, until_ns: int) -> int:
+    """Return the part of a span in which a job that has resumed writes no checkpoint."""
+    if work.write_ns == 0:
+        return until_ns - from_ns
+    before_ns = written_by(from_ns - work.resume_ns[job], work.interval_ns, work.write_ns)
+    writing_ns = written_by(until_ns - work.resume_ns[job], work.interval_ns, work.write_ns) - before_ns
+    return int(until_ns - from_ns - writing_ns)
 
 
 @no_refcount_kernel
@@ -181,13 +196,15 @@ def _stop(work: Work, job: int, now_ns: int) -> None:
     paid_from_ns = max(since_ns, resume_ns - work.cost_ns[job])
     paid_until_ns = min(now_ns, resume_ns)
     work.overhead_ns[job] += max(paid_until_ns - paid_from_ns, 0)
-    # The job makes progress from `resume_ns` on, and saves its work every `interval_ns` after that time.
+    # The job makes progress from `resume_ns` on, and completes a checkpoint in each period after that time.
     begin_ns = max(since_ns, resume_ns)
     if now_ns > begin_ns:
-        checkpoint_ns = now_ns - (now_ns - resume_ns) % max(work.interval_ns, 1)
+        checkpoint_ns = now_ns - (now_ns - resume_ns) % max(work.interval_ns + work.write_ns, 1)
         if work.interval_ns >= 0 and checkpoint_ns > begin_ns:
-            work.saved_ns[job] = work.done_ns[job] + _work_in(work, job, checkpoint_ns - begin_ns)
-        work.done_ns[job] += _work_in(work, job, now_ns - begin_ns)
+            work.saved_ns[job] = work.done_ns[job] + _work_in(work, job, _worked_ns(work, job, begin_ns, checkpoint_ns))
+        worked_ns = _worked_ns(work, job, begin_ns, now_ns)
+        work.overhead_ns[job] += now_ns - begin_ns - worked_ns
+        work.done_ns[job] += _work_in(work, job, worked_ns)
     work.speed[job] = 0.0
     work.since_ns[job] = work.resume_ns[job] = work.end_ns[job] = NEVER
 
@@ -464,13 +481,13 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: Set
     """End the due jobs, admit the due pods, and make one pass. Return False if a function's value is invalid."""
     state = loop.state
     counts = state.counts
-    arriving = loop.conditions.arriving
-    first_arrival = counts[ARRIVED]
+    first_event = counts[EVENTS]
     _finish_due(loop, placing, queue, work, now_ns)
-    while counts[ARRIVED] < arriving.shape[0] and loop.conditions.arrival_ns[counts[ARRIVED]] == now_ns:
-        job = loop.jobs.job_of[arriving[counts[ARRIVED]]]
-        emit(loop, now_ns, ADDED, arriving[counts[ARRIVED]], -1)
-        counts[ARRIVED] += 1
+    first_arrival = counts[EVENTS]
+    arrive_due(loop, first_event, now_ns)
+    arrived = loop.events.pod[first_arrival : counts[EVENTS]]
+    for pod in arrived:
+        job = loop.jobs.job_of[pod]
         state.arrived[job] += 1
         if state.arrived[job] == loop.jobs.size[job]:
             state.queue[counts[QUEUED]] = job
@@ -482,7 +499,7 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: Set
     safe = _count_safe(queue.backlog, work, jobs)
     _mark_within_capacity(loop, queue, work, jobs, safe)
     _start_in_order(loop, placing, queue, work, set_speed, safe, now_ns)
-    for pod in arriving[first_arrival : counts[ARRIVED]]:
+    for pod in arrived:
         if not _is_running(work, loop.jobs.job_of[pod]):
             record_delay(state, pod, now_ns)
     is_valid = run_program(queue.timer, queue.accounts, state.queue[: counts[QUEUED]], now_ns)
@@ -505,14 +522,15 @@ def advance(
     The counts NOW and STOPPED are then the time of the last step, and whether a function's value was invalid in it.
     """
     counts = loop.state.counts
-    arrival_ns = loop.conditions.arrival_ns
     counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = 0
     for _ in range(max_steps):
-        now_ns = arrival_ns[counts[ARRIVED]] if counts[ARRIVED] < arrival_ns.shape[0] else NEVER
+        now_ns = NEVER
         for job in loop.state.queue[: counts[QUEUED]]:
             now_ns = min(now_ns, work.end_ns[job])
         # If only the timer is left, the caller decides whether the run has ended.
-        now_ns = min(now_ns, counts[TIMER_NS]) if now_ns < NEVER else NEVER
+        if now_ns == NEVER and counts[ARRIVED] == loop.conditions.arriving.shape[0]:
+            break
+        now_ns = next_step_ns(loop, min(now_ns, counts[TIMER_NS], before_ns))
         # Stop unless the buffer has room for three events of every pod, the most that one step can emit.
         if now_ns >= before_ns or counts[EVENTS] + 3 * queue.pods.shape[0] > loop.events.pod.shape[0]:
             break

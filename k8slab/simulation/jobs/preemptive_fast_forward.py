@@ -29,10 +29,9 @@ from k8slab.errors import PluginError
 from k8slab.kernels.jobs import backlog, loop_state, preemptive_loop
 from k8slab.kernels.jobs.expressions import Program
 from k8slab.kernels.jobs.preemptive_loop import TIMER_NS, Queue, SetSpeed, Work
-from k8slab.kernels.runtime.fast_forward_columns import ADDED
 from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
-from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, LoopInputs, zeros
+from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, LoopInputs, skip_arrivals, zeros
 from k8slab.simulation.jobs.recorded_keys import accounts_of
 from k8slab.simulation.jobs.recording import record
 from k8slab.simulation.runtime.world import World
@@ -91,6 +90,8 @@ class PreemptiveFastForwarder:
             scheduler,
             self._progress,
         )
+        if world.parts.dependencies is not None:
+            self.covers += (world.parts.dependencies,)
 
     def fast_forward(self, before_ns: int, limits: IntervalLimits) -> bool:
         """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
@@ -212,6 +213,7 @@ class PreemptiveFastForwarder:
             gpus=table.total @ milli_units(table.resources) / MILLI_PER_GPU,
             # -1 means that jobs take no periodic checkpoints.
             interval_ns=-1 if checkpoints.interval_ns is None else checkpoints.interval_ns,
+            write_ns=checkpoints.cost_ns,
             start_cost_ns=start_cost_ns,
             restart_cost_ns=restart_cost_ns,
             saves=checkpoints.saves_on(parts.queue.preemption or "restart"),
@@ -265,7 +267,7 @@ class PreemptiveFastForwarder:
         world.clock.sleep_until(counts.item(loop_state.NOW))
         world.kubelets.skip_journal()
         world.workloads.skip_journal()
-        world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
+        skip_arrivals(world)
 
         # Copy back the progress of the jobs that had an event, except those that both arrived and ended in the
         # interval.
@@ -289,9 +291,8 @@ def preemptive_fast_forwarder(
     progress = scheduler.progress
     if PREEMPTIVE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.preemption is None:
         return None
-    # The loop needs jobs and their progress accounts. It does not pause for checkpoints, or resize elastic jobs,
-    # which have a `nominal` size.
-    if progress is None or progress.writes is not None or parts.table.nominal.any() or not parts.table.count:
+    # The loop needs jobs and their progress accounts. It does not resize elastic jobs, which have a `nominal` size.
+    if progress is None or parts.table.nominal.any() or not parts.table.count:
         return None
     speeds = progress.speeds
     # The loop sets a job's speed only at its start, so the speed may depend on nothing but the job and its nodes.

@@ -17,7 +17,7 @@ class RecordedKeys:
     """A replacement for `order_keys` that gives the same results.
 
     It calls `order_keys` for a user's function, which may keep state, and once the table has changed, because a
-    recording holds the jobs' constants. A recording also knows nothing of the time that checkpoints take.
+    recording holds the jobs' constants.
     """
 
     def __init__(self, table: JobTable, progress: JobProgress) -> None:
@@ -34,7 +34,7 @@ class RecordedKeys:
 
     def _program(self, order: Order) -> Program | None:
         is_shipped = getattr(order, "__module__", None) == preemptive_orders.__name__
-        if not is_shipped or self._progress.writes is not None or self._table.revision != self._revision:
+        if not is_shipped or self._table.revision != self._revision:
             return None
         if order not in self._programs:
             self._programs[order] = record(order, self._table)
@@ -43,6 +43,7 @@ class RecordedKeys:
 
 def accounts_of(table: JobTable, progress: JobProgress) -> Accounts:
     """Return the columns that a recorded order or timer reads, without copying them."""
+    interval_ns, write_ns = progress.writes or (0, 0)
     return Accounts(
         done_ns=progress.done_ns,
         attained_ns=progress.attained_ns,
@@ -55,4 +56,6 @@ def accounts_of(table: JobTable, progress: JobProgress) -> Accounts:
         submit_ns=table.submit_ns,
         duration_ns=table.duration_ns,
         gpus=progress.gpus,
+        interval_ns=interval_ns,
+        write_ns=write_ns,
     )

@@ -21,6 +21,7 @@ from k8slab.domain.columns import NEVER, Names
 from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, NOMINAL_PODS, WORKFLOW
 from k8slab.domain.pod_facts import NO_WORKFLOWS
 from k8slab.domain.state_codes import FINISHED_EVENT, SUCCEEDED
+from k8slab.kernels.jobs.aging import WorkLeft
 from k8slab.simulation.jobs.trace_pods import TracePods
 from k8slab.state.cluster_state import ClusterState
 
@@ -66,7 +67,6 @@ class Workflows:
         self._pods = pods
         self.exist = any(map(has_workflows, pods.tables))
         self.has_parents = any(DEPENDS_ON in table.labels for table in pods.tables)
-        self.is_followed = False
         # `_left_us` reflects this many rows of the journal, which are those up to this version and time.
         self._journal_rows = 0
         self._moment = (-1, -1)
@@ -79,14 +79,19 @@ class Workflows:
 
     def work_left_s(self, pod_rows: Ints | int, now_ns: int) -> Any:
         rows = self.rows(pod_rows)
-        self.is_followed = True
-        if self._moment != (self._state.version, now_ns):
-            self._moment = self._state.version, now_ns
-            self._follow(now_ns)
+        self._follow(now_ns)
         return self._left_us[rows] / 1e6
+
+    def for_loop(self, now_ns: int) -> WorkLeft:
+        """Return the work left at this time, as a copy that a compiled loop updates."""
+        self._follow(now_ns)
+        return WorkLeft(workflow=self._workflow_by_row, work_us=self._work_us_by_row, left_us=self._left_us.copy())
 
     def _follow(self, now_ns: int) -> None:
         """Count the pods that have succeeded by a time. An explanation can ask for an earlier time than the last."""
+        if self._moment == (self._state.version, now_ns):
+            return
+        self._moment = self._state.version, now_ns
         journal = self._state.journal.columns(copy=False)
         end = int(journal["time_ns"].searchsorted(now_ns, side="right"))
         span = slice(*sorted((self._journal_rows, end)))

@@ -39,19 +39,19 @@ class ArrivalController:
         last = self._at.searchsorted(before_ns)
         return self._at[self._next : last], self._rows[self._next : last]
 
-    def advance(self, count: int) -> None:
-        """Move past `count` arrivals that the caller has applied to the state."""
-        self._next += count
+    def skip_until(self, now_ns: int) -> None:
+        """Move past the arrivals up to and including a time, which the caller has handled."""
+        self._next = int(self._at.searchsorted(now_ns, side="right"))
         self._next_ns = int(self._at[self._next]) if self._next < len(self._at) else None
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._next_ns
 
     def run_once(self, now_ns: int) -> None:
-        first, last = self._next, int(np.searchsorted(self._at, now_ns, side="right"))
-        rows = self._rows[first:last]
+        first = self._next
+        self.skip_until(now_ns)
+        rows = self._rows[first : self._next]
         self.admit(rows if self.hold is None else rows[~self.hold(rows)], now_ns)
-        self.advance(last - first)
 
     def admit(self, rows: Ints, now_ns: int) -> None:
         """Make pods arrive now, unless admission control rejects them."""

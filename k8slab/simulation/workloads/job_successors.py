@@ -107,8 +107,8 @@ class JobSuccessors:
         job_of_completion = _positions(owners, completing_owners)
         return pods, Successors(job_of_pod, job_of_completion, end - counts, end, self._state.pod_count)
 
-    def create(self, prepared: PreparedPods, rows: Ints, events: EventBuffer) -> int:
-        """Reserve the pods that the events add, and return their number. rows : of `prepared`, as the loop left them"""
+    def create(self, prepared: PreparedPods, rows: Ints, events: EventBuffer) -> None:
+        """Reserve the pods that the events add. rows : of `prepared`, as the loop left them"""
         first = self._state.pod_count
         at_ns = events.at_ns[(events.event_type == ADDED) & (events.pod >= first)]
         if len(at_ns):
@@ -118,7 +118,6 @@ class JobSuccessors:
             created = self._workloads.reserve(owners)
             for owner in {*owners.tolist()}:
                 self._initializer.initialize_steps(created[owners == owner], owner, at_ns[owners == owner])
-        return len(at_ns)
 
     def finish(self, succeeded: Ints, now_ns: int) -> None:
         """Count the pods that succeeded in the interval, once its events are in the state."""

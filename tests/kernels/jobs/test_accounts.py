@@ -13,7 +13,8 @@ NOW_NS = 10**12
 
 @pytest.mark.long
 @pytest.mark.compiled
-def test_each_input_equals_its_numpy_version():
+@pytest.mark.parametrize("write_ns", [0, NOW_NS // 50])
+def test_each_input_equals_its_numpy_version(write_ns):
     draw = np.random.default_rng(0)
 
     def times(limit=NOW_NS, never=0.0):
@@ -31,6 +32,8 @@ def test_each_input_equals_its_numpy_version():
         submit_ns=times(),
         duration_ns=times(2 * NOW_NS, never=0.3),
         gpus=draw.choice([0.0, 0.5, 8.0], JOBS),
+        interval_ns=NOW_NS // 20,
+        write_ns=write_ns,
     )
     # The last instruction is not an input, so its register must stay as it is.
     code = np.array([*([INPUT, number, 0, 0] for number in draw.permutation(len(INPUTS))), [INPUT + 1, 0, 0, 0]])
