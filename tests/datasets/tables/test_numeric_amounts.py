@@ -1,5 +1,7 @@
 """A numeric column gives the amounts and the messages of the parser of single quantities."""
 
+from unittest import mock
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -57,6 +59,27 @@ def test_numeric_column_rounds_like_single_quantities(values, dtype):
     for resource, unit in UNITS:
         size = parse_quantity(f"1{unit or ''}")
         assert read(cells, resource, unit)[0] == [amount(resource, parse_quantity(cell) * size) for cell in cells]
+
+
+TEXTS = st.builds(
+    "{}{}".format,
+    st.integers(0, 9999) | st.sampled_from(["007", "1.5", "1,500", "-1", "", 2**33, 10**15 - 1, 10**20]),
+    st.sampled_from(["", "m", "M", "Ki", "Mi", " GiB", "gb", " cores", "n", "E", "e", "Ei", "x", "%"]),
+)
+
+
+@pytest.mark.long
+@given(st.lists(TEXTS | st.none(), min_size=1, max_size=4))
+def test_column_of_texts_reads_as_with_the_parser_alone(cells):
+    for resource, unit in UNITS + SHARES:
+        with mock.patch("k8slab.datasets.tables.reader.numeric_amounts", return_value=None):
+            expected = read(cells, resource, unit)
+        assert read(cells, resource, unit) == expected
+
+
+def test_whole_numbers_with_a_unit_need_no_parser_unless_they_are_implausible():
+    table = table_of(["16 GiB", "8192Ki", "1.5Gi", "512m", "16", None], "memory", None)
+    assert numeric_amounts(table, "memory", "memory").tolist() == [2**34, 2**23, -1, -1, -1, -1]
 
 
 def test_measured_values_rarely_need_the_parser():
