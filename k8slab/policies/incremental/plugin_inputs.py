@@ -62,13 +62,17 @@ class PluginInputs:
         if self.reads_attributes and index.plugins is not None:
             index.plugins.nodes[:, positions] = self._layout.node_values(self._state.node_columns().take(rows))
 
-    def for_pods(self, index: ScoreIndex, node_rows: Ints, pod_rows: Ints) -> ScoreIndex:
-        """Return the index with the inputs that a scan needs to place these pods at the current time."""
+    def for_pods(self, index: ScoreIndex, node_rows: Ints, pod_rows: Ints, usage: Ints | None = None) -> ScoreIndex:
+        """Return the index with the inputs that a scan needs to place these pods at the current time.
+
+        usage : int64[R, N]  replaces the current usage offsets of the nodes
+        """
         plugins = index.plugins
         if plugins is None or not plugins.scanned:
             return index
         nodes, resources = self._state.node_columns(), len(plugins.units)
         plugins.parameters[:, 0] = nodes.time_s
         if self.reads_usage and nodes.usage_offset is not None:
-            plugins.nodes[2 * resources : 3 * resources, : len(node_rows)] = nodes.usage_offset()[:, node_rows]
+            offsets = nodes.usage_offset() if usage is None else usage
+            plugins.nodes[2 * resources : 3 * resources, : len(node_rows)] = offsets[:, node_rows]
         return index._replace(plugins=plugins._replace(pods=self._layout.pod_values(self._state.pod_columns(pod_rows))))

@@ -137,7 +137,7 @@ class NodeChooser:
         self.reads_taints = any(item.source.declared for item in node_plugins_of(world.policy))
         self._scores: _Scores | None = None
         # Whether the scores depend on the estimate of the workload; see `load`.
-        self._follows_estimate = False
+        self.follows_estimate = False
         # The loop has only the callback's address, so this reference keeps the callback alive.
         self._function = CFUNCTYPE(None)()
         # What `_scores` was built from, as of the last `load`: the estimate of the workload, an array that identifies
@@ -170,10 +170,11 @@ class NodeChooser:
         self._index = view.scores.bonus
         self._nodes = scored_nodes
         scores = self._scores
-        if scores is None:
+        # With dependencies, the order of the arrivals is not known in advance.
+        if scores is None or (self.follows_estimate and self._world.parts.dependencies is not None):
             return None
         # The scores become stale when the estimate is renewed, so the loop must stop at the pod that renews it.
-        if self._follows_estimate and (pod := state.first_to_renew_estimate(loop.conditions.arriving)) >= 0:
+        if self.follows_estimate and (pod := state.first_to_renew_estimate(loop.conditions.arriving)) >= 0:
             loop.conditions.stop_pods[pod] = True
         return self._new_chooser(loop, rows, scores)
 
@@ -199,10 +200,10 @@ class NodeChooser:
         pods = self._world.state.pod_columns(rows)
         if not node_plugins_of(policy):
             return self._device_scores(nodes, pods, loop)
-        self._follows_estimate = prepares(policy)  # A plugin's `prepare` derives its parameters from the workload.
+        self.follows_estimate = prepares(policy)  # A plugin's `prepare` derives its parameters from the workload.
         # SPEC_LABEL restricts a pod to some GPU models. The parameters of the plugin least-stranded then depend on the
         # nodes that a job may use, which differ from job to job.
-        if self._follows_estimate and SPEC_LABEL in pods.labels:
+        if self.follows_estimate and SPEC_LABEL in pods.labels:
             return None
         return self._plugin_scores(policy.snapshot(nodes, pods), view, loop)
 
@@ -216,7 +217,7 @@ class NodeChooser:
         # The loop's free GPU capacity is copied into the table of devices, so both must have the same shape.
         if devices is None or devices.nodes.milli.shape != loop.free.gpus.shape:
             return None
-        self._follows_estimate = devices.follows_estimate
+        self.follows_estimate = devices.follows_estimate
         return _DeviceScores(devices, nodes.schema.index(CPU), self._world.streams.seed)
 
     def _plugin_scores(self, snapshot: SchedulingSnapshot, view: IndexView, loop: Loop) -> _Scores | None:

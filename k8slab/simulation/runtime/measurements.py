@@ -10,6 +10,7 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.infrastructure.clocks import VirtualClock
+from k8slab.kernels.runtime.fast_forward_columns import UsageOffsets
 from k8slab.simulation.overcommit.delivered import DeliveredUsage
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.usage import PodUsage
@@ -50,6 +51,27 @@ class RunMeasurements:
         """See `UsageAhead`."""
         used = [self._demand.full(rows, resource) for resource in range(len(self.state.schema))]
         return np.stack(used, axis=1) - self.state.pod_request[rows]
+
+    def steady_until_ns(self, pod_rows: Ints, at_ns: int) -> int:
+        """Return the time before which these pods keep the usage that they have at `at_ns`, or would start with."""
+        if self._demand.loads_by_owner:
+            return at_ns
+        starts_ns = self.state.pod_runs_ns[pod_rows]
+        until_ns = int(starts_ns[starts_ns >= at_ns].min(initial=NEVER))
+        for resource in () if self._demand.series is None else self._demand.series.resources:
+            until_ns = int(self._demand.next_change_ns(pod_rows, resource, at_ns).min(initial=until_ns))
+        return until_ns
+
+    def for_loop(self, ending: Ints, starting: Ints, at_ns: int) -> UsageOffsets:
+        """Return the offsets at a time, which hold up to `steady_until_ns` while no node is tight."""
+        rows = np.concatenate([ending, starting])
+        offsets = self.pod_offsets(rows)
+        if (series := self._demand.series) is not None:
+            for resource in series.resources:
+                covered = series.covers(rows, resource)
+                used = np.rint(series.current(rows[covered], resource, at_ns).amount)
+                offsets[covered, resource] = used - self.state.pod_request[rows[covered], resource]
+        return UsageOffsets(nodes=self._offset_at(at_ns), pods=offsets)
 
     @property
     def _demand(self) -> PodUsage:

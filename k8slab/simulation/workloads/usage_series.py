@@ -185,10 +185,10 @@ class PodSeries:
         return found._replace(values=found.values * self._scale(np.array([pod_row]), resource)[0])
 
     def current(self, pod_rows: Ints, resource: int, now_ns: int) -> Current:
-        """Return the usage of running pods."""
+        """Return the usage of pods. Those that do not run yet count as starting now."""
         track = self.resources[resource]
         sample, until_ns = np.empty((2, len(pod_rows)), dtype=np.int64)
-        origin_ns = self._origin_ns(pod_rows, self._world.state.pod_runs_ns[pod_rows])
+        origin_ns = self._origin_ns(pod_rows, np.minimum(self._world.state.pod_runs_ns[pod_rows], now_ns))
         series = self.of_pods[pod_rows]
         current_samples(track.first, track.at_ns, self.source.period_ns, series, origin_ns, now_ns, sample, until_ns)
         return Current(track.value[sample] * self._scale(pod_rows, resource), until_ns)

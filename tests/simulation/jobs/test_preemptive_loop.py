@@ -9,7 +9,7 @@ from k8slab.errors import InputError, PluginError
 from k8slab.policies import policy
 from k8slab.simulation import ListedFailures, LocalitySpeed
 from k8slab.simulation.jobs import preemptive_fast_forward
-from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, trace
+from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, trace, with_parents
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
@@ -36,7 +36,7 @@ BY_SIZE = pd.DataFrame({"size": range(1, 7), "speed": [0.7, 1, np.pi, np.inf, 0,
 SPEEDS = [None, LocalitySpeed(0.83, 0.31, ZONE), [BY_SIZE, LocalitySpeed(0.9)]]
 
 
-def check_equal_runs(seed):
+def check_equal_runs(seed, has_parents=False, **changes):
     rng = np.random.default_rng(seed)
     jobs = random_jobs(rng, 40, gpus=seed % 5 < 2)
     for item in jobs:
@@ -50,10 +50,11 @@ def check_equal_runs(seed):
         "policy": policy(rng.choice(["kube-default", "most-allocated"])).with_ties("random"),
         "faults": [ListedFailures(events=outages)] * (rng.random() < 0.4),
         "until": (500, None, None)[rng.integers(3)],
+        **changes,
     }
     if isinstance(settings["speed"], list):  # A job with speed 0 never ends.
         settings["until"] = 900
-    inputs = nodes(8, 6, 8, 8, zones="aabb", gpus=4), trace(*jobs)
+    inputs = nodes(8, 6, 8, 8, zones="aabb", gpus=4), with_parents(trace(*jobs), rng) if has_parents else trace(*jobs)
     compiled, stepwise = run(*inputs, **settings), run_stepwise(*inputs, **settings)
     assert "fast-forward" in [use.path for use in compiled.placement_paths]
     assert compiled.frames.jobs["preemptions"].any()
@@ -71,6 +72,16 @@ def check_equal_runs(seed):
 def test_compiled_loop_equals_step_by_step_run(seed, monkeypatch):
     monkeypatch.setattr(preemptive_fast_forward, "MAX_STEPS", 17)
     check_equal_runs(seed)
+
+
+@pytest.mark.long
+@pytest.mark.compiled
+@pytest.mark.ci_cases(3)
+@pytest.mark.parametrize("seed", range(8))
+def test_compiled_loop_pays_for_checkpoints_and_releases_dependent_jobs(seed, monkeypatch):
+    monkeypatch.setattr(preemptive_fast_forward, "MAX_STEPS", 17)
+    checkpoints = Checkpoints(10, 4, 1, on_preemption=seed % 4 == 0, cost=3)
+    check_equal_runs(seed, has_parents=seed % 3 > 0, checkpoints=checkpoints)
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """Builders and checks for simulations with gangs and queue policies."""
 
+from dataclasses import replace
 from unittest import mock
 
 import numpy as np
@@ -7,7 +8,7 @@ import pandas as pd
 
 import k8slab
 from k8slab.domain.columns import NEVER, Codes
-from k8slab.domain.job_columns import GANG, JOB, TOPOLOGY_KEY
+from k8slab.domain.job_columns import DEPENDS_ON, GANG, JOB, TOPOLOGY_KEY, WORKFLOW
 from k8slab.domain.resources import ResourceSchema
 
 ZONE = "topology.kubernetes.io/zone"
@@ -74,6 +75,17 @@ def random_jobs(rng, count=60, *, gpus=False):
             )
         )
     return jobs
+
+
+def with_parents(workload, rng):
+    """Let each job depend on up to two others, in an order that is not that of the rows, and name workflows."""
+    jobs = workload.labels[JOB]
+    rank = np.argsort(rng.permutation(len(jobs.values)))
+    parents = [rng.permutation(np.flatnonzero(rank < own))[: rng.choice([0, 0, 1, 2])] for own in rank]
+    cells = Codes.of(";".join(jobs.values[parent] for parent in each) or None for each in parents)
+    workflows = Codes.of(rng.choice([None, "u", "v", "w"], len(rank)))
+    labels = {DEPENDS_ON: cells.take(jobs.codes), WORKFLOW: workflows.take(jobs.codes)}
+    return replace(workload, labels={**workload.labels, **labels})
 
 
 def run(cluster, workload, until="completion", **settings):
