@@ -8,13 +8,12 @@ from statistics import median
 import pytest
 
 from benchmarks.figures import Headline, publish_against, publish_duration
-from benchmarks.measuring import cpu_seconds
-from benchmarks.sizes import SMALL, check_answer, sized
+from benchmarks.measuring import cpu_seconds, report
+from benchmarks.sizes import SMALL, assert_full_size, check_answer, sized
 from k8slab import Cluster, KubernetesOrchestrator, Node, NodeState, Pod, PodPhase, Workload
+from k8slab import simulation as sim
 from k8slab.application import PodScheduler
 from k8slab.infrastructure import InMemoryNodeRepository, InMemoryPodRepository, VirtualClock
-
-pytestmark = pytest.mark.published
 
 MIB = 2**20
 PEER = "A loop in plain Python"
@@ -65,6 +64,7 @@ def plain_stats(nodes: list[Node], pods: list[Pod]) -> tuple[int, int, float, fl
 
 
 @pytest.mark.parametrize(("size", "limits"), [(500, (4, 0.3, 1.5)), (5_000, (0.35, 0.15, 0.4))], ids=["500", "5000"])
+@pytest.mark.published
 def test_calls_against_plain_loops(size: int, limits: tuple[float, float, float]) -> None:
     service = filled(sized(size, size // 100))
     # A repository marks the nodes that it returns, which would slow down the plain loops' attribute access.
@@ -95,6 +95,7 @@ def test_calls_against_plain_loops(size: int, limits: tuple[float, float, float]
     publish_against(PEER, f"{case}: `schedule_pod`", median(ours_s), median(plain_s), limit=limits[0], headline=pod_row)
 
 
+@pytest.mark.published
 def test_workload_against_single_calls() -> None:
     cluster = Cluster.synthetic(sized(5_000, 10))
     workload = Workload.synthetic(sized(50_000, 100))
@@ -110,6 +111,7 @@ def test_workload_against_single_calls() -> None:
     publish_against("`schedule_pod` for each pod", case, batch_s, single_s, limit=0.1)
 
 
+@pytest.mark.published
 def test_evacuation() -> None:
     nodes, failed = sized(5_000, 20), sized(100, 2)
     service = filled(nodes)
@@ -124,6 +126,7 @@ def test_evacuation() -> None:
     publish_duration("Orchestrator: evacuate 100 of 5,000 nodes, and place their 1,000 pods again", seconds, limit=22)
 
 
+@pytest.mark.published
 def test_step_with_waiting_pods() -> None:
     service = filled(sized(1_000, 10))
     service.step()
@@ -139,3 +142,24 @@ def test_step_with_waiting_pods() -> None:
     check_answer(service.get_node_status("new").pods)
     case = "Orchestrator on 1,000 nodes: 13 steps while 664 different pods wait"
     publish_against("Idle steps", case, waiting_s, idle_s, limit=5)
+
+
+def autoscaled_services(count: int) -> list[int]:
+    cluster = Cluster.from_frame({"count": [count // 3], "cpu": 32, "memory": "128Gi"})
+    service = KubernetesOrchestrator(cluster=cluster, clock=VirtualClock(), background=False)
+    for name in (f"s{number}" for number in range(count)):
+        service.deploy(name, {"cpu": "500m", "memory": "1Gi"}, replicas=6)
+        service.autoscale(sim.HorizontalAutoscaler(name, max_replicas=20, target=60))
+        service.set_load(name, sim.Load(cpu=2, swing=0.5, period="10m"))
+    service.run("5m")
+    return service.frames.scaling["desired"].tolist()
+
+
+def test_ten_times_the_services_with_hpas() -> None:
+    count = sized(15, 3)
+    small, small_s = cpu_seconds(lambda: autoscaled_services(count))
+    large, large_s = cpu_seconds(lambda: autoscaled_services(10 * count))
+    assert sorted(large) == sorted(10 * small)
+    check_answer(small)
+    report(f"Orchestrator: {count} services with HPAs", f"{small_s:.2f} s, and a growth of {large_s / small_s:.1f}")
+    assert_full_size(large_s <= 13 * small_s)

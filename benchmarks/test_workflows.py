@@ -1,24 +1,23 @@
-"""The cost of workflows: their metrics, ten times the tasks, and an order by the work that is left."""
+"""The cost of the metrics of workflows. `test_interfaces.py` has their dependencies and orders."""
 
 import numpy as np
 import pandas as pd
 import pytest
 
 import k8slab
-from benchmarks.figures import publish_change, publish_growth
+from benchmarks.figures import publish_change
 from benchmarks.sizes import check_answer, sized
 from benchmarks.timing import once
 
 pytestmark = pytest.mark.published
 
 TASKS, TASKS_PER_WORKFLOW, TASKS_PER_CORE, MEAN_S, LOAD = sized(20_000, 200), 20, 50, 100, 0.9
-SHORTEST = k8slab.QueuePolicy(lambda job: job.workflow_work_left_s, name="shortest")
 
 
 class Study:
     """Workflows whose tasks arrive together. The cluster grows with their number."""
 
-    def __init__(self, tasks=TASKS, queue="fcfs", *, has_workflows=True):
+    def __init__(self, tasks=TASKS, *, has_workflows=True):
         rng = np.random.default_rng(0)
         cores = tasks // TASKS_PER_CORE
         self.workflow = np.arange(tasks) // TASKS_PER_WORKFLOW
@@ -27,7 +26,6 @@ class Study:
         self.table["submit_s"] = gaps_s.cumsum().round(3)[self.workflow]
         self.table["duration_s"] = rng.exponential(MEAN_S, tasks).round(3)
         self.cluster = k8slab.Cluster.from_frame({"count": [cores // 4], "cpu": 4, "memory": "16Gi"})
-        self.queue = queue
         self.has_workflows = has_workflows
 
     def __call__(self):
@@ -36,7 +34,7 @@ class Study:
             pods = k8slab.Workload.from_frame(self.table.assign(query=self.workflow), columns={"workflow": "query"})
         else:
             pods = k8slab.Workload.from_frame(self.table)
-        self.run = k8slab.Simulation(self.cluster, pods, queue=self.queue).run("completion", progress=False)
+        self.run = k8slab.Simulation(self.cluster, pods, queue="fcfs").run("completion", progress=False)
         return self.run.metrics
 
     def mean_s(self):
@@ -58,17 +56,3 @@ def test_workflow_metrics():
     seconds, plain_s = best_seconds(grouped, plain)
     assert grouped.mean_s() == plain.mean_s()
     publish_change("Group 20,000 tasks into workflows", seconds, plain_s, limit=1.2)
-
-
-def test_ten_times_the_tasks():
-    small, large = Study(), Study(10 * TASKS)
-    small_s, large_s = best_seconds(small, large, rounds=5)
-    assert min(small.mean_s(), large.mean_s()) > MEAN_S
-    publish_growth("Replay 20,000 tasks in workflows under `fcfs`", small_s, large_s, limit=12)
-
-
-def test_order_by_the_work_left():
-    shortest, fcfs = Study(queue=SHORTEST), Study()
-    seconds, fcfs_s = best_seconds(shortest, fcfs, rounds=2)
-    assert shortest.mean_s() < fcfs.mean_s()
-    publish_change("Order 20,000 tasks by `workflow_work_left_s` instead of `fcfs`", seconds, fcfs_s, limit=50)
