@@ -22,7 +22,15 @@ if TYPE_CHECKING:
 # Every notice that is not listed here is a caution, so that a new kind of notice is not lost. The listed ones are
 # left out because `methods` states the changes to a trace, the note of a resampled table explains its unreliable
 # intervals, and no result depends on the skipped parts of a file.
-_NOT_CAUTIONS: Final = (*CHANGE_CODES, "unreliable-interval", "skipped-columns", "skipped-sheets", "skipped-text")
+_NOT_CAUTIONS: Final = (
+    *CHANGE_CODES,
+    "unreliable-interval",
+    "skipped-columns",
+    "skipped-sheets",
+    "skipped-text",
+    "joined-lines",
+    "read-as",
+)
 _MAX_CAUTIONS: Final = 12
 _MAX_DUMP_DETAILS: Final = 5
 # A quoted name, or else a number with its unit and the noun that it counts. The end of "job-17" is a number too.

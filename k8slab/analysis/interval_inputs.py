@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -10,8 +9,10 @@ import numpy.typing as npt
 import pandas as pd
 
 from k8slab.datasets.tables.column_mapping import ColumnMapping, find_column
+from k8slab.datasets.tables.column_units import heading_unit
 from k8slab.datasets.tables.frames import read_requests
 from k8slab.datasets.tables.headings import LABEL, PODS
+from k8slab.datasets.tables.times import MAX_SECONDS, TIME_UNITS
 from k8slab.domain.array_inputs import as_integers, as_numbers, checked_codes
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes
@@ -39,6 +40,7 @@ def checked_requests(
 
 def checked_times(start: Any, end: Any, edges: Any, pods: int) -> tuple[Numbers, Numbers, Ints]:
     """Return the starts, ends and edges in nanoseconds. A missing start or end is later than all edges."""
+    start, end, edges = _in_nanoseconds(start_ns=start, end_ns=end, edges_ns=edges)
     kinds = {}
     start_ns, kinds["start_ns"] = _nanoseconds(start, "start_ns", pods)
     end_ns, kinds["end_ns"] = _nanoseconds(end, "end_ns", pods)
@@ -56,6 +58,35 @@ def checked_times(start: Any, end: Any, edges: Any, pods: int) -> tuple[Numbers,
         message = f"end_ns is before start_ns for {count:,} of {pods:,} pods, which are not counted"
         warn_of_input(message)
     return start_ns, end_ns, edges_ns
+
+
+def _in_nanoseconds(**arguments: Any) -> list[Any]:
+    """Convert the numbers whose name states a unit, as that of the column start_s does."""
+    plain, named = {}, {}
+    for name, values in arguments.items():
+        unit = heading_unit(str(getattr(values, "name", "")), TIME_UNITS)
+        if TIME_UNITS.get(unit, 1e-9) != 1e-9 and values.dtype.kind in "iuf":
+            seconds = values.to_numpy(dtype=np.float64, na_value=np.nan) * TIME_UNITS[unit]
+            if (np.abs(seconds[np.isfinite(seconds)]) >= MAX_SECONDS).any():
+                problem = f"{name} is named {values.name!r}, but is too large for that unit"
+                raise InputError(f"{problem}. If it has nanoseconds, pass it as an array, with to_numpy().")
+            # Rounding to microseconds keeps the decimal fractions of Unix times.
+            is_finite = np.isfinite(seconds)
+            exact = np.rint(np.where(is_finite, seconds, 0) * 1e6).astype(np.int64) * 1000
+            arguments[name] = np.where(is_finite, exact, np.where(seconds < 0, -NEVER, NEVER))
+            named[name] = seconds[is_finite]
+        elif not unit:
+            plain[name] = values
+    # Beside seconds, numbers that are all far smaller than those times in nanoseconds are seconds too.
+    latest_ns = max((np.abs(seconds).max(initial=0) * 1e9 for seconds in named.values()), default=0)
+    for name, values in plain.items() if named else ():
+        times, kind = _nanoseconds(values, name, None)
+        if kind == "numbers" and 0 < np.abs(times[times < NEVER]).max(initial=0) < max(latest_ns / 100, 1e9):
+            raise InputError(
+                f"the name of {next(iter(named))} states a unit, but {name} has plain numbers, which are nanoseconds. "
+                f"Give {name} a unit, as in pandas.to_timedelta(NUMBERS, unit='s')."
+            )
+    return list(arguments.values())
 
 
 def _nanoseconds(values: Any, name: str, count: int | None) -> tuple[Numbers, str]:
@@ -139,10 +170,22 @@ def checked_capacities(allocatable: Any, resources: int, groups: int) -> Numbers
     return as_numbers(amounts[:, None] if amounts.ndim == 1 else amounts, "allocatable", (resources, groups))
 
 
-def warn_if_misaligned(**arguments: Any) -> None:
-    """Warn if two pandas arguments have the same index in different orders, because pandas would align them."""
-    indexes = {name: value.index for name, value in arguments.items() if isinstance(value, pd.Series | pd.DataFrame)}
-    for (first, index), (second, other) in pairwise(indexes.items()):
-        if not index.equals(other) and set(index) == set(other):
-            message = f"{first} and {second} have their index in different orders, but rows are matched by position"
-            warn_of_input(message)
+def aligned(**arguments: Any) -> list[Any]:
+    """Return the arguments with each Series in the row order of the first pandas object among them.
+
+    A Series that shares no label with that object, like an array, is matched by position.
+    """
+    indexed = {name: value for name, value in arguments.items() if isinstance(value, pd.Series | pd.DataFrame)}
+    for name, series in list(indexed.items())[1:]:
+        first, reference = next(iter(indexed.items()))
+        if series.index.equals(reference.index) or series.index.nlevels != reference.index.nlevels:
+            continue
+        is_shared = reference.index.isin(series.index)
+        if is_shared.all() and series.index.is_unique:
+            arguments[name] = series.reindex(reference.index)
+        elif is_shared.any():
+            raise InputError(
+                f"the index of {name} lacks or repeats labels of {first}. To match the rows by position, pass "
+                f"{name} as an array, with to_numpy()."
+            )
+    return list(arguments.values())

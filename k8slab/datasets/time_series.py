@@ -16,27 +16,33 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 import numpy as np
 
 from k8slab.datasets.tables.advice import TableAdvice
-from k8slab.datasets.tables.cells import NumberFormat, cell_text
-from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_columns
-from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Where, holds_data, selected_rows
+from k8slab.datasets.tables.cells import NumberFormat
+from k8slab.datasets.tables.column import Cells, Numbers, has_percent_sign, skipped_rows, unused_columns
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data, selected_rows
 from k8slab.datasets.tables.column_units import (
     PERCENT,
-    any_unit,
     heading_unit,
     resource_units,
     split_legend,
+    stated_unit,
     states_rate,
     unit_size,
-    unknown_unit,
 )
-from k8slab.datasets.tables.headings import USAGE, squash
-from k8slab.datasets.tables.request_log import sums_by_step
-from k8slab.datasets.tables.series_file import TIME_HEADING, is_time_heading, read_series_frame
-from k8slab.datasets.tables.series_labels import is_identifier, selecting_values, separates_series
-from k8slab.datasets.tables.times import INSTANT_UNITS, MAX_SECONDS, TIME_UNITS, read_times, same_time_unit
+from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.request_log import looks_like_log, sums_by_step
+from k8slab.datasets.tables.series_file import is_time_heading, read_series_frame
+from k8slab.datasets.tables.series_labels import is_identifier, refuse_several_series, separating
+from k8slab.datasets.tables.times import (
+    INSTANT_UNITS,
+    TIME_UNITS,
+    day_heading,
+    read_sample_times,
+    same_time_unit,
+)
+from k8slab.datasets.tables.usage_logs import measure_of
 from k8slab.domain.arrays import Ints
-from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.resources import CPU, MEMORY, column_of
+from k8slab.domain.notices import READ_AS, Notice, emit_warnings
+from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, duration_ns
 
@@ -68,27 +74,10 @@ def cores_per_unit(heading: str) -> float:
     """
     if match := _SMALL_CORES.search(squash(heading)):
         return _SCALE_WORDS[match[1] or match[2]]
-    column = USAGE.match(heading)
-    # A match is the name of a column and the suffix of its unit. The column "cpu_milli" needs no suffix.
-    is_milli = column in ((CPU, "m"), (column_of(CPU), None)) or heading.endswith(("(m)", "[m]"))
-    return 1e-3 if is_milli else 1.0
-
-
-def other_unit(heading: str, *, is_large: bool = False) -> str:
-    """Return what a heading says that its series holds instead of CPU, such as "memory" or "MHz", or else "".
-
-    `is_large` says that the values are high for cores. An unknown word in parentheses then counts as a unit.
-    """
-    column = USAGE.match(heading)
-    word = squash(heading.partition("{")[0])
-    if word.endswith("bytes") or (column is not None and column.name in (MEMORY, column_of(MEMORY))):
-        return "memory"
-    if word.endswith(("%", "percent", "percentage", "pct")) or heading_unit(heading.partition("{")[0], [PERCENT]):
-        return "percentages"
-    is_known = cores_per_unit(heading) != 1 or heading_unit(heading, resource_units(CPU))
-    if not (is_large or re.search("cpu|usage|load|value", word)):
-        heading = heading.replace("[", "(").replace("]", ")")  # After a name, as in "web [prod]", it may be a label.
-    return "" if is_known else any_unit(heading, in_parentheses=is_large and " " in heading)
+    measure = measure_of(heading)
+    if measure and measure.resource == CPU and measure.unit and measure.is_absolute:
+        return float(unit_size(CPU, measure.unit))
+    return 1e-3 if heading.endswith(("(m)", "[m]")) else 1.0
 
 
 def read_series(
@@ -157,6 +146,13 @@ def read_labeled_samples(
         return None
     cells = table.select(headings["value"])
     (series,) = table.series({headings["value"]: cells}, parse, expected).values()
+    names = [headings[label] for label in labels if label in headings]
+    groups = table.values.groupby(names, sort=False, dropna=False, observed=True).ngroup().to_numpy()
+    rows = groups == np.bincount(groups).argmax()
+    # Series with common times are told apart later, from copies of one series.
+    others = table.labels.loc[rows].drop(columns=[*names, headings["value"]], errors="ignore")
+    others = others if series.index[rows].is_unique else others.filter(regex="(?i)^metric")
+    refuse_several_series(table.name, separating(others, series.index.to_numpy()[rows]), table.advice, {})
     emit_warnings(table.notices)
     texts = table.values.drop(columns=headings["value"]).fillna("").astype(str)
     texts = texts.rename(columns={headings[label]: label for label in labels if label in headings})
@@ -168,6 +164,7 @@ class SeriesTable(NamedTuple):
 
     name      : the name of the input, for messages
     times     : the time column
+    days      : the column of dates beside times of day, if any
     values    : the other columns
     separator : the separator of a text file, or else ""
     time_unit : the unit of the times, if the caller gave one
@@ -175,16 +172,19 @@ class SeriesTable(NamedTuple):
     labels    : the columns that might tell several series apart
     scale     : the cores, bytes or GPUs of a bare 1, if the caller gave the unit of the values
     advice    : what errors say about the headings
-    where     : the values by which the caller has selected the rows
+    mapping   : the caller's arguments
     repeats   : "merge" or "sum" for the rows of one time, or None to merge them with a notice
     is_load   : whether the table is read as loads, and not as usage
     step_ns   : the step in which the rows of a log are added up, if the caller gave one
     empty     : the value of such a step without a row
     resource  : what the values measure
+
+    `has_cpu_per_unit` says that the caller has given the CPU that 1, or 100 %, stands for.
     """
 
     name: str
     times: pd.Series[Any]
+    days: pd.Series[Any] | None
     values: pd.DataFrame
     separator: str
     time_unit: str | None
@@ -192,11 +192,12 @@ class SeriesTable(NamedTuple):
     labels: pd.DataFrame
     scale: float | None
     advice: TableAdvice
-    where: Where
+    mapping: ColumnMapping
     repeats: str | None
     is_load: bool
     step_ns: int | None
     empty: float
+    has_cpu_per_unit: bool
     resource: str
 
     @classmethod
@@ -207,7 +208,6 @@ class SeriesTable(NamedTuple):
         time_unit: str | None,
         mapping: ColumnMapping = UNMAPPED,
         *,
-        where: Where | None = None,
         step: str | float | None = None,
         repeats: str | None = None,
         empty: float = 0.0,
@@ -225,7 +225,7 @@ class SeriesTable(NamedTuple):
         if time_unit and time_unit not in INSTANT_UNITS:
             raise UnknownName("time unit", time_unit, INSTANT_UNITS, likely=same_time_unit(time_unit, INSTANT_UNITS))
         frame, header, notices, name = read_series_frame(content, name, mapping)
-        advice = TableAdvice(list(frame.columns), header.line if header else 0, given=mapping.columns)
+        advice = TableAdvice(list(frame.columns), header.line if header else 0, given=mapping)
         mapped = mapping.positions(list(frame.columns), name)
         timed = _time_columns(frame, name, mapping, advice, has_step=step is not None)
         step_ns = None
@@ -236,7 +236,7 @@ class SeriesTable(NamedTuple):
         if step is not None and len(np.unique(np.diff(frame.index))) > 1:
             message = f"{name}: empty and skipped lines take no step. Write NaN for a missing sample."
             notices.append(Notice("skipped-rows", message))
-        frame, selecting = selected_rows(frame, name, where or {})
+        frame, selecting = selected_rows(frame, name, mapping.where or {})
         taken = {*timed, *mapped.values(), *selecting}
         others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
         if repeats == "sum" and _counts_rows(others, mapping):
@@ -250,17 +250,18 @@ class SeriesTable(NamedTuple):
             raise InputError(f"{name}: the table has no column of values. {advice.for_missing(['value'])}")
         scale = float(unit_size(resource, mapping.units["value"])) if "value" in mapping.units else None
         # The series of a long table are not named after the heading of the values, so its unit is applied here.
-        if scale is None and not has_cpu_per_unit and "value" in mapped and values.shape[1] > 1:
+        if scale is None and not has_cpu_per_unit and "value" in mapped:
             heading = frame.columns[mapped["value"]]
-            unit = heading_unit(heading, resource_units(resource))
-            scale = float(unit_size(resource, unit)) if unit else None
-            notices += unknown_unit(name, "value", heading, unit)
+            if values.shape[1] > 1 or heading_unit(heading, resource_units(resource)) == PERCENT:
+                unit = stated_unit(name, heading, resource_units(resource), advice.unit_call("value"))
+                scale = float(unit_size(resource, unit)) if unit else None
         labels = others.drop(columns=values.columns, errors="ignore") if _is_long(values) else others
         if mapping.columns.get("series") == "":
             labels = labels.iloc[:, :0]
         table = cls(
             name=name,
-            times=_time_cells(frame, timed),
+            times=frame.iloc[:, timed[0]] if timed else frame.iloc[:0, 0],
+            days=frame.iloc[:, timed[1]] if timed[1:] else None,
             values=values,
             separator=header.separator if header else "",
             time_unit=time_unit,
@@ -268,11 +269,12 @@ class SeriesTable(NamedTuple):
             labels=labels,
             scale=scale,
             advice=advice,
-            where=where or {},
+            mapping=mapping,
             repeats=repeats,
             is_load="series" in label_fields,
             step_ns=step_ns,
             empty=empty,
+            has_cpu_per_unit=has_cpu_per_unit,
             resource=resource,
         )
         return table if step is None else table.timed_by(step)
@@ -297,7 +299,7 @@ class SeriesTable(NamedTuple):
                         "step. If they are wrong, remove their column."
                     )
                     self.notices.append(Notice("doubtful-time", message))
-        return self._replace(times=times, time_unit="s")
+        return self._replace(times=times, days=None, time_unit="s")
 
     def states_unit(self, cells: pd.Series[Any] | pd.DataFrame) -> bool:
         """Return whether the caller or the first of some cells state the unit of a rate."""
@@ -348,17 +350,20 @@ class SeriesTable(NamedTuple):
             times = np.split(seconds.loc[cells.index].to_numpy(), ends)
             for name, own_values, own_times in zip(names, np.split(values, ends), times, strict=True):
                 found[name] = pd.Series(own_values, index=own_times, name=name)
-        for name in columns:
-            if parse is None and self.scale is None and any(text.endswith("%") for text in texts[name]):
-                where = self._cells(columns[name], common).locate(0)
-                message = f"{where}: 100% of {name} was read as 1 unit. Give its CPU as cpu_per_unit."
-                self.notices.append(Notice("doubtful-unit", message))
+        for name in columns if parse is None and self.scale is None and not self.has_cpu_per_unit else ():
+            cells = replace(self._cells(columns[name], common), advice="")
+            remedy = f"Pass {cells.unit_call(PERCENT)} for shares of one core, or the CPU of 100 % as cpu_per_unit"
+            cells.reject(has_percent_sign(cells.values), f"a share of a known size. {remedy}")
         return {name: found[name] for name in columns}
 
     def combined(
         self, found: Mapping[str, pd.Series[Any]], columns: Mapping[str, pd.Series[Any]]
     ) -> dict[str, pd.Series[Any]]:
         """Return the series of these cells with one value for each time, or for each step of a log."""
+        longest = max(found, key=lambda name: len(found[name]))
+        if self.repeats is None and self._is_request_log(found[longest], columns[longest]):
+            self.notices.append(Notice(READ_AS, f"{self.name}: each row was counted as one request"))
+            return self._replace(repeats="sum").combined(found, columns)
         if self.repeats == "sum" and (sums := sums_by_step(found, self.name, self.step_ns, self.empty)):
             for name, series in found.items():
                 self._report_valueless(series, columns[name])
@@ -373,88 +378,79 @@ class SeriesTable(NamedTuple):
                 self.notices.append(Notice("doubtful-time", message))
         return result
 
+    def _is_request_log(self, series: pd.Series[Any], cells: pd.Series[Any]) -> bool:
+        """Return whether all values are 1 and no amounts of CPU, and come at uneven times or in uneven numbers."""
+        if not (series == 1).all() or measure_of(str(series.name)) or states_rate(series.name):
+            return False
+        is_even = not series.index.is_unique and np.ptp(series.index.value_counts()) == 0
+        return looks_like_log(series) and not is_even and self._separating_labels(series, cells).empty
+
     def _report_valueless(self, series: pd.Series[Any], cells: pd.Series[Any]) -> None:
         empty = [(line, str(cell)) for line, cell in cells[series.isna().to_numpy()].items()]
         self.notices.extend(skipped_rows(self.name, "valueless", empty))
 
-    def _one_value_per_time(self, series: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
+    def _one_value_per_time(self, rows: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
         """Return the series of these cells with its distinct times in order, by the rule `repeats`.
 
-        Raises InputError if the values of one time differ, unless they are summed. Adds a notice if equal rows are
-        merged, or if another column suggests that the samples belong to several series.
+        Raises InputError if the rows belong to several series, or need a rule that the caller has not given.
         """
-        separating = self._separating_labels(series, cells)
-        is_valid = series.notna().to_numpy()
-        is_repeat = np.zeros(len(series), dtype=np.bool_)
-        if not (np.diff(series.index.to_numpy()) > 0).all():
-            is_repeat[is_valid] = series.index[is_valid].duplicated()
-            by_time = series.groupby(level=0)
-            if self.repeats != "sum":
-                self._reject_different(series, cells, separating)
-            else:
-                self._report_valueless(series, cells)
+        series = rows
+        differs = np.zeros(len(rows), dtype=np.bool_)
+        if self.repeats == "sum" and not rows.index.is_unique:
+            self._report_valueless(rows, cells)
+        if not (np.diff(rows.index.to_numpy()) > 0).all():
+            by_time = rows.groupby(level=0)
             series = by_time.sum(min_count=1) if self.repeats == "sum" else by_time.first()
-        if is_repeat.any() and self.repeats is None:
-            where = self._cells(cells, NumberFormat()).locate(int(is_repeat.argmax()))
-            message = (
-                f"{where}: merged {counted(int(is_repeat.sum()), 'row')} of {series.name!r} with an equal row of the "
-                "same time. If each row counts, as with one row per request, pass repeats='sum'. Otherwise, pass "
-                "repeats='merge'."
-            )
-            self.notices.append(Notice("skipped-rows", message, int(is_repeat.sum())))
+            differs = rows.notna().to_numpy() & ~np.isclose(rows, by_time.transform("first")) & (self.repeats != "sum")
+        repeated = int(rows.count() - series.count())
+        is_log = self.repeats is None and looks_like_log(rows)
+        adding = "repeats='sum' to add them up"
         # The caller has said what to do with several series, if most of their samples have common times.
-        is_combined = self.repeats is not None and is_repeat.sum() >= len(series) / 2
-        if separating and not is_combined:
-            labels = self.labels.loc[cells.index, separating[0]]
-            remedy = self._selection_advice({separating[0]: cell_text(labels.iloc[0]) or ""}, str(cells.name))
-            message = (
-                f"{self.name}: the column {separating[0]!r} may separate {labels.nunique(dropna=False):,} series, "
-                f"which were read as one. {remedy} If the rows are one series, pass {self.advice.call({'series': ''})}."
+        are_together = repeated >= len(series) / 2
+        if self.repeats is None or not are_together or differs.any():
+            self._refuse_labels(rows, cells, can_sum=are_together, has_conflict=bool(differs.any()))
+        if differs.any():
+            remedy = f"Pass {adding}, or step= to replace a faulty clock" if self.is_load else "Sum or average them"
+            doubts = "".join(f" {notice}" for notice in self.notices if notice.code == "doubtful-time")
+            times = replace(self._cells(self.times.loc[cells.index], NumberFormat()), advice=self.advice.found)
+            times.reject(
+                differs, f"a new time, because {rows.name!r} has different values at the same time.{doubts} {remedy}"
             )
-            self.notices.append(Notice("skipped-columns", message))
+        if is_log:
+            problem = f"the rows of {rows.name!r} repeat times or are unevenly spaced, as in a log of requests"
+            total = rows[rows.index // 1 == series.index[0] // 1].sum()
+            merging = f"repeats='merge' if they are samples, for {series.iloc[0]:g}"
+            raise InputError(f"{self.name}: {problem}. Pass {adding}, for {total:g} at first, or {merging}.")
+        if repeated and self.repeats is None:
+            merged = f"merged {counted(repeated, 'row')} of {rows.name!r} with an equal row of the same time"
+            message = f"{self.name}: {merged}. If each row counts, pass repeats='sum'. Otherwise, pass repeats='merge'."
+            self.notices.append(Notice("skipped-rows", message, repeated))
         return series
 
-    def _separating_labels(self, series: pd.Series[Any], cells: pd.Series[Any]) -> list[str]:
-        """Return the other columns that suggest that the samples of these cells belong to several series."""
+    def _refuse_labels(self, rows: pd.Series[Any], cells: pd.Series[Any], *, can_sum: bool, has_conflict: bool) -> None:
+        """Raise InputError if other columns separate several series. In a conflict, so does any text that differs."""
+        labels = self._separating_labels(rows, cells)
+        if has_conflict and labels.empty:
+            texts = self.labels.loc[cells.index, [not _has_numbers(column) for _, column in self.labels.items()]]
+            labels = texts.loc[:, texts.groupby(rows.index.to_numpy()).nunique().max().to_numpy() > 1]
+        if labels.empty:
+            return
+        value = str(self.mapping.columns.get("value", "value" if _is_long(self.values) else cells.name))
+        each = self.advice.call({"series" if self.is_load else "pod": str(labels.columns[0]), "value": value})
+        others = {"read each with RecordedLoad.by_workload" if self.is_load else "read each as a pod": each}
+        if self.is_load and can_sum:
+            others["add them up"] = "repeats='sum'"
+        if self.is_load and not has_conflict:
+            others["read one series"] = "repeats='merge'" if can_sum else self.advice.call({"series": ""})
+        refuse_several_series(self.name, labels, self.advice, others)
+
+    def _separating_labels(self, series: pd.Series[Any], cells: pd.Series[Any]) -> pd.DataFrame:
+        """Return the other columns that show that the samples of these cells belong to several series."""
         has_value = series.notna().to_numpy()
         if self.labels.empty or not has_value.any():
-            return []
-        seconds = series.index.to_numpy()[has_value]
-        return [
-            str(heading)
-            for heading, labels in self.labels.loc[cells.index[has_value]].items()
-            if heading != cells.name and separates_series(labels, seconds, has_step=self.times.name is None)
-        ]
-
-    def _reject_different(self, series: pd.Series[Any], cells: pd.Series[Any], separating: list[str]) -> None:
-        """Raise InputError for the first row whose value differs from that of an earlier row of the same time."""
-        differs = series.notna().to_numpy() & ~np.isclose(series, series.groupby(level=0).transform("first"))
-        if not differs.any():
-            return
-        expected = f"a new time, because {series.name!r} has different values at the same time."
-        expected += "".join(f" {notice}" for notice in self.notices if notice.code == "doubtful-time")
-        labels = self.labels.loc[cells.index]
-        texts = [heading for heading, column in labels.items() if not _has_numbers(column)]
-        labels = labels.loc[:, labels.columns.isin([*separating, *texts])]
-        if where := selecting_values(labels, series.index.to_numpy(), series.set_axis(cells.index)):
-            heading = next(iter(where))
-            expected += f" The column {heading!r} separates {labels[heading].nunique(dropna=False):,} series."
-            expected += f" {self._selection_advice(where, str(cells.name))}"
-        expected += " Sum or average them."
-        if self.is_load:
-            expected += " repeats='sum' adds up the rows of one time, and step= replaces a faulty clock."
-        times = self._cells(self.times.loc[cells.index], NumberFormat())
-        replace(times, advice=self.advice.found).reject(differs, expected)
-
-    def _selection_advice(self, where: Mapping[str, str], value_heading: str) -> str:
-        """Return the calls that read the series of `where`, and each series of its first column."""
-        if _is_long(self.values):
-            value_heading = str(self.advice.given.get("value", "HEADING") if self.advice.given else "HEADING")
-        each = self.advice.call({"series" if self.is_load else "pod": next(iter(where)), "value": value_heading})
-        if not self.is_load:
-            return f"Read each with {each}."
-        selected = dict([*self.where.items(), *where.items()])
-        return f"Select one with where={selected}, or read each with RecordedLoad.by_workload and {each}."
+            return self.labels.iloc[:0]
+        labels = self.labels.loc[cells.index[has_value], self.labels.columns != cells.name]
+        return separating(labels, series.index.to_numpy()[has_value], has_step=self.times.name is None)
 
     def select(self, column: str | None) -> pd.Series[Any]:
         """Return the cells of one series. `column` names it, unless it is the only column with numbers."""
@@ -495,11 +491,11 @@ class SeriesTable(NamedTuple):
         remedy = f"Choose one with column={likely!r}, or export their sum."
         if self.is_load:
             remedy += f" To count the rows, pass {self.advice.call({'value': ''})}."
-        if not _is_long(self.values) and self.values.columns.is_unique:
-            labels = self.labels.loc[:, ~self.labels.columns.isin(choices)]
-            values = self.values[likely if likely in choices else choices[0]]
-            if where := selecting_values(labels, self.times.factorize()[0], values):
-                remedy += f" Several rows have the same time. {self._selection_advice(where, likely)}"
+        others = self.labels.drop(columns=choices, errors="ignore")
+        if len(self.times) and not (labels := separating(others, self.times.factorize()[0] * 1.0)).empty:
+            remedy += (
+                f" Also select one series, as with {self.advice.call(where=labels.iloc[0].astype(str).to_dict())}."
+            )
         return InputError(f"{self.name}: it has {len(choices):,} series: {shown}. {remedy} {self.advice.found}")
 
     def seconds(self, lines: Ints, numbers: NumberFormat) -> pd.Series[float]:
@@ -507,17 +503,18 @@ class SeriesTable(NamedTuple):
         import pandas as pd
 
         times = self._cells(self.times[self.times.index.isin(lines)], numbers, "time")
-        unit = self.time_unit or _unit_of(times.values)
+        if self.days is not None:
+            times = replace(times, days=self._cells(self.days.loc[times.values.index], numbers, "time"))
+        unit = self.time_unit or heading_unit(times.heading, TIME_UNITS)
         # Dates and clock times need no unit.
         if not unit and not times.values.head().astype(str).str.contains(r"\d[-/:]\d").any():
-            self.notices.extend(unknown_unit(self.name, "time", times.heading))
+            unit = stated_unit(self.name, times.heading, TIME_UNITS, times.unit_call)
         series = np.zeros(len(times.values), dtype=np.int64)
         if names := [heading for heading in self.values.columns if squash(heading) in _LABEL_HEADINGS]:
             rows = self.values.loc[times.values.index]
             series = rows.groupby(names, sort=False, dropna=False, observed=True).ngroup().to_numpy()
-        instants = read_times([times], unit, "time_unit={!r}", is_guess=not self.time_unit, series=series)
-        # The negated comparison also rejects NaN, which stands for an empty cell.
-        times.reject(~(np.abs(instants.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit")
+        is_stated = bool(self.time_unit)
+        instants = read_sample_times(times, unit, series, is_stated=is_stated, has_start=self.mapping.has_start)
         self.notices.extend(instants.notices)
         return pd.Series(instants.seconds[0], index=times.values.index)
 
@@ -525,34 +522,31 @@ class SeriesTable(NamedTuple):
         given = self._cells(cells.mask(cells.astype(str).str.fullmatch(_NO_SAMPLE)), numbers)
         scale = self.scale_of(given.heading) or 1.0
         convert = partial(_load, heading_cores=self.scale or cores_per_unit(given.heading))
-        values = given.numbers(lambda text: parse(text, numbers) / scale if parse else convert(text, numbers), expected)
-        given.reject(values < 0, "0 or more")
-        return values * scale
+        read = (lambda text: parse(text, numbers) / scale) if parse else partial(convert, numbers=numbers)
+        return given.non_negative(read, expected) * scale
 
     def _cells(self, cells: pd.Series[Any], numbers: NumberFormat, field: str = "value") -> Cells:
         where = "line" if self.separator else "row"
         advice = self.advice.for_cell(field, is_optional=False)
         if field == "value" and cells.dtype.kind == "O" and not _has_numbers(cells.head()):
             advice += self.log_advice
-        return Cells(
-            cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers, advice=advice
-        )
+        found = Cells(cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers)
+        return replace(found, advice=advice, unit_call=self.advice.unit_call(field))
 
 
 def _time_columns(
     frame: pd.DataFrame, name: str, mapping: ColumnMapping, advice: TableAdvice, *, has_step: bool
 ) -> list[int]:
-    """Return the positions of the time columns. Without a step, there must be one, or a date and a time of day."""
+    """Return the positions of the time columns. Without a step, there must be one, or a time of day and a date."""
     headings = list(frame.columns)
     mapped = mapping.positions(headings, name)
     timed = [at for at, heading in enumerate(headings) if is_time_heading(heading) and at not in mapped.values()]
-    by_heading = {squash(headings[at]): at for at in timed}
     if "time" in mapping.columns:
         timed = [mapped["time"]] if "time" in mapped else []
-    elif len(timed) == 2 and by_heading.keys() == {"date", "time"}:
-        clock = frame.iloc[:, by_heading["time"]].astype(str)
-        if clock.str.match(r"\d\d?:\d\d").any():
-            return [by_heading["date"], by_heading["time"]]
+    for at in timed:
+        days = day_heading(Cells(frame.iloc[:, at], headings[at], str), headings)
+        if days and {*timed} <= {at, headings.index(days)}:
+            return [at, headings.index(days)]
     if has_step and not (timed or mapped) and holds_data(headings):
         raise InputError(f"{name}: the first row holds numbers. {advice.for_missing(['value'])}")
     if (len(timed) != 1 and not has_step) or not len(frame):
@@ -564,16 +558,6 @@ def _time_columns(
             "For a load without times, give the time between rows, as in step='5m'"
         )
     return timed
-
-
-def _time_cells(frame: pd.DataFrame, timed: list[int]) -> pd.Series[Any]:
-    """Return the first of these time columns, or a date joined with its time of day. Without any, it is empty."""
-    if not timed:
-        return frame.iloc[:0, 0]
-    times = frame.iloc[:, timed[0]]
-    if [squash(frame.columns[at]) for at in timed] == ["date", "time"]:
-        return (times.astype(str) + " " + frame.iloc[:, timed[1]].astype(str)).rename(times.name)
-    return times
 
 
 def _value_columns(
@@ -607,16 +591,6 @@ def _is_long(frame: pd.DataFrame) -> bool:
 
 def _has_numbers(cells: pd.Series[Any]) -> bool:
     return bool(cells.astype(str).str.match(r"[-+.]?[0-9]").any())
-
-
-def _unit_of(times: pd.Series[Any]) -> str:
-    """Return the unit that the heading states, or "ms" for Unix times of 13 digits, as Grafana exports them."""
-    match = TIME_HEADING.fullmatch(squash(str(times.name)))
-    if match and match[1]:
-        return match[1]
-    if unit := heading_unit(str(times.name), TIME_UNITS):
-        return unit
-    return "ms" if times.astype(str).str.fullmatch(r"[12][0-9]{12}").all() else ""
 
 
 def _load(text: str, numbers: NumberFormat, heading_cores: float) -> float:

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from fractions import Fraction
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers, unused_columns
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
-from k8slab.datasets.tables.column_units import split_legend
+from k8slab.datasets.tables.column_units import PERCENT, percent_amount, split_legend, unit_size
 from k8slab.datasets.time_series import SeriesTable, read_each_series, read_labeled_samples
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import READ_AS, SKIPPED_TEXT, Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 
@@ -32,7 +33,7 @@ _UNITS: Final = {
         f"{prefix}{word}".strip(): size for prefix, size in _SMALL.items() for word in ("", "core", "cores", " cores")
     },
     MEMORY: {"": 1.0, **_BINARY, **_DECIMAL, **_COUNTS},
-    GPU: {"": 1.0, "%": 0.01},
+    GPU: {"": 1.0},
 }
 _EXAMPLES: Final = {
     CPU: "cores, such as 0.25 or 250m",
@@ -79,10 +80,12 @@ def read_export(
     table may instead have a row for each sample, with the columns Time and Value, and one for each label.
     """
     expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
-    parse = partial(_amount, resource=resource)
     table = SeriesTable.read(
         content, name, None, mapping, repeats="merge", resource=resource, label_fields=_NAME_LABELS
     )
+    unit = mapping.units.get("value", PERCENT if resource == GPU or table.scale == 0.01 else "")
+    percent = unit_size(resource, unit) if unit else None
+    parse = partial(_amount, resource=resource, percent=percent)
     rows = read_labeled_samples(table, _NAME_LABELS, parse, expected)
     has_unit = table.states_unit(table.values)
     if rows is None:
@@ -101,7 +104,8 @@ def read_export(
         for each in series:
             each.labels.pop("__name__", None)
     notices = unused_columns(f"{name}:", skipped, "They are not the usage of a pod.")
-    return series, notices, has_unit
+    quiet = [notice for notice in table.notices if notice.code in (SKIPPED_TEXT, READ_AS)]
+    return series, [*quiet, *notices], has_unit
 
 
 def _series_of_columns(columns: Mapping[str, pd.Series[float]], name: str) -> list[ExportedSeries]:
@@ -128,8 +132,11 @@ def _series_of_rows(rows: pd.DataFrame, name: str) -> list[ExportedSeries]:
     ]
 
 
-def _amount(text: str, numbers: NumberFormat, resource: str) -> float:
+def _amount(text: str, numbers: NumberFormat, resource: str, percent: Fraction | None) -> float:
+    """Return the cores, bytes or GPUs of a cell with a unit. `percent` is what 1 % stands for, if that is known."""
     match = _FORMATTED.fullmatch(text)
+    if match and match[2] == "%":
+        return float(percent_amount(f"{match[1]}%", numbers, resource, percent, "units={'cpu': 'percent'}"))
     if match is None or match[2] not in _UNITS[resource]:
         raise ValueError(text)
     return float(numbers.number(match[1])) * _UNITS[resource][match[2]]

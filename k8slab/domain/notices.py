@@ -12,6 +12,10 @@ from typing import Final
 from k8slab._suggestions import caller_level
 from k8slab.errors import InputWarning
 
+# The codes of lines that are no data, and of the way in which a cell was read. These readings need no warning.
+SKIPPED_TEXT: Final = "skipped-text"
+READ_AS: Final = "read-as"
+
 
 @dataclass(frozen=True)
 class Notice:
@@ -73,10 +77,12 @@ def warn_of_input(message: str) -> None:
 
 
 def emit_warnings(notices: Iterable[Notice]) -> None:
-    """Issue one `InputWarning` per notice, attributed to the first caller outside this package."""
+    """Issue an `InputWarning` for each notice that needs one, attributed to the first caller outside this package."""
     for notice in notices:
         for observer in _observers.get():
             observer.append(notice)
+        if notice.code in (SKIPPED_TEXT, READ_AS):
+            continue
         messages = _collected.get()
         if messages is None:
             warnings.warn(notice.message, InputWarning, stacklevel=caller_level())

@@ -5,8 +5,8 @@ requests reads `allocatable`. Code that compares it with usage, computes an outc
 `physical_size` or `physical_size_in`. tests/simulation/overcommit/test_ratios.py checks both rules.
 
 The ratio is a label, so that it follows a node through joins, templates, launches, snapshots and storage. The label
-says that `allocatable` has been multiplied already. Only `Cluster.with_overcommit` and `InstanceType` set it. Tables of
-nodes hold the offered size and the label, so their readers know nothing about ratios.
+says that `allocatable` has been multiplied already. `Cluster.with_overcommit`, `InstanceType` and the reader of
+Node objects set it. Tables of nodes hold the offered size and the label, so their readers know nothing about ratios.
 """
 
 from __future__ import annotations

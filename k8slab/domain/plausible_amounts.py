@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.resources import CPU, is_scalar, unit_of
+from k8slab.errors import InputError
 from k8slab.units import Quantity, parse_quantity
 
 MIN_PLAUSIBLE_BYTES: Final = 4 * 2**20
@@ -21,7 +22,7 @@ PLAIN_CPU: Final = "Plain numbers are cores. Pass units={'cpu': 'm'} to Recorded
 def is_implausible_amount(resource: str, value: float | Floats, max_cores: float) -> Any:
     """Return whether a value in cores or bytes, or each of an array, suggests a missing unit."""
     if unit_of(resource) == "bytes":
-        return (value > 0) & (value < MIN_PLAUSIBLE_BYTES)
+        return (value > 0) & (value < (2**20 if resource.startswith("hugepages") else MIN_PLAUSIBLE_BYTES))
     return (value > max_cores) & (resource == CPU)
 
 
@@ -31,7 +32,18 @@ def likely_memory_unit(number: float) -> str:
 
 
 def warn_of_units(quantities: Mapping[str, Quantity], where: str, max_cores: float = MAX_PLAUSIBLE_POD_CORES) -> None:
-    """Warn of each valid quantity of CPU, memory or storage that is implausible, unless it states a fitting unit."""
+    """Like `check_units`, for settings that can come from manifests, which keep their meaning."""
+    for doubt in _doubts(quantities, where, max_cores):
+        warn_of_input(doubt)
+
+
+def check_units(quantities: Mapping[str, Quantity], where: str, max_cores: float = MAX_PLAUSIBLE_POD_CORES) -> None:
+    """Raise InputError for a quantity of CPU, memory or storage that is implausible, unless it has a fitting unit."""
+    if doubts := list(_doubts(quantities, where, max_cores)):
+        raise InputError(doubts[0])
+
+
+def _doubts(quantities: Mapping[str, Quantity], where: str, max_cores: float) -> Iterator[str]:
     for resource, quantity in quantities.items():
         value = float(parse_quantity(quantity))
         if is_scalar(resource) or not is_implausible_amount(resource, value, max_cores):
@@ -41,8 +53,8 @@ def warn_of_units(quantities: Mapping[str, Quantity], where: str, max_cores: flo
         meaning = f"{where}, {resource}={text} means {value:,.10g}"
         if resource == CPU:
             if is_plain:
-                warn_of_input(f'{meaning} cores. Write "{text}m" for millicores, or "{1000 * value:.0f}m" for cores.')
+                yield f'{meaning} cores. Write "{text}m" for millicores, or "{1000 * value:.0f}m" for cores.'
         elif is_plain:
-            warn_of_input(f'{meaning} bytes. Add a unit, as in "{text}{likely_memory_unit(value)}".')
+            yield f'{meaning} bytes. Add a unit, as in "{text}{likely_memory_unit(value)}".'
         elif text.endswith("m"):
-            warn_of_input(f'{meaning} bytes, because the unit m is milli. Did you mean "{text[:-1]}Mi"?')
+            yield f'{meaning} bytes, because the unit m is milli. Did you mean "{text[:-1]}Mi"?'

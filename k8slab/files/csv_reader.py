@@ -123,8 +123,8 @@ def _as_aligned(text: str, header: Header, is_heading: Callable[[str], int]) -> 
         return header
     fitting_words = sum(len(row.split()) == len(header.cells) for row in rows)
     # "CPU REQUESTS" above "2 cores" fits either way.
-    joins_known_words = any(" " in cell and is_heading(cell) for cell in cells)
-    if fitting > fitting_words or (fitting == fitting_words and joins_known_words):
+    has_phrase = any(" " in cell and (is_heading(cell) or not any(map(is_heading, cell.split()))) for cell in cells)
+    if fitting > fitting_words or (fitting == fitting_words and has_phrase):
         return replace(header, cells=cells, separator=" ", is_aligned=True)
     return header
 

@@ -9,6 +9,7 @@ from typing import Final
 from k8slab.errors import InputError
 
 USAGE_HEADINGS: Final = frozenset({"CPU(cores)", "MEMORY(bytes)"})
+TOP_USAGE: Final = "CPU(cores) and MEMORY(bytes) are the current usage that `kubectl top` shows"
 DUMP_COMMAND: Final = "kubectl get nodes,pods -A -o json > dump.json"
 
 _START_CHARACTERS: Final = 4096

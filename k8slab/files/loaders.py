@@ -32,9 +32,12 @@ class Content(Enum):
 
 
 def is_manifest_file(source: object) -> bool:
-    """Return whether an input is the path of a JSON or YAML file that is no table."""
-    is_named = isinstance(source, str | os.PathLike) and _name(source).endswith(_MANIFEST_SUFFIXES)
-    return is_named and not is_records_file(source)
+    """Return whether an input is the path of a JSON or YAML file that is no table, or of a folder of such files."""
+    if not isinstance(source, str | os.PathLike):
+        return False
+    if os.path.isdir(source):
+        return _content(source) is not Content.RESULT
+    return _name(source).endswith(_MANIFEST_SUFFIXES) and not is_records_file(source)
 
 
 def is_records_file(source: object) -> bool:

@@ -73,8 +73,25 @@ def test_doubtful_times_are_reported():
             cpu(REQUESTS, dates, dates, edges)
     with pytest.warns(InputWarning, match="before start_ns for 1 of 2 pods"):
         assert cpu(REQUESTS, [0, 5], [10, 0], [0, 10]) == [500]
-    with pytest.warns(InputWarning, match="different orders"):
-        cpu(REQUESTS, pd.Series([0, 5]), pd.Series([9, 8]).sort_values(), [0, 10])
+
+
+def test_series_are_aligned_by_their_index():
+    pods = pd.DataFrame({"cpu": [1, 10, 100], "memory": "1Gi", "start": [0, 10, 0], "end": [10, 20, 20]})
+    assert cpu(pods.iloc[[1, 0]], pods["start"], pods["end"], [0, 10, 20]) == [1000, 10_000]
+    named = pods.set_axis(list("abc"))
+    assert cpu(named, pods["start"], pods["end"], [0, 10, 20]) == [101_000, 110_000]
+    with pytest.raises(InputError, match="index of start_ns lacks"):
+        cpu(pods.iloc[1:], pd.Series([10, 0]), [20, 20], [0, 20])
+
+
+def test_name_of_a_series_gives_its_unit():
+    pods = pd.DataFrame({"cpu": [4, 2], "memory": "1Gi", "start_s": [0, 1800], "end_min": [30, None]})
+    for edges in pd.to_timedelta([0, 1], unit="h"), [0, 3600 * 10**9], pd.Series([0, 3600], name="edges_s"):
+        assert cpu(pods, pods["start_s"], pods["end_min"], edges) == [3000]
+    with pytest.raises(InputError, match="edges_ns has plain numbers"):
+        cpu(pods, pods["start_s"], pods["end_min"], [0, 3600])
+    with pytest.raises(InputError, match="too large for that unit"):
+        cpu(pods, pods["start_s"] * 10**9, pods["end_min"], [0, 3600 * 10**9])
 
 
 def test_cluster_has_the_utilization_of_its_running_pods():

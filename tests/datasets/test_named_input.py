@@ -45,8 +45,8 @@ def test_stated_unit_ends_the_doubt(columns):
     assert workload.requests[0, :2].tolist() == [256_000, 512]
 
 
-def test_number_without_a_unit_stays_doubtful():
-    with pytest.warns(InputWarning, match="For millicores"):
+def test_number_without_a_unit_is_refused_if_it_can_be_millicores():
+    with pytest.raises(InputError, match=r"for 0.256 cores.* for 256 cores"):
         pods(cpu="256")
 
 

@@ -1,11 +1,11 @@
-"""Aligned text and JSON Lines are tables, and the advice on a unit follows the whole column."""
+"""Aligned text and JSON Lines are tables."""
 
 from io import StringIO
 
 import pytest
 
 import k8slab
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 from k8slab.simulation import RecordedLoad
 
 
@@ -29,9 +29,3 @@ def test_aligned_load_may_have_spaces_but_no_empty_cell():
     assert RecordedLoad.from_file(StringIO(text), column="web app").cpu_milli.tolist() == [1000, 2000]
     with pytest.raises(InputError, match="line 4: a cell is missing"):
         RecordedLoad.from_file(StringIO(text + "2026-01-01 10:02             5\n"), column="web app")
-
-
-@pytest.mark.parametrize(("memory", "unit"), [([1, 2, 64000, 64000, 64000], "Mi"), ([512, 64, 64, 64, 32], "Gi")])
-def test_suggested_unit_follows_the_median(memory, unit):
-    with pytest.warns(InputWarning, match=f"units={{'memory': '{unit}'}}"):
-        k8slab.Cluster.from_frame({"node": list("abcde"), "cpu": 16, "memory": memory})

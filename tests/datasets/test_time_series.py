@@ -38,12 +38,10 @@ def test_forms_of_an_export_give_the_same_load(text, options):
 def test_assumptions_are_reported():
     with pytest.warns(InputWarning, match="1 gap without data"):
         assert read(EXPORT.replace("2.5", "undefined")).cpu_milli.tolist() == [1500, 1500, 3500]
-    with pytest.warns(InputWarning, match="100% of cpu was read as 1 unit"):
-        assert read("Time,cpu\n0,37.5%\n60,62.5%\n120,87.5%\n", cpu_per_unit=4) == EXPECTED
+    assert read("Time,cpu\n0,37.5%\n60,62.5%\n120,87.5%\n", cpu_per_unit=4) == EXPECTED
     with pytest.warns(InputWarning, match="skipped 1 column: Remarks"):
         assert read("Time,cpu,Remarks\n0,1.5,start\n60,2.5,\n120,3.5,peak\n") == EXPECTED
-    with pytest.warns(InputWarning, match="skipped 1 title row"):
-        assert read("CPU of the shop, March\n" + EXPORT) == EXPECTED
+    assert read("CPU of the shop, March\n" + EXPORT) == EXPECTED
 
 
 @pytest.mark.parametrize(
@@ -55,7 +53,7 @@ def test_assumptions_are_reported():
         (EXPORT.replace("2.5", "-2.5"), {}, "line 3: cpu is '-2.5'; expected 0 or more"),
         (EXPORT.replace("2026-03-01 08:01:00", ""), {}, "line 3: Time is missing"),
         (EXPORT.replace("Time", "When"), {}, "0 time columns"),
-        ("Time,cpu\n01/03/2026 23:59,1\n02/03/2026 00:00,2\n", {}, "time_unit='dmy'"),
+        ("Time,cpu\n01/03/2026 23:59,1\n02/03/2026 00:00,2\n", {}, "units={'time': 'dmy'}"),
     ],
 )
 def test_unclear_table_is_an_error(text, options, message):

@@ -3,7 +3,7 @@
 import pytest
 
 import k8slab
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 from k8slab.infrastructure import SqlStorage
 
 NODES = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
@@ -49,5 +49,5 @@ def test_requests_are_checked_as_in_a_deployment(service):
         service.deploy("web", {"cpu": -1})
     with pytest.raises(InputError, match="does not track"):
         service.deploy("web", {"nvidia.com/gpu": 1})
-    with pytest.warns(InputWarning, match="512 bytes"):
+    with pytest.raises(InputError, match="512 bytes"):
         service.deploy("web", {"memory": 512})

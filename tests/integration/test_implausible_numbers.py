@@ -1,6 +1,4 @@
-"""A number that is implausible in its unit warns once, and keeps its meaning."""
-
-from dataclasses import replace
+"""A number that is implausible in its unit is refused. One that a manifest can have warns, and keeps its meaning."""
 
 import pytest
 
@@ -8,7 +6,7 @@ import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.domain.notices import collected_warnings
-from k8slab.errors import InputWarning
+from k8slab.errors import InputError, InputWarning
 from k8slab.infrastructure import VirtualClock
 from tests.support.simulation.measured_usage import controller_spec
 
@@ -29,11 +27,23 @@ def instance_type(cpu=4, memory="16Gi"):
         (lambda x: sim.WorkloadUpdate("web", "1m", requests={"memory": x}), 512, "512 bytes", ["512Mi"]),
         (lambda x: instance_type(memory=x), 16, '16 bytes.*"16Gi"', [2**34]),
         (lambda x: instance_type(cpu=x), 4000, "4,000 cores", [448]),
+        (lambda x: sim.Usage(cpu=x), 60, "6,000 %.*pass 0.6", [0.6, 1.5, 3]),
+        (lambda x: sim.RandomUsage(memory=x), 80, "8,000 %.*pass 0.8", [0.8]),
+    ],
+)
+def test_only_an_impossible_number_is_refused(make, implausible, meaning, plausible):
+    with pytest.raises(InputError, match=meaning):
+        make(implausible)
+    for value in plausible:
+        make(value)
+
+
+@pytest.mark.parametrize(
+    ("make", "implausible", "meaning", "plausible"),
+    [
         (lambda x: sim.NodePool(limits={"cpu": 5000, "memory": x}), 1000, "1,000 bytes", ["1000Gi"]),
         (lambda x: sim.VerticalAutoscaler("web", max_allowed={"memory": x}), 512, "512 bytes", ["512Mi"]),
         (lambda x: sim.Metric(resource="memory", average=x), 512, "512 bytes", ["512Mi"]),
-        (lambda x: sim.Usage(cpu=x), 60, "6,000 %.*pass 0.6", [0.6, 1.5, 3]),
-        (lambda x: sim.RandomUsage(memory=x), 80, "8,000 %.*pass 0.8", [0.8]),
         (lambda x: raft.Crash(x, "n1"), 2, "means 2 ns", ["2s", "2ns", 2 * 10**9, 0]),
         (lambda x: raft.Crash("1s", "n1", x), 1500, "means 1500 ns", ["1500ms"]),
         (lambda x: raft.NetworkModel(delay_ns=x), (1, 5), "means 5 ns", [(20_000, 50_000), (0, 0)]),
@@ -45,15 +55,6 @@ def test_only_an_implausible_number_warns(make, implausible, meaning, plausible)
     assert [warning.filename for warning in caught] == [__file__]
     for value in plausible:
         make(value)  # Warnings are errors.
-
-
-@pytest.mark.long
-def test_number_keeps_its_meaning_and_a_run_does_not_warn_again():
-    with pytest.warns(InputWarning, match="means"):
-        web, crash = sim.Deployment("web", {"cpu": 0.5, "memory": 512}, replicas=8), raft.Crash(2, "n1")
-    assert crash.at_ns == 2
-    for part, placed in (web, 8), (replace(web, requests={"cpu": 0.5, "memory": "512Mi"}), 4):
-        assert k8slab.Simulation(NODE, part, usage=sim.Usage()).run("1m").metrics["pods_placed"][0] == placed
 
 
 @pytest.mark.long

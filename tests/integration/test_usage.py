@@ -96,10 +96,9 @@ def test_missing_member_gets_no_false_advice(owner, name):
         getattr(owner, name)
 
 
-def test_time_without_a_unit_gets_the_heading_that_works():
+def test_time_without_a_unit_is_in_seconds():
     pod = {"pod": ["p"], "cpu": 1, "memory": "1Gi"}
-    with pytest.warns(InputWarning, match="as in arrival_s"):
-        k8slab.Workload.from_frame({**pod, "Arrival": 5})
+    assert k8slab.Workload.from_frame({**pod, "Arrival": 5}).arrival_ns.tolist() == [5 * 10**9]
     with pytest.warns(InputWarning, match=r"color\. To keep"):
         k8slab.Workload.from_frame({**pod, "color": 5})
     assert k8slab.Workload.from_frame({**pod, "arrival_s": 5}).arrival_ns.tolist() == [5 * 10**9]

@@ -54,6 +54,7 @@ _SCHEDULING_ANNOTATIONS: Final = (
     "kubernetes.io/config.mirror",
     "kubernetes.io/config.source",
     "machine.openshift.io/machine",
+    "node.koordinator.sh/raw-allocatable",
     "openshift.io/node-selector",
     "pod-group.scheduling.sigs.k8s.io",
     "pv.kubernetes.io/",

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from k8slab.datasets.tables.column_mapping import holds_data
+from k8slab.datasets.tables.column import show_cell
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
 from k8slab.datasets.tables.headings import squash
 from k8slab.domain.job_columns import WORKFLOW_FIELD
 
@@ -23,13 +24,13 @@ class TableAdvice:
     headings : all headings as written
     line     : the line of the header, or 0 if the table is no text
     flag     : the option with which the commands map the columns, if they have one
-    given    : the caller's argument `columns`, which the shown call keeps. None if the reader has no such argument
+    given    : the caller's arguments, which a shown call keeps. None if the reader has no such arguments
     """
 
     headings: Sequence[str]
     line: int = 0
     flag: str = ""
-    given: Mapping[str, str | int] | None = field(default_factory=dict)
+    given: ColumnMapping | None = field(default_factory=lambda: UNMAPPED)
 
     @property
     def found(self) -> str:
@@ -37,10 +38,35 @@ class TableAdvice:
         listed = " ".join(", ".join(heading[:60] for heading in self.headings[:40]).split()) or "no columns at all"
         return f"Found: {listed}" + (f". The header is in line {self.line}" if self.line else "")
 
-    def call(self, columns: Mapping[str, str]) -> str:
-        """Return the argument and the options that map some fields."""
-        options = " ".join(f"{self.flag} {shlex.quote(f'{name}={heading}')}" for name, heading in columns.items())
-        return f"columns={ {**(self.given or {}), **columns} }" + (f", or with {options}" if self.flag else "")
+    def call(
+        self, columns: Mapping[str, str] = {}, units: Mapping[str, str] = {}, where: Mapping[str, str] = {}
+    ) -> str:
+        """Return the caller's arguments with further ones, and the options of the command for those."""
+        given = UNMAPPED if self.given is None else self.given
+        kept = {name: heading for name, heading in given.columns.items() if f"{name}_fraction" not in columns}
+        selected = dict([*(given.where or {}).items(), *where.items()])
+        arguments: dict[str, object] = {
+            "columns": {**kept, **columns},
+            "units": {**given.units, **units},
+            "where": selected,
+        }
+        call = ", ".join(f"{name}={values}" for name, values in arguments.items() if values)
+        options = [f"{self.flag} {shlex.quote('='.join(pair))}" for pair in columns.items()]
+        options += [f"{self.flag.replace('column', 'unit')} {'='.join(pair)}" for pair in units.items()]
+        return f"{call} ({' '.join(options)})" if self.flag and options else call
+
+    def choices(self, name: str, columns: Mapping[str, Iterable[object]]) -> str:
+        """Return the call that reads a field from each of some columns, and the first cell of that column."""
+        return ", or ".join(
+            f"{self.call({name: heading})} for {show_cell(next(iter(cells), None))}"
+            for heading, cells in columns.items()
+        )
+
+    def unit_call(self, *fields: str) -> Callable[[str], str]:
+        """Return a function of a unit, which shows how to state it for some fields."""
+        if self.given is None:
+            return lambda unit: f"the unit {unit} in the heading"
+        return lambda unit: self.call(units=dict.fromkeys(fields, unit))
 
     def likely_heading(self, name: str) -> str:
         """Return the only heading that contains the name of a field, or else the placeholder HEADING."""

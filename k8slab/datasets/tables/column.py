@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.datasets.tables.cells import NO_VALUE, AmbiguousCell, NumberFormat
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import SKIPPED_TEXT, Notice
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_printed
 from k8slab.units import counted
@@ -24,7 +24,7 @@ Mask: TypeAlias = npt.NDArray[np.bool_]
 Numbers: TypeAlias = npt.NDArray[np.float64]
 
 MISSING: Final = NO_VALUE | {"nan", "nat", "unknown", "<unknown>", "unlimited"}
-_INFINITY: Final = frozenset({"inf", "+inf", ".inf", "infinity", "+infinity", "infinite", "∞"})
+_INFINITY: Final = frozenset({"inf", "+inf", ".inf", "infinity", "+infinity", "infinite", "∞", "max", "unlimited"})
 # Numbers that have one reading under every decimal mark. "1.500" has two.
 _PLAIN: Final = r"-?(?:[0-9]{1,19}(?:\.(?:[0-9]{1,2}|[0-9]{4,30}))?|(?:0|[0-9]{4,19})\.[0-9]{3})"
 _BARE_NUMBER: Final = re.compile(r"[-+]?[0-9]*\.?[0-9]+(?:[eE][-+]?[0-9]+)?")
@@ -48,6 +48,10 @@ class Cells:
         The rows in which an invalid cell is an error. By default, all.
     advice : str, optional
         The last sentences of an error, from `TableAdvice`.
+    unit_call : callable, optional
+        Returns the call that gives the column a unit.
+    days : Cells, optional
+        The column of dates beside a column of times of day.
     """
 
     values: pd.Series[Any]
@@ -56,6 +60,8 @@ class Cells:
     number_format: NumberFormat = field(default_factory=NumberFormat)
     checked: Mask | None = None
     advice: str = ""
+    unit_call: Callable[[str], str] = "the unit {}".format
+    days: Cells | None = None
 
     def reject(self, invalid: Mask, expected: str) -> None:
         """Raise InputError for the first invalid cell."""
@@ -106,6 +112,12 @@ class Cells:
         self.reject(np.isinf(by_row), expected)
         return by_row
 
+    def non_negative(self, parse: Callable[[str], float] = float, expected: str = "a number") -> Numbers:
+        """Like `numbers`, but a negative number is an error."""
+        values = self.numbers(parse, expected)
+        self.reject(values < 0, "0 or more")
+        return values
+
     def _distinct_numbers(
         self, parse: Callable[[str], float], parse_many: Callable[[pd.Index[str]], Numbers] | None
     ) -> Numbers:
@@ -139,26 +151,29 @@ class Cells:
         return float(text) if _BARE_NUMBER.fullmatch(text) else parse(text)
 
 
-def percentages(cells: Cells) -> Numbers:
-    """Return a column of numbers that may end in %, with NaN for empty cells."""
-    return cells.numbers(lambda text: float(cells.number_format.number(text.removesuffix("%").strip())))
+def shares(cells: Cells, *, is_percent: bool = False) -> Numbers:
+    """Return a column of fractions, with NaN for empty cells. With `is_percent`, a cell needs no sign % for that."""
+    numbers = cells.non_negative(lambda text: float(cells.number_format.number(text.removesuffix("%").strip())))
+    return np.where(is_percent or has_percent_sign(cells.values), numbers / 100, numbers)
 
 
-def without_placeholders(cells: pd.Series[Any]) -> pd.Series[Any]:
+def has_percent_sign(cells: pd.Series[Any]) -> Mask:
+    """Return which cells end in %."""
+    if cells.dtype.kind != "O":
+        return np.zeros(len(cells), dtype=np.bool_)
+    return np.asarray(cells.astype(str).str.endswith("%", na=False), dtype=np.bool_)
+
+
+def without_placeholders(cells: pd.Series[Any], words: Container[str] = MISSING) -> pd.Series[Any]:
     """Return samples with an empty cell for each text such as "<unknown>" or "N/A"."""
     if cells.dtype.kind != "O":
         return cells
-    return cells.mask(cells.isin([text for text in cells.astype(str).unique() if str(text).strip().lower() in MISSING]))
+    return cells.mask(cells.isin([text for text in cells.astype(str).unique() if str(text).strip().lower() in words]))
 
 
 def without_infinity(cells: pd.Series[Any]) -> pd.Series[Any]:
     """Return a column of optional limits with an empty cell for each infinity, which means no limit."""
-    if cells.dtype.kind == "f":
-        return cells.mask(cells.isin([np.inf]))
-    if cells.dtype.kind != "O":
-        return cells
-    texts = cells.astype(str)
-    return cells.mask(texts.isin([text for text in texts.unique() if str(text).strip().lower() in _INFINITY]))
+    return without_placeholders(cells.mask(cells.isin([np.inf])) if cells.dtype.kind in "fO" else cells, _INFINITY)
 
 
 def show_cell(value: object) -> str:
@@ -172,7 +187,8 @@ def skipped_rows(origin: str, kind: str, lines: Sequence[tuple[int, str]]) -> li
     """Return one notice for lines that are not data, given as (line number, text), if there are any."""
     shown = ", ".join(f"line {number} ({text[:40]!r})" for number, text in lines[:3]) + (", ..." if lines[3:] else "")
     message = f"{origin}: skipped {counted(len(lines), f'{kind} row')}: {shown}"
-    return [Notice("skipped-rows", message, len(lines))] if lines else []
+    code = SKIPPED_TEXT if kind in ("title", "comment", "rule", "repeated header", "total") else "skipped-rows"
+    return [Notice(code, message, len(lines))] if lines else []
 
 
 def unused_columns(prefix: str, headings: Sequence[str], remedy: str) -> list[Notice]:

@@ -32,17 +32,21 @@ _MAX_ROW_LENGTH: Final = 10_000
 class ColumnMapping:
     """What the user has stated about a table.
 
-    columns : by field, the heading of its column, or its position from 0, or "" for no column
-    units   : by field, the unit of the cells that have none
-    width   : the number of columns, if they were given as a list, or else 0
+    columns   : by field, the heading of its column, or its position from 0, or "" for no column
+    units     : by field, the unit of the cells that have none
+    width     : the number of columns, if they were given as a list, or else 0
+    where     : by heading, the value of the rows to read
+    has_start : whether the date of time 0 is given
     """
 
     columns: Mapping[str, str | int]
     units: Mapping[str, str]
     width: int = 0
+    where: Where | None = None
+    has_start: bool = False
 
     @classmethod
-    def of(cls, columns: Columns, units: Units) -> ColumnMapping:
+    def of(cls, columns: Columns, units: Units, where: Where | None = None, start: object = None) -> ColumnMapping:
         """Check the arguments of a reader. A list has the field of each column, in order."""
         width = 0
         if isinstance(columns, list | tuple):
@@ -58,23 +62,25 @@ class ColumnMapping:
                     raise InputError(f"{argument}[{name!r}] is {text!r}; expected a text")
         assert isinstance(columns, Mapping | None)
         headings = {str(name): "" if heading is None else heading for name, heading in (columns or {}).items()}
-        return cls(headings, {str(name): unit or "" for name, unit in (units or {}).items()}, width)
+        stated = {str(name): unit or "" for name, unit in (units or {}).items()}
+        return cls(headings, stated, width, where, has_start=start is not None)
 
     def __bool__(self) -> bool:
-        return bool(self.columns or self.units)
+        return bool(self.columns or self.units or self.where)
 
     def refuse(self, origin: str) -> None:
         """Raise InputError if anything is stated about an input whose format is fixed."""
         if self:
-            raise InputError(f"{origin}: columns and units apply only to plain tables")
+            arguments = "where applies" if self.where else "columns and units apply"
+            raise InputError(f"{origin}: {arguments} only to plain tables")
 
     def names(self, heading: str) -> bool:
         """Return whether the user has named this heading."""
         return any(isinstance(text, str) and squash(text) == squash(heading) != "" for text in self.columns.values())
 
-    def header(self, text: str, origin: str, is_heading: Callable[[str], bool]) -> Header:
+    def header(self, text: str, origin: str, is_heading: Callable[[str], int]) -> Header:
         """Find the header of delimited text. If a mapped position holds data there, the headings are "0", "1", ..."""
-        header = find_header(text, origin, lambda heading: self.names(heading) or is_heading(heading))
+        header = find_header(text, origin, lambda heading: is_heading(heading) or self.names(heading))
         last = max((column for column in self.columns.values() if isinstance(column, int)), default=0)
         line = text[: header.end].splitlines()[-1]
         if last and holds_data(header.cells):

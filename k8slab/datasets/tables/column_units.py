@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from fractions import Fraction
 from typing import Final
 
-from k8slab.datasets.tables.cells import units_of
-from k8slab.datasets.tables.times import same_time_unit
-from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, unit_of
-from k8slab.errors import UnknownName
-from k8slab.units import parse_quantity
+from k8slab.datasets.tables.cells import AmbiguousCell, NumberFormat, units_of
+from k8slab.datasets.tables.times import TIME_HEADINGS, same_time_unit
+from k8slab.domain.resources import CPU, MEMORY, unit_of
+from k8slab.errors import InputError, UnknownName
+from k8slab.units import format_bytes, parse_quantity
 
 PERCENT: Final = "percent"
 # A percentage anywhere in a heading. Beside a number, it is a percentile ("CPU 95%") or a modulo ("time() % 180").
@@ -94,6 +93,8 @@ def heading_unit(heading: str, known: Collection[str]) -> str:
     >>> [heading_unit(heading, ("ms", "hours")) for heading in ("t0_ms", "waitMilliSeconds", "Hour", "items")]
     ['ms', 'ms', 'hours', '']
     """
+    if "ms" in known and (joined := re.fullmatch(TIME_HEADINGS, heading.lower())) and joined[1]:  # as in "TIMEMS"
+        return joined[1]
     spaced = re.sub("(?<=[a-z]{2})(?=[A-Z])", " ", heading).lower()
     words: list[str] = re.findall(r"[^\W_]+", _PERCENTILE.sub(" 0 ", spaced)) or [""]
     # A unit can be two words, but the "n" of "n_cores" means a number.
@@ -138,18 +139,45 @@ def states_rate(text: object) -> bool:
     return isinstance(text, str) and _RATE_UNIT.search(text[-200:]) is not None
 
 
-def unknown_unit(origin: str, field: str, heading: str, known: str | None = None) -> list[Notice]:
-    """Return a notice if a heading has a unit that is not the `known` one, or the sign %, which can be any share."""
+def stated_unit(where: str, heading: str, known: Collection[str], unit_call: Callable[[str], str]) -> str:
+    """Return the unit in the heading of a field, or "". Raises InputError if it is unclear or not among `known`."""
+    unit = heading_unit(heading, known)
     is_percentile = any(pattern.search(heading.lower()) for pattern in (_PERCENTILE, _POSSIBLE_PERCENTILE))
-    if is_percentile and field == CPU and known in (None, "", PERCENT):
-        reading, other = ("a percentage", "cores") if known else ("a percentile in cores", PERCENT)
-        message = f"{origin}: {heading!r} was read as {reading}. Otherwise, pass units={{{field!r}: {other!r}}}."
-        return [Notice("doubtful-unit", message)]
-    if known:
-        remedy = f"For a share of another amount, give what 1 % stands for with units={{{field!r}: QUANTITY}}."
-        message = f"{origin}: 100 % in {heading!r} was read as one core or GPU. {remedy}"
-        return [Notice("doubtful-unit", message)] if known == PERCENT and "%" in heading else []
-    unit = any_unit(heading, in_parentheses=True) or next(iter(_INNER_WORD.findall(heading)), "")
-    remedy = f"Give a unit, or the amount that 1 stands for, with units={{{field!r}: UNIT}}."
-    message = f"{origin}: {heading!r} was read as {field} without its unit {unit!r}. {remedy}"
-    return [Notice("doubtful-unit", message)] if unit else []
+    if is_percentile and "cores" in known and unit in ("", PERCENT):
+        choice = f"{unit_call('cores')} for a percentile, or {unit_call(PERCENT)} for a percentage of one core"
+        raise InputError(f"{where}: {heading!r} is ambiguous. Pass {choice}.")
+    if other := not unit and (any_unit(heading) or next(iter(_INNER_WORD.findall(heading)), "")):
+        remedy = f"Give a unit, or the amount that 1 stands for, with {unit_call('UNIT')}."
+        raise InputError(f"{where}: {heading!r} has the unit {other!r}, which cannot be read there. {remedy}")
+    return unit
+
+
+def percent_amount(text: str, numbers: NumberFormat, resource: str, scale: Fraction | None, call: str) -> Fraction:
+    """Return the cores, bytes or GPUs of a cell such as "62.5%".
+
+    `scale` is what 1 % stands for. Without it, a percentage is of one core or GPU, but only if the user has named
+    its column. Otherwise `call` names it, and this raises AmbiguousCell.
+    """
+    percent = parse_quantity(numbers.number(text.removesuffix("%")))
+    if scale is None and (call or resource == MEMORY):
+        of_one = "" if resource == MEMORY else f"{call} for {format_quantity(resource, float(percent) / 100)}, or "
+        remedy = f"Pass {of_one}what 1 % stands for as units=."
+        raise AmbiguousCell(f"{text!r} is a share of an unknown size. {remedy}")
+    return percent * (scale or Fraction(1, 100))
+
+
+def format_quantity(resource: str, value: float) -> str:
+    """Return cores, bytes or GPUs with their unit."""
+    return (
+        format_bytes(round(value))
+        if unit_of(resource) == "bytes"
+        else f"{value:,g} {'cores' if resource == CPU else 'GPUs'}"
+    )
+
+
+def unit_choices(resource: str, number: float, unit_call: Callable[[str], str]) -> str:
+    """Return the call and the result for each unit that a plain number can have."""
+    units = ("m", "cores") if resource == CPU else ("Gi", "Mi", "Ki", "bytes")
+    amounts = {unit: number * float(unit_size(resource, unit)) for unit in units}
+    plausible = [unit for unit, value in amounts.items() if unit in ("m", "cores", "bytes") or 2**20 <= value < 2**44]
+    return ", or ".join(f"{unit_call(unit)} for {format_quantity(resource, amounts[unit])}" for unit in plausible)

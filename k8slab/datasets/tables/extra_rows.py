@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.datasets.tables.column import skipped_rows
 from k8slab.datasets.tables.headings import COUNT
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
+from k8slab.files.csv_reader import Header, check_extra_cells
 from k8slab.units import parse_quantity
 
 if TYPE_CHECKING:
@@ -27,7 +29,7 @@ _KUBERNETES_NAME: Final = re.compile(r"[a-z0-9.-]+")
 
 
 def find_text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int]) -> dict[str, list[tuple[int, str]]]:
-    """Return the line and first cell of the comment, rule, repeated header and footnote rows, by kind.
+    """Return the line and first cell of the comments, rules, repeated headers, footnotes and sums, by kind.
 
     `typed` holds the lines that `save` did not write. Only those can be comments or rules.
     """
@@ -36,24 +38,44 @@ def find_text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int
     if first.dtype.kind != "O":
         return {}
     comments = first[first.str.startswith("#", na=False)]
-    rules = first[first.str.startswith(("--", ":-", "==", "```"), na=False)]
+    starts = first.fillna(frame[0]) if at and frame[0].dtype.kind == "O" else first  # A grid starts with a bar.
+    rules = starts[starts.str.startswith(("--", ":-", "==", "```", "__", "+-", "+="), na=False)]
     comments, rules = comments.loc[comments.index.intersection(typed)], rules.loc[rules.index.intersection(typed)]
     repeats = frame.loc[first.isin([headings[at], "\ufeff" + headings[at]])].iloc[:, at + 1 : len(headings)]
     is_repeat = (repeats.to_numpy(dtype=object, na_value="") == np.array(headings[at + 1 :], dtype=object)).all(axis=1)
     found = {
         "comment": list(comments.items()) if len(comments) < len(first) else [],  # else rows are numbered #1, #2, ...
-        "rule": [(line, text) for line, text in rules.items() if not text.strip("-=:+` ")],
+        "rule": [(line, text) for line, text in rules.items() if not text.strip("-=:+`_ ")],
         "repeated header": list(first.loc[repeats.index[is_repeat]].items()),
         "footnote": [],
     }
+    # `kubectl top --sum` ends with underscores and a row of totals that has no name.
+    sums = frame.loc[frame.index.intersection([line + 1 for line, text in found["rule"] if text.startswith("_")])]
+    found["total"] = list(sums.loc[sums[len(headings) - 1].isna(), at].items())
     for line, cells in frame.iloc[1:].tail(20).iloc[::-1].iterrows():
         filled = cells.dropna()
-        if line not in comments.index:
+        if line not in comments.index and line not in sums.index:
             # A single word could be a name whose amounts are missing, which is an error.
             if len(filled) > 1 or not re.search("[ :]", str(filled.iloc[0])):
                 break
             found["footnote"].insert(0, (line, str(filled.iloc[0])))
     return found
+
+
+def data_rows(frame: pd.DataFrame, header: Header, name: str) -> tuple[pd.DataFrame, list[Notice]]:
+    """Return the rows of a log or a time series without its text and its totals, and notices of those.
+
+    A last line of text is kept, because it is more likely a damaged row, or a time without a value, than a footnote.
+    """
+    skipped = find_text_rows(frame, [cell.strip() for cell in header.cells], frame.index)
+    skipped.pop("footnote", None)
+    if len(frame) and is_total_label(label := str(frame.iloc[-1, 0])):
+        skipped["total"] = [(frame.index[-1], label)]
+    if lines := [line for rows in skipped.values() for line, _ in rows]:
+        frame = frame.drop(index=lines)
+    check_extra_cells(frame, name, header)
+    kinds = {"title": header.titles, **skipped}
+    return frame, [notice for kind, rows in kinds.items() for notice in skipped_rows(name, kind, rows)]
 
 
 def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[int]) -> None:
@@ -75,19 +97,25 @@ def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[
         if has_sums and (_TOTAL.fullmatch(text) or text.lower() in _POSSIBLE_TOTALS):
             totals = [(line, text)]
         elif _TOTAL.fullmatch(text) or (has_sums and len(labels) > 3):
-            message = f"{table.origin}, line {line}: {text!r} was read as data. If it is a row of totals, remove it."
+            message = (
+                f"{table.origin}, {table.locate(-1)}: {text!r} was read as data. If it is a row of totals, remove it."
+            )
             table.notices.append(Notice("possible-total", message))
     if totals:
         table.frame = table.frame.drop(index=[line for line, _ in totals])
         table.report_skipped("total", totals)
 
 
-def report_total_row(table: Table, name: str) -> None:
-    """Add a notice if the last row of a frame, which has this name, seems to hold totals. A frame keeps all rows."""
-    if _TOTAL.fullmatch(name) and not table.layout.is_saved(table.written) and _last_row_holds_sums(table):
-        remedy = "If it is a row of totals, remove it, as load does for a CSV file."
-        message = f"{table.origin}, {table.locate(-1)}: {name!r} was read as data. {remedy}"
-        table.notices.append(Notice("possible-total", message))
+def drop_last_total(table: Table) -> None:
+    """Remove and report the last row of a frame if it holds totals."""
+    names = table.frame.get(table.layout.key, table.frame.get("workload", table.frame.get("name")))
+    if (
+        names is not None
+        and len(names) > 1
+        and _TOTAL.fullmatch(str(names.iloc[-1]))
+        and not table.layout.is_saved(table.written)
+    ):
+        drop_total_rows(table, names, table.frame.index[-1:])
 
 
 def is_total_label(text: str) -> bool:

@@ -13,23 +13,24 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
-from k8slab.datasets.tables.extra_rows import drop_total_rows, find_text_rows
-from k8slab.datasets.tables.headings import LABEL, Layout, resource_named_by
+from k8slab.datasets.tables.extra_rows import drop_last_total, drop_total_rows, find_text_rows
+from k8slab.datasets.tables.headings import LABEL, Layout, quantity_resource, resource_named_by
 from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.extras import install_hint
 from k8slab.files.csv_reader import Header, check_extra_cells, read_rows, strip_cells
 from k8slab.files.csv_writer import csv_bytes, unescape_cell
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.json_records import holds_records, records_frame
-from k8slab.files.kubectl_text import DUMP_COMMAND, is_top_output, reject_kubectl_text
+from k8slab.files.kubectl_text import DUMP_COMMAND, TOP_USAGE, is_top_output, reject_kubectl_text
 from k8slab.files.output import output_file
 from k8slab.files.text import TextSource, read_bytes, source_name
 from k8slab.limits import PODS
-from k8slab.units import counted
+from k8slab.units import counted, parse_quantity
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -60,7 +61,7 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
             return _parse_parquet(content, layout, name, what, mapping)
         titles = _SHEET_TITLES[layout.what]
         text, origin, skipped = table_text(
-            content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles, mapping
+            content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles, mapping.names
         )
         reject_kubectl_text(text, origin, allow_usage=layout.what == "pod")
         # The output of kubectl top is saved under any name.
@@ -74,6 +75,26 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
         raise InputError(f"{name}: the table does not fit in memory") from None
 
 
+def frame_table(frame: pd.DataFrame, layout: Layout, what: str, mapping: ColumnMapping = UNMAPPED) -> Table:
+    """Return a frame of samples or events as a table, with the named levels of its index as columns."""
+    times = {layout.match("time"), layout.match("age")} - {None}
+    if (
+        frame.index.dtype.kind in "mM"
+        and frame.index.name is None
+        and times.isdisjoint(map(layout.match, map(str, frame)))
+    ):
+        frame = frame.rename_axis("time")
+    # A frame from groupby has its names in the index.
+    levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
+    frame = (frame.reset_index(levels) if levels else frame).copy(deep=False)
+    # An empty string counts as a missing cell.
+    for position in np.flatnonzero([dtype.kind == "O" for dtype in frame.dtypes]).tolist():
+        frame.isetitem(position, frame.iloc[:, position].mask(frame.iloc[:, position].isin([""])))
+    table = Table(frame, layout, what, mapping=mapping)
+    drop_last_total(table)
+    return table
+
+
 def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = UNMAPPED) -> Table:
     """Parse delimited text, and remove and report the rows that are not data.
 
@@ -84,7 +105,10 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
     # In a saved file every name is meant as written, even " a", "#1" or "Total".
     saved = _is_as_saved(text, header, layout)
     headings = header.cells if saved else [cell.strip() for cell in header.cells]
-    usage = _usage_notices(headings, layout, name)
+    if layout.what != "pod" and is_top_output(headings):
+        raise InputError(
+            f"{name}: {TOP_USAGE}, not node sizes. Rename the columns if they are sizes, or run: {DUMP_COMMAND}"
+        )
     # The stamps among the headings, by the position of their column.
     stamps = {position: stamp for position, heading in enumerate(headings) if (stamp := Stamp.parse(heading))}
 
@@ -107,7 +131,8 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
 
     # Build the table, check that it is complete, and report what was skipped.
     table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator, mapping, header.line)
-    table.notices += usage
+    if header.separator == " " and "," in text and "gang" in layout.fields:
+        _add_up_containers(table)
     if table.headings:  # otherwise the missing header is the cause to report
         check_extra_cells(with_extra_cells, name, header)
     for position, stamp in stamps.items():
@@ -164,6 +189,24 @@ def _strip_added_rows(frame: pd.DataFrame, saved_column: int) -> tuple[pd.DataFr
 def _unescape_cells(frame: pd.DataFrame) -> None:
     for column in frame.select_dtypes(exclude=["number", "bool"]):
         frame[column] = frame[column].map(unescape_cell)
+
+
+def _add_up_containers(table: Table) -> None:
+    """Add up cells such as "100m,1", in which the custom columns of kubectl list the containers of a pod."""
+    columns = [name for name in table.headings if quantity_resource(name.removesuffix("_limit")) or "/" in name]
+    texts = " ".join(map(str, table.frame.to_numpy().ravel().tolist()))
+    is_kubectl = re.search(r"<none>|\d(?:m|[KMGT]i?),\d", texts) is not None
+    for column in [name for name in columns if not name.startswith(LABEL)]:
+        cells = table.cells(column)
+        is_list = cells.values.astype(str).str.fullmatch(r"[\d.]+[a-zA-Z]*(?:,[\d.]+[a-zA-Z]*)+", na=False)
+        if is_kubectl:
+            sums = [sum(map(parse_quantity, text.split(","))) for text in cells.values[is_list]]
+            table.frame.loc[is_list, column] = [f"{total * 1000}m" if total < 2**20 else str(total) for total in sums]
+        elif column == CPU and not re.search(r"\b0,\d|,\d+ ?[KMGT]", texts):
+            is_unclear = (
+                cells.values.astype(str).str.fullmatch(r"\d+,\d\d?|\d\d?,\d+m", na=False).to_numpy(dtype=np.bool_)
+            )
+            cells.reject(is_unclear, "a number with a decimal point. If it lists the containers of a pod, add them up")
 
 
 def _restore_empty_labels(table: Table) -> None:
@@ -224,27 +267,13 @@ def _parse_parquet(content: bytes, layout: Layout, name: str, what: str, mapping
     return table
 
 
-def _usage_notices(headings: list[str], layout: Layout, name: str) -> list[Notice]:
-    """Recognize the headings of kubectl top. Usage can stand in for requests, but not for the size of a node."""
-    if layout.holds_usage or not is_top_output(headings):
-        return []
-    message = f"{name}: CPU(cores) and MEMORY(bytes) are the current usage that `kubectl top` shows"
-    if layout.what != "pod":
-        raise InputError(f"{message}, not node sizes. Rename the columns if they are sizes, or run: {DUMP_COMMAND}")
-    return [Notice("usage-as-requests", f"{message}. They were read as requests. For those, run: {DUMP_COMMAND}")]
-
-
 def _check_row_count(table: Table, stamp: Stamp, numbers: pd.Series[int], text: str) -> None:
-    missing = stamp.missing_rows(numbers, table.origin, ends_with_newline=text.endswith(("\n", "\r")))
-    if missing:
-        message = (
+    if stamp.missing_rows(numbers, table.origin, ends_with_newline=text.endswith(("\n", "\r"))):
+        raise InputError(
             f"{table.origin}: the file was saved with {counted(stamp.rows, 'row')} but ends after {len(numbers):,}, so "
             f"it may be truncated. If you removed the last rows on purpose, write rows={len(numbers)} in the heading "
             f"{str(stamp)!r}."
         )
-        if stamp.id:  # the files of a cluster refer to each other
-            raise InputError(message)
-        table.notices.append(Notice("missing-rows", message, missing))
 
 
 def _check_short_rows(table: Table, header: Header, widths: pd.Series[int]) -> None:

@@ -16,8 +16,7 @@ from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.files import read_table
 from k8slab.datasets.tables.headings import HeadingPattern, Layout
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.times import MAX_SECONDS, read_times, since_first_time_of_day
-from k8slab.datasets.tables.usage import first_column
+from k8slab.datasets.tables.times import TIME_HEADINGS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
@@ -55,8 +54,9 @@ _INTENSITY: Final = "(?:(?:carbon|co2e?)?intensity)?(?:g(?:co[2₂](?:eq?)?)?(?:
 _CARBON: Final = Layout(
     "carbon intensity",
     "time",
-    ("timestamp", "datetime", "datetimeutc", "timeutc", "date", "times"),
+    (),
     {
+        "time": TIME_HEADINGS,
         "carbon_intensity": f"{_INTENSITY}(?:lca|lifecycle)?",
         "direct_intensity": f"{_INTENSITY}direct",
         "zone": "availabilityzone|az",
@@ -124,7 +124,7 @@ def _check_curve_ends(table: Table, frame: pd.DataFrame, idle: str, peak: str, *
         raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
 
 
-def read_carbon_intensity(source: TableSource) -> CheckedTable:
+def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> CheckedTable:
     """Return `zone` ("" for all), `time_s`, `is_date` and `grams_per_kwh`, sorted by zone and time."""
     import pandas as pd
 
@@ -134,22 +134,19 @@ def read_carbon_intensity(source: TableSource) -> CheckedTable:
             raise InputError("the carbon intensity is indexed by row number; expected datetimes, timedeltas or seconds")
         source = {"time": source.index, "carbon_intensity": source.to_numpy()}
     table = _open(source, _CARBON, "the carbon intensity", ("time",))
-    column = first_column(table, "carbon_intensity", "direct_intensity") or "carbon_intensity"
+    column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
     table.require("time", column)
     if column == "carbon_intensity" and "direct_intensity" in table.headings:
         table.unknown.append(table.headings["direct_intensity"])
-    times = read_times([table.cells("time")], option="a date")
-    table.notices += times.notices
-    # The negated comparison also rejects NaN.
-    table.cells("time").reject(~(np.abs(times.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
-    time_s = since_first_time_of_day(table.cells("time"), times.seconds[0], table.notices, "give it in seconds")
+    zones = _names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
+    table.mapping = replace(table.mapping, has_start=has_start)
+    (time_s,), are_dates, _, _ = table.sample_times(pd.factorize(np.array(zones))[0])
     grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more")
     table.cells(column).reject(np.isnan(grams), "a number. Without this row, the previous value holds")
     if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS:
         message = f"{table.origin}: read at most {grams.max():g} grams per kWh. Multiply kilograms by 1,000."
         table.notices.append(Notice("doubtful-unit", message))
-    zones = _names(table, "zone") if "zone" in table.headings else ""
-    frame = pd.DataFrame({"zone": zones, "time_s": time_s, "is_date": times.are_dates, "grams_per_kwh": grams})
+    frame = pd.DataFrame({"zone": zones, "time_s": time_s, "is_date": are_dates, "grams_per_kwh": grams})
     is_conflict = frame.duplicated(["zone", "time_s"]) & ~frame.duplicated()
     table.cells(column).reject(is_conflict.to_numpy(), "one value for each time and zone")
     frame = frame.drop_duplicates().sort_values(["zone", "time_s"], ignore_index=True)
@@ -188,8 +185,7 @@ def _open(source: TableSource, layout: Layout, what: str, required: tuple[str, .
 
 def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
     known = table.layout.key, *table.layout.fields, *(further.name for further in table.layout.patterns)
-    unused = [heading for column, heading in table.headings.items() if column not in known]
-    table.report_columns([*unused, *table.unknown], remedy)
+    table.report_unused(known, remedy)
     emit_warnings(table.notices)
     return CheckedTable(frame, tuple(table.notices))
 

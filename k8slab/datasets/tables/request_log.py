@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError
 
@@ -58,27 +58,26 @@ def sums_by_step(
     }
 
 
-def warn_if_log(times_ns: Ints, values: Floats) -> None:
-    """Warn if samples, at distinct and ascending times, seem to be requests. This needs more evidence than a sum."""
-    is_valid = ~np.isnan(values)
-    intervals_us = np.diff(times_ns[is_valid] // 1000)
+def looks_like_log(rows: pd.Series[Any]) -> bool:
+    """Return whether values by second seem to be requests, or of several sources. A sum needs less evidence."""
+    rows = rows.dropna()
+    distinct_us = np.unique(np.rint(rows.index.to_numpy() * _SECOND_US).astype(np.int64))
+    intervals_us = np.diff(distinct_us)
+    # Exports of adjacent periods repeat only a few rows.
+    if len(rows) - len(distinct_us) >= max(len(distinct_us) / 2, 2):
+        return True
     if len(intervals_us) < 2:
-        return
+        return False
     spacing_us, is_usual = _spacing(intervals_us)
     is_even = is_usual.mean() > 0.5
-    if (values[is_valid] == 1).all():
+    if (rows == 1).all():
         # Samples of 1 are a second or more apart, or have no pauses. With many gaps, they still lie on a grid.
         is_sampled = is_usual.all() or (is_even and spacing_us >= _BELOW_A_SECOND_US)
         is_sampled |= np.gcd.reduce(intervals_us) > _SECOND_US
     else:
         # Some random arrivals come much closer together than the rest, unlike the readings of an imprecise timer.
         is_sampled = is_even or intervals_us.min() >= min(spacing_us / 10, _BELOW_A_SECOND_US)
-    if not is_sampled:
-        warn_of_input(
-            "load: the rows are unevenly spaced, as in a log of requests, but each was read as the whole load at its "
-            "time. To add them up, pass repeats='sum' with a file, or use series.resample('1s').sum(). If the rows of "
-            "a file are samples, pass repeats='merge'."
-        )
+    return not is_sampled
 
 
 def _spacing(intervals_us: Ints) -> tuple[int, Mask]:

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
-import numpy.typing as npt
 
+from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import DAY_S
+from k8slab.errors import InputError
+from k8slab.units import joined
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -20,35 +23,45 @@ _OBJECT: Final = re.compile(
     "name|(?:pod|container|namespace|workload|deployment|service|app|node|host|instance|machine|server|vm"
     "|series|metric)(?:name|id)?"
 )
+_METRIC: Final = re.compile("(?:metric|measure|measurement|kpi|resource|variable)(?:name|type)?")
 _IDENTIFIER: Final = re.compile(rf"(?i:(?:\b|_|\buu?|{_OBJECT.pattern})id)$|[a-z]I[dD]$")
 # Series take turns if the label changes in this share of the steps, and this share of each label's steps is regular.
 _CHANGING_SHARE: Final = 0.4
 _REGULAR_SHARE: Final = 0.8
 _SAMPLED_CELLS: Final = 100
+_SHOWN_SERIES: Final = 5
 
 
 def is_identifier(cells: pd.Series[Any]) -> bool:
     """Return whether a column has the heading of an identifier, and does not start with fractional amounts."""
-    if not _IDENTIFIER.search(str(cells.name)):
-        return False
-    return not cells.dropna().head(_SAMPLED_CELLS).astype(str).str.fullmatch(r"\d*[.,]\d*[1-9]\d*").any()
+    return _IDENTIFIER.search(str(cells.name)) is not None and not _has_fractions(cells)
 
 
-def selecting_values(labels: pd.DataFrame, times: npt.NDArray[Any], values: pd.Series[Any]) -> dict[str, str]:
-    """Return an argument `where` that selects the first series, with as few labels as give each time one value."""
-    where = {}
-    is_kept = np.ones(len(times), dtype=np.bool_)
-    for heading, cells in labels.items():
-        texts = cells.astype(object).map(cell_text).fillna("")
-        has_conflict = values[is_kept].groupby(times[is_kept]).nunique().gt(1)
-        if (has_conflict & texts[is_kept].groupby(times[is_kept]).nunique().gt(1)).any():
-            where[str(heading)] = first = texts[is_kept].iloc[0]
-            is_kept &= (texts == first).to_numpy()
-    return where
+def _has_fractions(cells: pd.Series[Any]) -> bool:
+    return bool(cells.dropna().head(_SAMPLED_CELLS).astype(str).str.fullmatch(r"\d*[.,]\d*[1-9]\d*").any())
 
 
-def separates_series(cells: pd.Series[Any], seconds: Numbers, *, has_step: bool) -> bool:
-    """Return whether the values of a column label series that overlap in time. `seconds` has the time of each row.
+def refuse_several_series(origin: str, labels: pd.DataFrame, advice: TableAdvice, others: Mapping[str, str]) -> None:
+    """Raise InputError if there are `labels`, which separate series. `others` has further calls, by purpose."""
+    if labels.empty:
+        return
+    series = labels.astype(object).map(cell_text).fillna("").drop_duplicates().to_dict("records")
+    calls = [f"{advice.call(where=where)} to read only that series" for where in series[:_SHOWN_SERIES]]
+    if not any(_METRIC.fullmatch(squash(heading)) for heading in labels):
+        calls += [f"{call} to {purpose}" for purpose, call in others.items()]
+    problem = f"{origin}: the rows are {len(series):,} series, which differ in {joined(map(repr, labels))}."
+    raise InputError("\n  ".join([f"{problem} {advice.found}. Pass one of these:", *calls]))
+
+
+def separating(labels: pd.DataFrame, seconds: Numbers, *, has_step: bool = False) -> pd.DataFrame:
+    """Return the columns that label several series among the rows. `seconds` has the time of each row."""
+    return labels.loc[
+        :, [not _has_fractions(cells) and _separates(cells, seconds, has_step) for _, cells in labels.items()]
+    ]
+
+
+def _separates(cells: pd.Series[Any], seconds: Numbers, has_step: bool) -> bool:
+    """Return whether the values of a column label series that overlap in time.
 
     A column that only describes the samples of one series, such as a status or a weekday, does not. With `has_step`,
     the times are only row numbers, so series that follow each other count too.
@@ -57,6 +70,8 @@ def separates_series(cells: pd.Series[Any], seconds: Numbers, *, has_step: bool)
 
     codes, labels = cells.astype(str).factorize(use_na_sentinel=False)
     order = np.lexsort((codes, seconds))
+    if _METRIC.fullmatch(squash(str(cells.name))) and len(labels) > 1:
+        return not labels.str.match(r"[-+.]?\d", na=False).any()
     changes = np.count_nonzero(np.diff(codes[order]))
     # A column of numbers under a heading such as "server" may be a series itself.
     has_numbers = labels[:10].str.fullmatch(r"[-+]?[\d,]*\.?[\d,]+(?:e-?\d+)? ?[^\d\s]*", na=False).any()

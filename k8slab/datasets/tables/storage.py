@@ -153,9 +153,7 @@ def _load_pods(
     names = reader.texts("node")
     # An empty cell has the code -1, which selects the appended -1.
     rows = np.array([cluster.names.row(name) for name in names.values] + [-1], dtype=np.int64)[names.codes]
-    if (rows < 0).any():
-        row = int(np.argmin(rows))
-        reader.fail(row, "node", names[row], "a node of the cluster")
+    reader.reject(rows < 0, "node", "a node of the cluster", names)
     return read_workload(workload_type, reader), rows
 
 

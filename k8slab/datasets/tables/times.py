@@ -6,19 +6,20 @@ A form is never guessed silently. If the cells have two readings, the error name
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from datetime import date
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
 from k8slab.datasets.tables.cells import AmbiguousCell
-from k8slab.datasets.tables.column import MISSING, Cells, Numbers, show_cell
+from k8slab.datasets.tables.column import MISSING, Cells, Numbers, show_cell, without_placeholders
 from k8slab.domain.arrays import Ints
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import READ_AS, Notice
 from k8slab.errors import InputError
-from k8slab.units import DURATION_UNITS, parse_duration
+from k8slab.units import DURATION_UNITS, format_duration, parse_duration
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -48,9 +49,15 @@ CLOCK: Final = "clock"
 INSTANT_UNITS: Final = (*TIME_UNITS, *DATE_FORMS, CLOCK)
 # No run starts after 30 years, so times of at least this many seconds are Unix times.
 MIN_UNIX_SECONDS: Final = 1e9
+# The headings of a column of times, in lowercase letters and digits. The only group is the unit.
+TIME_HEADINGS: Final = f"(?:date|time|timestamp|datetime|ts)(?:utc)?(?:(?:in)?({'|'.join(TIME_UNITS)}))?"
+_MAX_SPAN_S: Final = 20 * 365.25 * DAY_S
+# The unit of a recent Unix time, by its digits. In seconds, such times would be too large.
+_EPOCH_UNITS: Final = {13: "ms", 16: "us", 19: "ns"}
 
 _CLOCK: Final = re.compile(r"(?:(-?\d+)(?:-| days?,? \+?))?(\d+):([0-5]\d)(?::([0-5]\d))?([.,]\d+)?")
 _PLAIN_CLOCK: Final = "(?:[0-9]{1,3}-)?[0-9]{2}:[0-5][0-9]:[0-5][0-9]"
+_STARTS_AS_CLOCK: Final = re.compile(r"\d\d?:\d\d")
 _TIME_OF_DAY: Final = re.compile(r"(?:[01]?\d|2[0-3]):\d\d(?::\d\d(?:[.,]\d+)?)?")
 
 _MONTHS: Final = (
@@ -83,20 +90,16 @@ _EXPECTED_DATE: Final = "a date such as 2024-01-31 14:05:00"
 
 
 class Times(NamedTuple):
-    """The result of `read_times`: float64[rows] for each column, whether they were dates, and any assumption."""
+    """The result of `read_times`: float64[rows] for each column, whether they were dates or times of day."""
 
     seconds: list[Numbers]
     are_dates: bool
     notices: list[Notice]
+    are_clock: bool = False
 
 
 def read_times(
-    columns: Sequence[Cells],
-    unit: str = "",
-    option: str = "the unit {}",
-    *,
-    is_guess: bool = False,
-    series: Ints | None = None,
+    columns: Sequence[Cells], unit: str = "", *, is_guess: bool = False, series: Ints | None = None
 ) -> Times:
     """Read columns of points in time that are written in one form, such as submit, start and end.
 
@@ -105,43 +108,42 @@ def read_times(
     Parameters
     ----------
     columns : sequence of Cells
-        The columns. The cells of one can settle the form of another.
+        The columns, earliest first. The cells of one can settle the form of another.
     unit : str, optional
         One of `INSTANT_UNITS`. By default, numbers are seconds unless they look like dates.
-    option : str, optional
-        How the user states a unit, for messages. "{}" stands for the unit.
     is_guess : bool, default False
         Whether the unit comes from a heading. It is then checked against the numbers.
     series : int64[rows], optional
-        If the rows are samples, the code of each row's series. Clock times should not fall back within a series.
+        If the rows are samples, the code of each row's series.
     """
     dated = [cells for cells in columns if _holds_dates(cells)]
     if dated:
         for cells in columns:
             if not _holds_dates(cells):
                 cells.reject(~np.isnan(cells.numbers(expected=_EXPECTED_DATE)), f"a date, as in {dated[0].heading}")
-        dates = _read_dates(columns, unit, option)
+        dates = _read_dates(columns, unit)
         return dates if series is None else dates._replace(notices=_repeated_hour(columns[0], dates.seconds[0], series))
-    if unit == CLOCK:
-        return Times(_past_midnight(columns, series), False, [])
-    numbers = [read_durations(cells, unit if unit in TIME_UNITS else "", option) for cells in columns]
+    if unit not in TIME_UNITS and (unit == CLOCK or _are_days(columns[0].days) or all(map(_holds_clock, columns))):
+        return _read_times_of_day(columns, unit, series)
+    numbers = [read_durations(cells, unit if unit in TIME_UNITS else "") for cells in columns]
     known = np.concatenate(numbers)
     known = known[~np.isnan(known)]
     form = unit
-    notices = _falling_clock(columns[0], numbers[0], option, series)
+    notices = []
     if is_guess and unit in TIME_UNITS and len(known):
-        notices += _other_unit(columns[0], known, unit, option)
+        _check_heading_unit(columns[0], known, unit)
     if not unit and len(known) and _numeric_form(known) and all(map(_holds_numbers, columns)):
         form = _numeric_form(known)
         cells, values = next(pair for pair in zip(columns, numbers, strict=True) if not np.isnan(pair[1]).all())
         row = int(np.argmin(np.isnan(values)))
         found = f"{cells.locate(row)}: {cells.heading} {show_cell(values[row])}"
         if form == "serial" and not (_decimals(known) >= 6 and _are_whole_seconds(known)):
-            remedy = f"Choose with {option.format('serial')}, or with {option.format('s')}."
-            problem = f"{found} is ambiguous: the column could hold {DATE_FORMS[form]} or seconds. {remedy}"
-            raise InputError(cells.advised(problem))
-        message = f"{found} and the other times were read as {DATE_FORMS[form]}. For seconds, use {option.format('s')}."
-        notices.append(Notice("assumed-dates", message))
+            remedy = f"Use {cells.unit_call('serial')} for {DATE_FORMS[form]}, or {cells.unit_call('s')} for seconds."
+            raise InputError(cells.advised(f"{found} is ambiguous. {remedy}"))
+        message = (
+            f"{found} and the other times were read as {DATE_FORMS[form]}. For seconds, use {cells.unit_call('s')}."
+        )
+        notices.append(Notice(READ_AS, message))
     if form == "serial":
         digits = 0 if _are_whole_seconds(known) else 3
         numbers = [((values - _SERIAL_1970) * DAY_S).round(digits) for values in numbers]
@@ -152,15 +154,59 @@ def read_times(
     return Times(numbers, form in DATE_FORMS, notices)
 
 
-def since_first_time_of_day(cells: Cells, seconds: Numbers, notices: list[Notice], remedy: str) -> Numbers:
-    """Let samples at times of day count from the first, and add a notice. `remedy` says how to keep their times."""
-    is_late_text = cells.values.dtype.kind == "O" and seconds.min() > 0
-    if not (is_late_text and all(_TIME_OF_DAY.fullmatch(str(cell).strip()) for cell in cells.distinct()[1])):
-        return seconds
-    reading = "which was read as a time of day, and as the start of the run"
-    message = f"{cells.describe(int(seconds.argmin()))}, {reading}. If it is the time since that start, {remedy}."
-    notices.append(Notice("doubtful-time", message))
-    return np.asarray((seconds - seconds.min()).round(6))
+def read_sample_times(cells: Cells, unit: str, series: Ints, *, is_stated: bool, has_start: bool) -> Times:
+    """Read the time of each sample. `is_stated` says that the user has given the unit, and `has_start` time 0."""
+    first = cells.values.iloc[0]
+    if epoch := re.fullmatch(r"([12]\d+)(?:\.\d+)?", f"{first:f}" if isinstance(first, float) else str(first)):
+        unit = unit or _EPOCH_UNITS.get(len(epoch[1]), "")
+    times = read_times([cells], unit, is_guess=not is_stated, series=series)
+    if not (is_stated or has_start):
+        check_span([cells], times, unit)
+    # The negated comparison also rejects NaN, which stands for an empty cell.
+    cells.reject(~(np.abs(times.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
+    return times
+
+
+def check_span(columns: Sequence[Cells], times: Times, heading_unit: str) -> None:
+    """Raise InputError if times span over 20 years, unless they are numbers in the unit of their heading."""
+    kept = columns[0].checked
+    seconds = np.stack(times.seconds) if kept is None else np.where(kept, times.seconds, np.nan)
+    known = seconds[np.isfinite(seconds)]
+    if not len(known) or (heading_unit and not times.are_dates):
+        return
+    span_s = float(np.ptp(known))
+    if span_s <= _MAX_SPAN_S and known.max() < MAX_SECONDS:
+        return
+    distances_s = np.abs(seconds - np.quantile(known, 0.5, method="higher"))
+    column, row = np.unravel_index(np.nanargmax(distances_s), seconds.shape)
+    cells = columns[int(column)]
+    is_stray = times.are_dates or (span_s > _MAX_SPAN_S and np.diff(np.sort(known)).max() > span_s / 2)
+    remedy = "Correct or remove that row, or pass" if is_stray else "Pass"
+    units = [unit for unit in ("ms", "us", "ns") if span_s * TIME_UNITS[unit] <= _MAX_SPAN_S and not is_stray]
+    calls = [
+        f"{cells.unit_call(unit)} for a span of {_format_span(span_s * TIME_UNITS[unit])}"
+        for unit in (*units, "s")
+        if known.max() * TIME_UNITS[unit] < MAX_SECONDS
+    ]
+    problem = f"so the times span {_format_span(span_s)}" if span_s > _MAX_SPAN_S else "which is too large for seconds"
+    raise InputError(
+        f"{cells.describe(int(row))}, {problem}. {remedy} {', or '.join(calls) or cells.unit_call('UNIT')}"
+    )
+
+
+def _format_span(seconds: float) -> str:
+    return f"{seconds / DAY_S / 365.25:,.0f} years" if seconds > 730 * DAY_S else format_duration(round(seconds * 1e9))
+
+
+def day_heading(cells: Cells, headings: Sequence[str]) -> str:
+    """Return the heading of the dates beside times of day, such as "Date", or "end_date" for "end_time", or ""."""
+    if cells.values.dtype.kind != "O" or not _STARTS_AS_CLOCK.match(
+        str(cells.values.get(cells.values.first_valid_index()))
+    ):
+        return ""
+    by_word = {re.sub(r"[\W_]", "", heading.lower()): heading for heading in headings if heading != cells.heading}
+    own = re.sub(r"[\W_]|time", "", cells.heading.lower()) + "date"
+    return by_word.get(own) or by_word.get("date") or by_word.get("day", "")
 
 
 def _holds_numbers(cells: Cells) -> bool:
@@ -170,33 +216,17 @@ def _holds_numbers(cells: Cells) -> bool:
     return not cells.distinct()[1].astype(str).str.contains(r":|\d ?[a-df-zA-DF-Zµ]").any()
 
 
-def _other_unit(cells: Cells, seconds: Numbers, unit: str, option: str) -> list[Notice]:
-    """Return a notice if times lie early in 1970, but are recent dates in a longer unit."""
+def _check_heading_unit(cells: Cells, seconds: Numbers, unit: str) -> None:
+    """Raise InputError if times lie early in 1970, but are recent dates in a longer unit than that of the heading."""
     # The times of a trace can start minutes after 0, but then they do not all lie close together.
     if seconds.min() < DAY_S and not 0 < np.ptp(seconds) < seconds.min() / 20:
-        return []
+        return
     for other in ("s", "ms", "us"):
         factor = TIME_UNITS[other] / TIME_UNITS[unit]
         if factor > 1 and _numeric_form(seconds * factor / DAY_S + _SERIAL_1970) == "serial":
             day = np.datetime64(int(seconds.min() * factor // DAY_S), "D")
-            found = f"{cells.describe(0)}. It was read in {unit}, as a time in 1970, but in {other} it is near {day}"
-            return [Notice("doubtful-time", f"{found}. Choose with {option.format(other)} or {option.format(unit)}.")]
-    return []
-
-
-def _falling_clock(cells: Cells, seconds: Numbers, option: str, series: Ints | None) -> list[Notice]:
-    """Return a notice if times of day fall back. Rows that are no samples may be in any order."""
-    import pandas as pd
-
-    if not len(seconds) or not _CLOCK.fullmatch(str(cells.values.iloc[0])) or (seconds >= DAY_S).any():
-        return []
-    steps = pd.Series(seconds).groupby(np.zeros(len(seconds)) if series is None else series).diff().to_numpy()
-    falls = np.flatnonzero(steps < 0)
-    passes_midnight = (steps[falls] <= -DAY_S / 2).all()
-    if not len(falls) or not (passes_midnight or (series is not None and (steps > 0).any())):
-        return []
-    remedy = f"If the times pass midnight, use {option.format(CLOCK)}. Otherwise, sort the rows or add the dates."
-    return [Notice("doubtful-time", f"{cells.describe(falls[0])}, which is earlier than the time before it. {remedy}")]
+            choice = f"{cells.unit_call(other)} for {day}, or {cells.unit_call(unit)} for a time in 1970"
+            raise InputError(f"{cells.describe(0)}, which does not fit its heading. Pass {choice}")
 
 
 def _repeated_hour(cells: Cells, seconds: Numbers, series: Ints) -> list[Notice]:
@@ -209,29 +239,79 @@ def _repeated_hour(cells: Cells, seconds: Numbers, series: Ints) -> list[Notice]
     return [Notice("doubtful-time", f"{cells.describe(falls[0] + 1)}, so the clock falls back. {remedy}")]
 
 
-def _past_midnight(columns: Sequence[Cells], series: Ints | None) -> list[Numbers]:
-    """Read times of day. A day starts where the first column falls back, and the other columns follow within a day."""
+def _holds_clock(cells: Cells) -> bool:
+    """Return whether all cells with content are times of day."""
+    if cells.values.dtype.kind != "O" or not cells.values.dropna().head(20).astype(str).str.contains(":").any():
+        return False
+    texts = cells.distinct()[1].astype(str)
+    return bool((texts.str.fullmatch(_TIME_OF_DAY.pattern) | texts.str.lower().isin(MISSING)).all())
+
+
+def _are_days(cells: Cells | None) -> bool:
+    """Return whether a column has dates, and not the names or the numbers of days."""
+    return cells is not None and (_holds_dates(cells) or cells.values.head(1).astype(str).str.match(r"\d{5}").any())
+
+
+def _read_times_of_day(columns: Sequence[Cells], unit: str, series: Ints | None) -> Times:
+    """Read times of day. A column without dates of its own follows the column before it, or else its own order."""
+    are_dates = _are_days(columns[0].days)
+    found: list[Numbers] = []
+    midnight = np.zeros(len(columns[0].values))
+    for cells in columns:
+        texts = cells.values.astype(str).mask(without_placeholders(cells.values).isna())
+        cells.reject((~texts.str.contains(":", na=True)).to_numpy(dtype=np.bool_), "a time of day, such as 23:59:00")
+        if are_dates:
+            (clock,) = _read_dates([replace(cells, values="1970-01-01 " + texts)], "").seconds
+        else:
+            clock = read_durations(cells, "min").round(6)
+            # "23:50" can also be minutes and seconds, unless it passes midnight as hours and minutes.
+            if unit != CLOCK and not (found or (np.diff(clock) < -DAY_S / 2).any()):
+                clock = read_durations(cells).round(6)
+        has_own_days = cells.days is not None and (not found or cells.days.heading.lower() not in ("date", "day"))
+        if are_dates and has_own_days and cells.days is not None:
+            days = replace(cells.days, unit_call=cells.unit_call)
+            midnight = read_times([days], unit if unit in DATE_FORMS else "").seconds[0] // DAY_S * DAY_S
+        elif found:
+            fall_s = np.fmax.reduce(found) - (midnight + clock)
+            midnight = midnight + DAY_S * (fall_s > (0 if unit == CLOCK else DAY_S / 2))
+        else:
+            midnight = DAY_S * _day_numbers(cells, clock, series, is_stated=unit == CLOCK)
+        found.append(midnight + clock)
+    return Times(found, are_dates, [], are_clock=not are_dates)
+
+
+def _day_numbers(cells: Cells, clock: Numbers, series: Ints | None, *, is_stated: bool) -> Numbers:
+    """Return the day of each time of day. A fall of over 12 hours in a column that otherwise rises is midnight."""
     import pandas as pd
 
-    for cells in columns:
-        is_clock = cells.values.astype(str).str.contains(":", na=False) | cells.values.isna()
-        cells.reject(~is_clock.to_numpy(), "a time of day, such as 23:59:00")
-    first, *others = (read_durations(cells, "min").round(6) for cells in columns)
-    # Only series that are listed one after another count their days separately.
-    blocks = series if series is not None and (np.diff(series) >= 0).all() else np.zeros(len(first))
-    steps = pd.Series(first).ffill().groupby(blocks).diff()
-    columns[0].reject(((steps < 0) & (steps > -DAY_S / 2)).to_numpy(), "times in order, at most 12 hours apart")
-    first = first + (steps < 0).groupby(blocks).cumsum().to_numpy() * DAY_S
-    return [first, *(first + (other - first).round(6) % DAY_S for other in others)]
+    times = pd.Series(clock).ffill()
+    codes = np.zeros(len(clock)) if series is None else series
+    steps = times.groupby(codes).diff()
+    has_midnight = (steps < -DAY_S / 2).any()
+    is_fall = ((steps < 0) & (steps >= -DAY_S / 2)).to_numpy()
+    is_almost_sorted = not (is_fall & (steps <= -3600)).any()
+    if is_stated:
+        cells.reject(is_fall & (steps <= -3600).to_numpy(), "times in order, at most 12 hours apart")
+    elif is_fall.any():
+        # Jobs may be listed in any order, and samples in reverse.
+        if (has_midnight and is_almost_sorted) or (series is not None and (has_midnight or (steps > 0).any())):
+            passing = f", or {cells.unit_call(CLOCK)} if they pass midnight" if is_almost_sorted else ""
+            remedy = f"Sort the rows or add the dates, or pass {cells.unit_call('s')} for times of one day{passing}"
+            cells.reject(is_fall, f"a later time than the one before it. {remedy}")
+        return np.zeros(len(clock))
+    if (np.diff(codes) < 0).any():  # The series take turns, and may be a moment apart at midnight.
+        return np.asarray((times.diff() < -DAY_S / 2).cumsum() - (times.diff() > DAY_S - 3600).cumsum(), np.float64)
+    starts_next_day = has_midnight & (times.groupby(codes).transform("first") < times.iloc[0] - DAY_S / 2)
+    return np.asarray((steps < -DAY_S / 2).groupby(codes).cumsum() + starts_next_day, np.float64)
 
 
-def read_durations(cells: Cells, unit: str = "", option: str = "the unit {}") -> Numbers:
-    """Return a column of durations in seconds, with NaN for empty cells. The arguments are those of `read_times`."""
+def read_durations(cells: Cells, unit: str = "") -> Numbers:
+    """Return a column of durations in seconds, with NaN for empty cells."""
     if cells.values.dtype.kind == "m":
         return np.asarray(cells.values.dt.total_seconds().to_numpy(dtype=np.float64, na_value=np.nan))
     scale = TIME_UNITS[unit or "s"]
     expected = f"a number, a duration such as 1h30m or 01:30:00, or {_EXPECTED_DATE}"
-    values = cells.numbers(lambda text: _read_cell(text, unit, option), expected, lambda x: _clocks(x) / scale)
+    values = cells.numbers(lambda text: _read_cell(text, unit, cells.unit_call), expected, lambda x: _clocks(x) / scale)
     with np.errstate(over="ignore"):
         return values * scale if scale >= 1 else values / round(1 / scale)
 
@@ -259,10 +339,10 @@ def _clocks(texts: pd.Index[str]) -> Numbers:
     return seconds
 
 
-def _read_cell(text: str, unit: str, option: str) -> float:
+def _read_cell(text: str, unit: str, unit_call: Callable[[str], str]) -> float:
     """Return a number, a clock time or a duration, in `unit`. For "01:30", the unit is that of the last field.
 
-    >>> [_read_cell(text, "", "") for text in ("2.5", "1h30m", "1-00:00:05", "1 days 00:00:30", "PT1M")]
+    >>> [_read_cell(text, "", str) for text in ("2.5", "1h30m", "1-00:00:05", "1 days 00:00:30", "PT1M")]
     [2.5, 5400.0, 86405.0, 86430.0, 60.0]
     """
     scale = TIME_UNITS[unit or "s"]
@@ -274,7 +354,7 @@ def _read_cell(text: str, unit: str, option: str) -> float:
         elif days or (scale >= 60 and not fraction):
             seconds *= 60
         elif not unit and not fraction:
-            choice = f"{option.format('s')} for minutes and seconds, or {option.format('min')} for hours and minutes"
+            choice = f"{unit_call('s')} for minutes and seconds, or {unit_call('min')} for hours and minutes"
             raise AmbiguousCell(f"{text!r} is ambiguous. Use {choice}.")
         return (float(days or 0) * DAY_S + seconds + float((fraction or "0").replace(",", "."))) / scale
     span_ns = parse_duration(text)
@@ -332,7 +412,7 @@ class _Day(NamedTuple):
     orders: tuple[str, ...]
 
 
-def _read_dates(columns: Sequence[Cells], unit: str, option: str) -> Times:
+def _read_dates(columns: Sequence[Cells], unit: str) -> Times:
     days: dict[_Day, int] = {}
     parts = [_read_clocks(cells, days) for cells in columns]
     orders = [unit] if unit in ("mdy", "dmy", "ymd") else _possible_orders(list(days))
@@ -344,7 +424,7 @@ def _read_dates(columns: Sequence[Cells], unit: str, option: str) -> Times:
         cells.reject(np.isnan(readings[0])[codes], f"a valid date, {DATE_FORMS[orders[0]]}")
         if unsure[codes].any() and not is_one_day:
             row = np.flatnonzero(unsure[codes]).item(0)
-            choice = ", or ".join(f"{option.format(order)} for {DATE_FORMS[order]}" for order in orders)
+            choice = ", or ".join(f"{cells.unit_call(order)} for {DATE_FORMS[order]}" for order in orders)
             shown = show_cell(cells.values.iloc[row])
             raise InputError(cells.advised(f"{cells.locate(row)}: {cells.heading} {shown} is ambiguous. Use {choice}."))
     return Times([readings[0][codes] + clocks for codes, clocks in parts], True, [])

@@ -1,183 +1,303 @@
-"""Decide between the columns of a table that could be the usage of one resource.
+"""Choose the column with the usage of each resource, and give a percentage its meaning.
 
-`Layout.resolve` has chosen a column by the headings alone. A *rival* is any other heading for the same resource,
-including those that it cannot read, such as "CPU usage [%]". If there are rivals, the cells can show that the chosen
-column is a size:
-
-1. Beside a usage in percent, whole numbers under a heading that counts cores are a size, even if they change. Without
-   a percentage, they are a size only if they are constant for each name.
-2. A column that exceeds the table's own peak of usage is not the usage. A peak that is always 0 shows nothing.
-
-The usage is then the percentage of that size, or else the peak. For example, "CPU cores" of 4, 4 and 0 beside
-"CPU usage [%]" of 2.5, 5 and 0 gives 100m, 200m and 0. A table that also supports the opposite reading is refused.
+A resource has a list of `_Reading`s. One reading is applied. Several are refused, with the call and the result of each.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from typing import Final, Never, TypeAlias
+from collections.abc import Iterable
+from contextlib import suppress
+from itertools import islice, product
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.datasets.tables.column import Numbers, percentages
-from k8slab.datasets.tables.headings import UsageRank, field_of, squash, usage_rank
+from k8slab.datasets.tables.column import Numbers, has_percent_sign, shares
+from k8slab.datasets.tables.column_units import PERCENT, format_quantity
+from k8slab.datasets.tables.headings import field_of, squash
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.usage_logs import MACHINE
-from k8slab.domain.notices import Notice
+from k8slab.datasets.tables.usage_amounts import read_amounts, sample_cells
+from k8slab.datasets.tables.usage_logs import MACHINE, OTHER_UNIT, Measure, Role, measure_of
+from k8slab.domain.notices import READ_AS, Notice
+from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
+from k8slab.files.kubectl_text import has_top_headings
+from k8slab.units import joined
 
-# Converts a column of a resource to cores, bytes or GPUs.
-Reader: TypeAlias = Callable[[Table, str, str], Numbers]
-
-_PERCENT: Final = re.compile("%|percent(?!ile)(?:age)?|pct|perc$")
-_OTHER_UNITS: Final = re.compile(f"{_PERCENT.pattern}|util(?:i[sz]ation)?|[mg]hz|rate|ratio|(?:nano|micro)cores")
-_OTHER_STATISTICS: Final = re.compile("min(?:imum)?|median|(?:[0-9]+(?:th)?)?percentile[0-9]*|[0-9]+th|q[0-9]+")
-# A usage can be mostly above a percentile such as p50, and sometimes above one such as p95.
-_LOW_PERCENTILE: Final = re.compile("p(?!100)[0-8][0-9]")
-_HIGH_PERCENTILE: Final = re.compile("p9[0-9]")
-# Two measurements of one quantity may differ by this share, and in this share of the rows by more.
+# Headings that only `docker stats` and `podman stats` have.
+_STATS_HEADING: Final = re.compile("netio|blockio|pids|memusagelimit|(?:cpu|mem)perc")
+# A usage is seldom above these statistics.
+_HIGH_PEAK: Final = re.compile("max|peak|p9|p100")
+# Two measurements of one quantity may differ by this share.
 _NOISE: Final = 0.05
+_COMPARED_ROWS: Final = 1000
+_SHOWN_CALLS: Final = 8
+_OTHER_CALL: Final = "For another unit, name the column with columns=, and give what 1 stands for with units=."
 
 
-def settle_column(table: Table, key: str, column: str, read: Reader) -> str:
-    """Return the column with a resource's usage, and add a notice if it has rivals. `key` is the column of names.
+class _Reading(NamedTuple):
+    """A way to read a resource: as the `column` cpu or cpu_fraction, for example. The heading "" skips it."""
 
-    A size is replaced with the usage, in `table`. Raises InputError if the choice is unclear, or if a size or a peak
-    would be read in place of a usage in another unit.
-    """
-    resource = field_of(column)
-    heading = table.headings[column]
-    rivals = [text for text in table.written if text != heading and _could_be_usage(table, text, resource)]
-    if not rivals or resource in table.stated:
-        return column
-    plain = [text for text in rivals if usage_rank(text) <= UsageRank.PLAIN and not _is_statistic(text)]
-    peaks = sorted(filter(_is_peak, rivals), key=usage_rank)
-    readable_peaks = [text for text in peaks if table.layout.knows(text) and text in table.unknown]
-    percents = [text for text in plain or peaks if _PERCENT.search(squash(text))]
-    names = [name for name in (key, "namespace", "container") if name in table.headings]
-    is_size = _is_size(table, names, column, percents)
-    excess = "" if is_size else _excess_over_a_peak(table, names, column, readable_peaks, read)
-    is_size |= bool(excess)
-    used = [heading]
-    if is_size or _is_peak(heading):
-        if f"{resource}_fraction" in table.headings:
-            del table.headings[column]
-            column = f"{resource}_fraction"
-            used = [table.headings[column]]
-        elif is_size and readable_peaks and not plain:
-            used = [readable_peaks[0]]  # A peak is at least a measurement.
-            column = table.replace_column(column, used[0])
-        elif is_size and len(percents) == 1:
-            amounts = read(table, column, resource) * percentages(table.unknown_column(percents[0])) / 100
-            column = table.replace_column(column, percents[0], amounts)
-            used = [percents[0], heading]
-        elif plain:
-            raise InputError(
-                f"{table.origin}: {heading!r} is a {'size' if is_size else 'peak'}, and the unit of the usage in "
-                f"{plain[0]!r} is unknown. Choose one, as in {table.advice.call({resource: plain[0]})}, and give "
-                f"the amount that 1 stands for with units={{{resource!r}: QUANTITY}}."
-            )
-    table.unknown = [text for text in table.unknown if text not in rivals]
-    source = ", as a percentage of ".join(map(repr, used))
-    if table.frame[column].isna().all():
-        source += ", which has no sample"
-    remedy = f"Choose another column with {table.advice.call({resource: 'HEADING'})}."
-    if excess:
-        choice = table.advice.call({resource: heading})
-        remedy = f"{heading!r} {excess}, so it was taken for a size. If it is the usage, pass {choice}."
-    message = f"The {resource} usage was read from {source}. {remedy}"
-    if skipped := [text for text in (heading, *rivals) if text not in used]:
-        table.report_columns(skipped, message)
-    else:
-        table.notices.append(Notice("skipped-columns", f"{table.origin}: {message}"))
-    return column
+    column: str
+    heading: str
+    unit: str = ""
 
 
-def _could_be_usage(table: Table, heading: str, resource: str) -> bool:
-    """Return whether a heading names the resource, apart from a statistic and a unit, and is no request."""
-    word = squash(re.sub(r"[(\[].*[)\]]", "", heading))
-    column = table.layout.match(heading) or table.layout.match(_OTHER_UNITS.sub("", _OTHER_STATISTICS.sub("", word)))
-    return column is not None and field_of(column.name) == resource and not re.search("req|limit", squash(heading))
+def choose_columns(table: Table, key: str, resources: Iterable[str]) -> dict[str, str]:
+    """Return the column of each resource that has one, after setting it in `table`. `key` is the column of names."""
+    choices: list[_Choice] = []
+    for resource in resources:
+        choices.append(_Choice(table, key, resource, has_sizes=any(choice.is_share for choice in choices)))
+    if unclear := [choice for choice in choices if choice.doubt]:
+        options: Iterable[Any] = product(*(choice.results().items() for choice in unclear))
+        has_others = any(choice.readings[0].heading for choice in choices if not choice.doubt)
+        options = (option for option in options if has_others or any(reading.heading for reading, _ in option))
+        calls = [_describe(table, dict(option)) for option in islice(options, _SHOWN_CALLS)]
+        doubts = ", and ".join(choice.doubt for choice in unclear)
+        raise InputError("\n  ".join([f"{table.origin}: {doubts}. Pass one of these:", *calls, _OTHER_CALL]))
+    return {choice.resource: column for choice in choices if (column := choice.apply(table, choice.readings[0]))}
 
 
-def _is_peak(heading: str) -> bool:
-    return usage_rank(heading) in (UsageRank.MEASURED_PEAK, UsageRank.PEAK)
-
-
-def _is_statistic(heading: str) -> bool:
-    return _OTHER_STATISTICS.search(squash(heading)) is not None
-
-
-def _is_size(table: Table, names: list[str], column: str, percents: list[str]) -> bool:
-    """Return whether a column is a size by its heading, or by the first rule. `percents` are its rivals in percent."""
-    rank = usage_rank(table.headings[column])
-    if _PERCENT.search(squash(table.headings[column])):
+def is_stats_log(table: Table, key: str) -> bool:
+    """Return whether a table comes from `docker stats` or `podman stats`, where 100 % is one core."""
+    words = set(map(squash, table.written))
+    name = squash(table.headings[key])
+    if "pod" in name or MACHINE.fullmatch(name):
         return False
-    is_machine = names[0] not in table.stated and MACHINE.fullmatch(squash(table.headings[names[0]]))
-    if rank is UsageRank.PLAIN and percents and is_machine:
-        return _is_constant(table, names, column)  # An inventory lists the size of each machine, and its utilization.
-    counts_cores = rank is UsageRank.PLAIN and table.suffixes.get(column) == "" and column == "cpu"
-    if rank is not UsageRank.COUNT and not counts_cores:
-        return rank is UsageRank.SIZE
-    texts = table.frame[column].dropna().drop_duplicates().astype(str)
-    counts = texts.str.extract(r"^([0-9]+)(?:[.,]0+)?$", expand=False).astype(float)
-    if counts.isna().any():
-        return False
-    is_constant = _is_constant(table, names, column)
-    if not percents:
-        return is_constant and bool((counts > 0).all())
-    if not is_constant and _follows(table, names, column, percents[0]):
-        _refuse(table, column, f"rises and falls with {percents[0]!r}, so it may be a size or the same usage")
-    return True
+    memory = [table.written_cells(text).values for text in table.written if "mem" in text.lower()]
+    has_limits = any(cells.head(20).astype(str).str.contains(r"B ?/ ?\d").any() for cells in memory)
+    return has_limits or any(map(_STATS_HEADING.fullmatch, words)) or ("cpu%" in words and "container" in name)
 
 
-def _is_constant(table: Table, names: list[str], column: str) -> bool:
-    """Return whether a column has one value for each name. The columns `names` identify a series."""
-    return not table.frame[[*names, column]].dropna(subset=column).drop_duplicates().duplicated(names).any()
+def _describe(table: Table, results: dict[_Reading, str]) -> str:
+    columns = {reading.column: reading.heading for reading in results}
+    units = {field_of(reading.column): reading.unit for reading in results if reading.unit}
+    return f"{table.advice.call(columns, units)} for {joined(results.values())}"
 
 
-def _follows(table: Table, names: list[str], column: str, percent_heading: str) -> bool:
-    """Return whether the whole numbers of a column are proportional to a percentage, for each name that has several."""
-    rows = table.frame[names].assign(cores=table.cells(column).numbers())
-    rows["ratio"] = percentages(table.unknown_column(percent_heading)) / rows["cores"]
-    rows = rows[rows["cores"] > 0]
-    by_name = rows.groupby(names, dropna=False, observed=True)
-    ratios = by_name["ratio"].agg(["min", "max"])[by_name["cores"].nunique() > 1]
-    return len(ratios) > 0 and bool((ratios["max"] < ratios["min"] * (1 + _NOISE)).all())
-
-
-def _excess_over_a_peak(table: Table, names: list[str], column: str, peaks: list[str], read: Reader) -> str:
-    """Return why a column is not the usage by the second rule, or "". Unreadable cells of a peak show nothing."""
-    heading = table.headings[column]
-    resource = field_of(column)
-    if _is_peak(heading) or column.endswith("_fraction"):
+def _first_sample(table: Table, column: str) -> str:
+    if not column:
         return ""
-    for peak in [text for text in peaks if not _LOW_PERCENTILE.search(squash(text))]:
-        trial = table.copy()
-        try:
-            amounts = read(trial, column, resource)
-            cells = trial.frame[trial.replace_column(column, peak)]
-            trial.frame[resource] = cells.where(cells.astype(str).str.match("[0-9.]"))
-            highest = read(trial, resource, resource)
-        except InputError:
-            continue
-        if not (highest > 0).any():  # An exporter writes 0 for a peak that it does not collect.
-            continue
-        above = np.count_nonzero(amounts > highest * (1 + _NOISE))
-        below = np.count_nonzero(amounts < highest)
-        is_percentile = _HIGH_PERCENTILE.search(squash(peak)) is not None
-        if is_percentile and (above <= _NOISE * len(amounts) or not _is_constant(table, names, column)):
-            # A usage that is flat apart from its spikes equals its percentile in the other rows.
-            below = np.count_nonzero(amounts <= highest * (1 + _NOISE))
-        excess = f"exceeds the peak {peak!r} in {above:,} of {len(amounts):,} rows"
-        if above > below and usage_rank(heading) is not UsageRank.MEASURED:
-            return excess
-        if above > (below if is_percentile else _NOISE * len(amounts)):
-            _refuse(table, column, excess)
-    return ""
+    amounts = read_amounts(table, column)
+    first = amounts[np.argmin(np.isnan(amounts))]
+    return f"{100 * first:g} % of the request" if column.endswith("_fraction") else format_quantity(column, first)
 
 
-def _refuse(table: Table, column: str, problem: str) -> Never:
-    choice = table.advice.call({field_of(column): table.headings[column]})
-    raise InputError(f"{table.origin}: {table.headings[column]!r} {problem}. Name the usage, as in {choice}.")
+class _Choice:
+    """The readings of one resource. `has_sizes` says that the table lists the size of another resource.
+
+    readings : the plausible readings. Without a `doubt`, there is one
+    doubt    : why the table must be refused, or ""
+    is_share : whether the usage is a percentage of a size
+    """
+
+    def __init__(self, table: Table, key: str, resource: str, *, has_sizes: bool) -> None:
+        self._table = table
+        self._key = key
+        self.resource = resource
+        self._unit = table.stated_units.get(resource, "")
+        # The column that the user has mapped, or else that of the best heading.
+        self._column = next((name for name in table.headings if field_of(name) == resource), "")
+        self._found = self._measures()
+        self._sizes = [heading for heading in self._found if self._is_size(heading, has_sizes=has_sizes)]
+        self.doubt = ""
+        self.readings = self._mapped_readings() if resource in table.stated else self._readings()
+        self.is_share = not self.doubt and self._is_percent(self.readings[0].heading) and bool(self._size())
+
+    def _measures(self) -> dict[str, Measure]:
+        """Return what each heading of the resource says, if its column has numbers. A sign % in a cell is its unit."""
+        found = {}
+        for heading in self._table.written:
+            measure = measure_of(heading)
+            if self.resource in self._table.stated and heading == self._table.headings.get(self._column):
+                unit = PERCENT if self._table.suffixes.get(self._column) == PERCENT else ""
+                measure = Measure(self.resource, Role.USAGE, unit)
+            if measure is None or measure.resource != self.resource:
+                continue
+            cells = self._table.written_cells(heading).values.dropna()
+            texts = cells.iloc[:: len(cells) // _COMPARED_ROWS + 1].astype(str)
+            if texts.str.contains(r"\d").any():
+                found[heading] = measure._replace(unit=PERCENT) if has_percent_sign(texts).any() else measure
+        return found
+
+    def _is_size(self, heading: str, *, has_sizes: bool) -> bool:
+        """Return whether a column is a size by its heading, or by its place beside a measurement."""
+        measure = self._found[heading]
+        if measure.role is not Role.PLAIN or not measure.is_absolute:
+            return measure.role is Role.SIZE and measure.is_absolute
+        is_chosen_over = self.resource in self._table.stated and bool(self._percents())
+        if self.resource == MEMORY:
+            return (has_sizes or is_chosen_over) and bool(self._percents()) and self._is_constant(heading)
+        has_rival = any(other.role is not Role.SIZE for text, other in self._found.items() if text != heading)
+        has_rival |= squash(heading) in ("cores", "cpus") and len(self._found) > 1
+        counts_cores = measure.unit == "cores" and has_rival and not has_top_headings(self._table.written)
+        is_resized = is_chosen_over and counts_cores
+        return (
+            (is_chosen_over or counts_cores)
+            and self._has_whole_cores(heading)
+            and (is_resized or self._is_constant(heading))
+        )
+
+    def _has_whole_cores(self, heading: str) -> bool:
+        cells = self._table.written_cells(heading).values.dropna().drop_duplicates().astype(str)
+        return self._found[heading].unit in ("", "cores") and bool(cells.str.fullmatch(r"\d+(?:[.,]0+)?").all())
+
+    def _is_constant(self, heading: str) -> bool:
+        """Return whether a column has one value for each name."""
+        names = [name for name in (self._key, "namespace", "container") if name in self._table.headings]
+        rows = self._table.frame[names].assign(value=self._table.written_cells(heading).values)
+        return not rows.dropna(subset="value").drop_duplicates().duplicated(names).any()
+
+    def _percents(self, *roles: Role) -> list[str]:
+        roles = roles or (Role.USAGE, Role.PLAIN, Role.PEAK)
+        return [text for text, found in self._found.items() if found.unit == PERCENT and found.role in roles]
+
+    def _size(self) -> str:
+        """Return the heading of which a percentage is a share, or "". Beside a limit, it need not be the request."""
+        has_limit = any(measure.role is Role.LIMIT for measure in self._found.values())
+        is_clear = len(self._sizes) == 1 and not (has_limit and "req" in self._sizes[0].lower())
+        return self._sizes[0] if is_clear else ""
+
+    def _is_percent(self, heading: str) -> bool:
+        return (self._unit.lower() or (heading in self._found and self._found[heading].unit)) == PERCENT
+
+    def _mapped_readings(self) -> list[_Reading]:
+        reading = _Reading(self._column, self._table.headings.get(self._column, ""))
+        if reading.column == MEMORY and self._is_percent(reading.heading) and not self._size():
+            self.doubt = f"{reading.heading!r} is a percentage of a size that the table lacks"
+            return self._percent_readings(reading.heading)
+        return [reading]
+
+    def _readings(self) -> list[_Reading]:
+        found = {text: measure for text, measure in self._found.items() if text not in self._sizes}
+        usual = [text for text, measure in found.items() if measure.role in (Role.USAGE, Role.PLAIN)]
+        peaks = [text for text, measure in found.items() if measure.role is Role.PEAK]
+        absolute = [text for text in usual if found[text].is_absolute]
+        # cAdvisor's other usage includes the page cache, which the kubelet leaves out.
+        absolute = [text for text in absolute if "workingset" in squash(text)] or absolute
+        absolute = [text for text in absolute if text == absolute[0] or not self._agree(text, absolute[0])]
+        fraction = self._table.headings.get(f"{self.resource}_fraction")
+        fractions = [_Reading(f"{self.resource}_fraction", fraction)] if fraction else []
+        headings = absolute or ([] if fraction else self._percents(Role.USAGE, Role.PLAIN) or usual or peaks)
+        if len(headings) > 1 and is_stats_log(self._table, self._key):  # podman also has the mean since the start.
+            headings = [text for text in headings if squash(text) != "avgcpu%"]
+        if len(headings) + len(fractions) > 1:
+            self.doubt = f"{joined(map(repr, [*headings, *filter(None, [fraction])]))} could each be the usage"
+            return [*(reading for text in headings for reading in self._readings_of(text)), *fractions]
+        if not headings:
+            is_empty = not self._found and self._column
+            return fractions or [_Reading(self._column, self._table.headings[self._column] if is_empty else "")]
+        (heading,) = headings
+        if not found[heading].is_absolute and not self._is_clear(heading):
+            readings = self._readings_of(heading)
+            if not (readings or peaks or self._sizes):
+                return [_Reading(self.resource, "")]
+            self.doubt = (
+                f"the table does not say what {'100 %' if self._is_percent(heading) else '1'} is in {heading!r}"
+            )
+            others = [text for text in peaks if found[text].is_absolute]
+            return [*readings, *(_Reading(self.resource, text) for text in others), _Reading(self.resource, "")]
+        if rivals := self._rivals(heading, peaks):
+            self.doubt = f"{heading!r} may be the usage, or a size beside {joined(map(repr, rivals))}"
+            return [reading for text in (heading, *rivals) for reading in self._readings_of(text)]
+        if self.resource == MEMORY and self._may_be_of_gpu(heading):
+            self.doubt = f"{heading!r} may be the memory of the GPU"
+            return [_Reading(MEMORY, heading), _Reading(MEMORY, "")]
+        return [_Reading(self.resource, heading)]
+
+    def _is_clear(self, heading: str) -> bool:
+        """Return whether a percentage, or a number in another unit, has one meaning."""
+        if not self._is_percent(heading):
+            return bool(self._unit)
+        is_machine = MACHINE.fullmatch(squash(self._table.headings[self._key]))
+        is_of_one = (self._unit and not is_machine) or (self.resource == CPU and is_stats_log(self._table, self._key))
+        return bool(self._size() or (is_of_one and self.resource != MEMORY))
+
+    def _readings_of(self, heading: str) -> list[_Reading]:
+        unit = self._found[heading].unit
+        if self._is_percent(heading):
+            return self._percent_readings(heading)
+        if unit == OTHER_UNIT and "util" in heading.lower():
+            as_fraction = _Reading(f"{self.resource}_fraction", heading)
+            as_cores = [_Reading(CPU, heading, "cores")] if self.resource == CPU else []
+            return [*self._percent_readings(heading, PERCENT), as_fraction, *as_cores]
+        return [] if unit == OTHER_UNIT else [_Reading(self.resource, heading)]
+
+    def _percent_readings(self, heading: str, unit: str = "") -> list[_Reading]:
+        return [_Reading(self.resource, heading, unit), _Reading(f"{self.resource}_fraction", heading, unit)]
+
+    def _rivals(self, heading: str, peaks: list[str]) -> list[str]:
+        """Return the columns which suggest that a heading without a word such as "usage" is a size."""
+        is_documented = has_top_headings(self._table.written) or is_stats_log(self._table, self._key)
+        if self._found[heading].role is not Role.PLAIN or is_documented or len(self._found) == 1:
+            return []
+        rivals = [text for text, other in self._found.items() if not other.is_absolute and text != heading]
+        is_whole = self._found[heading].unit == "cores" and self._has_whole_cores(heading)
+        rivals = rivals if rivals and (is_whole or self._is_constant(heading)) else []
+        for peak in [text for text in peaks if self._found[text].is_absolute and _HIGH_PEAK.search(squash(text))]:
+            highest = self._amounts(peak)  # An exporter writes 0 for a peak that it does not collect.
+            excess = self._amounts(heading) > highest * (1 + _NOISE)
+            if (highest > 0).any() and excess.sum() > (self._amounts(heading) <= highest).sum():
+                rivals.append(peak)
+        return rivals
+
+    def _may_be_of_gpu(self, heading: str) -> bool:
+        """Return whether the memory in a log of GPUs lacks a sign that it is the pod's. nvidia-smi has memory.used."""
+        gpu = [word for word in map(squash, self._table.written) if "gpu" in word and word != GPU]
+        has_cpu = any("cpu" in text.lower() for text in self._table.written)
+        is_named = heading in (MEMORY, "memory_bytes") or re.search("ram|workingset|pod|container", squash(heading))
+        is_alone = gpu and not (has_cpu or is_named or re.search("mem|ram", " ".join(gpu)))
+        return bool(is_alone or re.match(r"memory\.used", heading))
+
+    def _agree(self, heading: str, other: str) -> bool:
+        amounts = self._amounts(heading)
+        return not np.isnan(amounts).all() and np.allclose(amounts, self._amounts(other), 0.01, 1e-3, equal_nan=True)
+
+    def _amounts(self, heading: str) -> Numbers:
+        """Return the first amounts of a column, or NaN if they cannot be read."""
+        trial = self._table.head(_COMPARED_ROWS)
+        with suppress(InputError):
+            return read_amounts(trial, self.apply(trial, _Reading(self.resource, heading)))
+        return np.full(len(trial.frame), np.nan)
+
+    def results(self) -> dict[_Reading, str]:
+        """Return the readings that work, each with its first sample. They are tried as if the user had given them."""
+        results = {}
+        for reading in self.readings:
+            trial = self._table.head(_COMPARED_ROWS)
+            trial.stated.add(self.resource)
+            trial.stated_units = trial.stated_units | ({self.resource: reading.unit} if reading.unit else {})
+            with suppress(InputError):
+                trial.use(reading.column, reading.heading, reading.unit or self._unit_of(reading.heading))
+                choice = _Choice(trial, self._key, self.resource, has_sizes=False)
+                if not choice.doubt:
+                    results[reading] = _first_sample(trial, choice.apply(trial, reading)) or f"no {self.resource}"
+        return results or {_Reading(self.resource, ""): f"no {self.resource}"}
+
+    def _unit_of(self, heading: str) -> str:
+        unit = self._found[heading].unit if heading in self._found else ""
+        return self._unit or ("" if unit == OTHER_UNIT else unit)
+
+    def apply(self, table: Table, reading: _Reading) -> str:
+        """Set the column of a reading in a table, and return it, or "" if the resource is skipped."""
+        column, heading, _ = reading
+        if self.resource not in table.stated:
+            table.use(column, heading, self._unit_of(heading))
+        if not heading:
+            return ""
+        sample_cells(table, column)
+        if self._is_percent(heading) and not column.endswith("_fraction"):
+            size = self._size()
+            percent = shares(table.cells(column), is_percent=True)
+            if size:
+                sized = table.head(len(table.frame))
+                sized.use(self.resource, size, self._found[size].unit)
+                percent = percent * read_amounts(sized, self.resource)
+                table.unknown = [text for text in table.unknown if text != size]
+            column = self.resource
+            table.use(column, heading, "bytes" if column == MEMORY else "1")
+            table.frame[column] = percent
+            meaning = f"the size in {size!r}" if size else "one core or GPU"
+            table.notices.append(Notice(READ_AS, f"{table.origin}: 100 % in {heading!r} was read as {meaning}"))
+        return column

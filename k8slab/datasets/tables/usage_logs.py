@@ -1,19 +1,20 @@
-"""The headings in the logs of `docker stats`, cgroups, the kubelet and virtual machines.
-
-They only provide what the usual headings of a usage table leave missing, or a measurement in place of a size.
-"""
+"""The headings of usage tables, and of the logs of `docker stats`, cgroups, the kubelet and virtual machines."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from typing import Final
+from enum import Enum, auto
+from typing import Final, NamedTuple
 
 from k8slab.datasets.tables.cells import units_of
 from k8slab.datasets.tables.column_units import PERCENT, known_unit
-from k8slab.datasets.tables.headings import Column, UsageRank, field_of, squash, usage_rank
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.datasets.tables.headings import PODS, Column, Layout, field_of, squash
+from k8slab.datasets.tables.times import TIME_HEADINGS
+from k8slab.domain.resources import CPU, GPU, MEMORY
 
+# The unit of a measurement that cannot be converted, such as MHz.
+OTHER_UNIT: Final = "other"
 NAME_FIELDS: Final = ("pod", "job", "workload", "name")
 # The patterns apply to the result of `squash`.
 MACHINE: Final = re.compile("(?:vm|virtualmachine|machine|server|host)(?:name|id)?|instance(?:name|id)")
@@ -33,10 +34,85 @@ _NAMES: Final = (
     "container(?:name)?",
     "(?:service|app|component|cgroup)(?:name)?",
     "containerid",
+    "(?:vm|virtualmachine)(?:name|id)?|instance(?:name|id)",
+    "(?:machine|server)(?:name|id)?",
     MACHINE.pattern,
 )
-_MEASURED: Final = "usage|used|workingset|mean|average|avg|util(?:i[sz]ation)?"
-_AMOUNT: Final = re.compile("(?:(cpu|(?=nanocores))|memory|mem|ram)(?:in)?(.*)")
+
+
+class Role(Enum):
+    """What a heading of a resource names. A plain heading, such as "cpu", does not say."""
+
+    LIMIT = auto()
+    SIZE = auto()
+    PEAK = auto()
+    USAGE = auto()
+    PLAIN = auto()
+
+
+class Measure(NamedTuple):
+    """The meaning of a heading. `unit` is one of the resource, `PERCENT`, `OTHER_UNIT`, or "" for none."""
+
+    resource: str
+    role: Role
+    unit: str
+
+    @property
+    def is_absolute(self) -> bool:
+        """Whether the cells are amounts of the resource."""
+        return self.unit not in (PERCENT, OTHER_UNIT)
+
+
+_REQUEST: Final = "requested|requests?|req"
+_SIZE: Final = "allocatable|allocated|provisioned|capacity|size|count|numberof|num|instance|total"
+_PEAK: Final = "maximum|max|peak|p[0-9]{2,3}"
+_USAGE: Final = "usage|used|workingset|current|mean|average|avg"
+_PERCENT: Final = "%|percentage|percent|perc|pct"
+_OTHER_UNITS: Final = "utili[sz]ation|util|[mg]hz|ratio|rate"
+_WORD: Final = re.compile(f"{_REQUEST}|{_SIZE}|{_PEAK}|{_USAGE}|{_PERCENT}|{_OTHER_UNITS}|limits?|raw|resources|perpod")
+_MEASURE: Final = re.compile(
+    f"(?:container|pod)?((?:{_WORD.pattern})*)(v?cpus?|v?cores?|memory|mem|ram|gpus?|(?=millic|mcpu|nanocores))"
+    f"((?:{_WORD.pattern})*)(?:in)?(.*?)((?:{_WORD.pattern})*)"
+)
+
+
+def measure_of(heading: str) -> Measure | None:
+    """Return what a heading says about CPU, memory or GPUs, or None.
+
+    >>> measure_of("Max CPU usage [%]"), measure_of("gpu_memory")
+    (Measure(resource='cpu', role=<Role.PEAK: 3>, unit='percent'), None)
+    """
+    # docker stats has the heading "MEM USAGE / LIMIT".
+    word = re.sub("^accelerators?count", "gpus", squash(heading[:100])).replace("usagelimit", "usage")
+    if (match := _MEASURE.fullmatch(word)) is None:
+        return None
+    name, written = match[2], match[4]
+    resource = MEMORY if name.startswith(("mem", "ram")) else GPU if name.startswith("gpu") else CPU
+    unit = "1n" if (resource, written) == (CPU, "n") else known_unit(written, units_of(resource))
+    words = _WORD.findall(match[1] + match[3] + match[5])
+
+    def has(pattern: str) -> bool:
+        return any(re.fullmatch(pattern, word) for word in words)
+
+    is_relative = has(_PERCENT) or (has(_OTHER_UNITS) and not unit)
+    # A total of CPU is often a counter.
+    if (written and not unit) or (resource == GPU and is_relative) or (resource != MEMORY and has("total")):
+        return None
+    if is_relative:
+        unit = PERCENT if has(_PERCENT) else OTHER_UNIT
+    elif resource == CPU and units_of(CPU).get(unit or name) == "" and (unit or name != CPU):
+        unit = "cores"
+    is_size = has(_REQUEST) or ((has(_SIZE) or name.startswith("v")) and not has("usage|used|workingset|util.*|%"))
+    roles = {Role.LIMIT: has("limits?"), Role.SIZE: is_size, Role.PEAK: has(_PEAK), Role.USAGE: has(_USAGE)}
+    return Measure(resource, next((role for role, holds in roles.items() if holds), Role.PLAIN), unit)
+
+
+def _measured_column(heading: str) -> Column | None:
+    measure = measure_of(heading)
+    if measure is None or measure.role is Role.LIMIT:
+        return None
+    suffixes = units_of(measure.resource) | {PERCENT: PERCENT, "1n": "n"}
+    return Column(measure.resource, suffixes.get(measure.unit))
 
 
 def name_fields(stated: Collection[str]) -> list[str]:
@@ -44,20 +120,18 @@ def name_fields(stated: Collection[str]) -> list[str]:
     return sorted(NAME_FIELDS, key=lambda field: field not in stated)
 
 
-def add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated: Collection[str]) -> None:
+def _add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated: Collection[str]) -> None:
     """Add the position of each missing column that a log has. `stated` are the fields that the user has mapped."""
     found = {field_of(column.name): column for column in columns}
     words = [squash(heading) for heading in headings]
     key = next((columns[found[field]] for field in NAME_FIELDS if field in found), None)
-    is_log = key is None
-    if is_log and "pod" not in stated:
+    if key is None and "pod" not in stated:
         named = [at for pattern in _NAMES for at, word in enumerate(words) if re.fullmatch(pattern, word)]
         named = [at for at in named if at != columns.get(Column("namespace"))]
         if (key := next(iter(named), columns.get(Column("container")))) is not None:
             if columns.get(Column("container")) == key:
                 del columns[Column("container")]
             columns[Column("pod")] = key
-    is_machine = key is not None and MACHINE.fullmatch(words[key]) is not None
 
     # The elapsed time is the age of a job, but the time of the run for pods.
     is_by_job = next((field for field in name_fields(stated) if field in found), "") == "job"
@@ -69,35 +143,22 @@ def add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated:
     if timed and not {"age", "time"} & {*found, *stated}:
         columns[Column("time")] = timed[0]
 
-    amounts = {at: column for at, word in enumerate(words) if (column := _amount_column(word, is_log=is_log))}
-    for at, column in sorted(amounts.items(), key=lambda item: item[1].suffix == PERCENT):
-        usual = found.get(column.name)
-        is_percent = column.suffix == PERCENT
-        # The percentage of a container's memory is of its limit or of its host, which are unknown.
-        if column.name in stated or (is_percent and column.name == MEMORY and not is_machine):
-            continue
-        # A measurement replaces a size or a peak. A percentage can instead be a share of that size.
-        is_absolute = not is_percent or (is_log and key is not None and not is_machine)
-        if usual is None or (is_absolute and usage_rank(headings[columns[usual]]) > UsageRank.PLAIN):
-            columns.pop(usual or column, None)
-            columns[column] = at
-            found[column.name] = column
 
-
-def _amount_column(word: str, *, is_log: bool) -> Column | None:
-    """Return the column of a measurement with a unit that only logs have. The suffix of a percentage is `PERCENT`."""
-    # docker stats has the heading "MEM USAGE / LIMIT", and cgroups have the file memory.current.
-    word = re.sub("usagelimit$", "bytes", word)
-    word = re.sub("^(?:container|pod)|raw$|current", "", word) if is_log else word
-    match = _AMOUNT.fullmatch(re.sub(_MEASURED, "", word))
-    if match is None:
-        return None
-    resource = MEMORY if match[1] is None else CPU
-    if match[2] in ("%", "pct", "perc", "percent", "percentage"):
-        return Column(resource, PERCENT)
-    if resource == CPU and match[2] in ("n", "nanocores"):
-        return Column(CPU, "n")
-    suffix = units_of(resource).get(known_unit(match[2], units_of(resource)))
-    if "util" in word:  # Its unit must then be in the cells.
-        return Column(CPU) if is_log and resource == CPU and not match[2] else None
-    return Column(resource, suffix) if suffix is not None or not match[2] else None
+USAGE: Final = Layout(
+    "pod",
+    "pod",
+    ("podname",),
+    {
+        "workload": "workloadname|deployment",
+        "namespace": "ns",
+        "container": "containername",
+        "job": "jobid|jobname",
+        "time": TIME_HEADINGS,
+        "age": "(?:age|elapsed)(?:s|seconds)?",
+        **dict.fromkeys(("name", "cpu_fraction", "memory_fraction", "gpu_fraction"), ""),
+    },
+    PODS.saved_columns,
+    measured=_measured_column,
+    flag="--usage-column",
+    complete=_add_log_columns,
+)

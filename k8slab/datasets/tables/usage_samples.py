@@ -4,34 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from fractions import Fraction
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias, cast
 
 import numpy as np
 
 from k8slab.datasets.tables.cells import cell_text
-from k8slab.datasets.tables.column import Cells, Mask, Numbers, percentages
+from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.column_units import PERCENT, known_unit
-from k8slab.datasets.tables.files import read_table
-from k8slab.datasets.tables.headings import USAGE, Column, field_of, squash
-from k8slab.datasets.tables.sample_times import read_sample_times
-from k8slab.datasets.tables.series_labels import separates_series
+from k8slab.datasets.tables.files import frame_table, read_table
+from k8slab.datasets.tables.headings import Column, field_of, squash
+from k8slab.datasets.tables.series_labels import refuse_several_series, separating
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.times import TIME_UNITS
-from k8slab.datasets.tables.usage import (
-    TIME_HEADINGS,
-    WHAT,
-    first_column,
-    frame_table,
-    read_amounts,
-    settled_columns,
-    states_unit,
-)
-from k8slab.datasets.tables.usage_logs import COUNTER, MACHINE, add_log_columns, name_fields
+from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, TIME_UNITS
+from k8slab.datasets.tables.usage_amounts import read_amounts, states_unit
+from k8slab.datasets.tables.usage_columns import choose_columns, is_stats_log
+from k8slab.datasets.tables.usage_logs import COUNTER, ELAPSED, USAGE, name_fields
 from k8slab.domain.arrays import Ints
-from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, GPU, MEMORY, column_of
+from k8slab.domain.notices import READ_AS, Notice
+from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.text import TextSource
 from k8slab.units import counted
@@ -40,22 +31,15 @@ if TYPE_CHECKING:
     import pandas as pd
 
 Subject: TypeAlias = Literal["pod", "job", "workload"]
+Clock: TypeAlias = Literal["run", "date", "age"]
 CpuUnit: TypeAlias = Literal["stated", "missing", "implied"]
+WHAT: Final = "the usage table"
 RESOURCES: Final = (CPU, MEMORY, GPU)
 # The name of the only series of a table without names.
 UNNAMED: Final = ""
+# In a log, larger numbers without a unit are more often percentages than cores.
+_MAX_UNSTATED_CORES: Final = 4
 
-_LAYOUT: Final = replace(
-    USAGE,
-    fields={
-        **USAGE.fields,
-        "job": "jobid|jobname",
-        "time": TIME_HEADINGS,
-        "age": "(?:age|elapsed)(?:s|seconds)?",
-        **{f"{resource}_fraction": "" for resource in RESOURCES},
-    },
-    complete=add_log_columns,
-)
 _EXPECTED: Final = (
     "expected rows with pod, job or workload, with cpu, memory or gpu, and optionally with time or age. For a column "
     "per pod, or one of values, name the resource, as in RecordedUsage({'cpu': FILE}) or --usage cpu=FILE"
@@ -103,7 +87,7 @@ class UsageSamples:
     names: list[str]
     codes: Ints
     seconds: Numbers
-    clock: Literal["run", "date", "age"]
+    clock: Clock
     amounts: Mapping[str, Numbers]
     fractions: tuple[str, ...] = ()
     parts: Ints | None = None
@@ -114,56 +98,53 @@ class UsageSamples:
     names_workloads: bool = False
 
 
-def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping = UNMAPPED) -> UsageSamples:
-    """Read a file or a frame. Raises InputError for a missing column or an invalid cell."""
+def read_usage_table(
+    source: TextSource | pd.DataFrame, mapping: ColumnMapping = UNMAPPED, *, prefer: str = ""
+) -> UsageSamples:
+    """Read a file or a frame, with the names in the field `prefer` if it has that. Raises InputError."""
     import pandas as pd
 
+    given = mapping
     # With a unit of time, the CPU is a counter. Its numbers are first read as they are.
     counter_unit = mapping.units[CPU] if mapping.units.get(CPU) in TIME_UNITS else ""
     if counter_unit:
         mapping = replace(mapping, units={**mapping.units, CPU: "cores"})
-    is_frame = isinstance(source, pd.DataFrame)
-    table = frame_table(source, _LAYOUT, mapping) if is_frame else read_table(source, _LAYOUT, WHAT, mapping)
+    table = (frame_table if isinstance(source, pd.DataFrame) else read_table)(source, USAGE, WHAT, mapping)
+    table.advice = replace(table.advice, given=given)
+    if mapping.where is not None:
+        table.select(mapping.where)
     # Of several columns that can name the rows or give their times, a mapped one is preferred.
-    key = first_column(table, *name_fields(mapping.columns))
-    timed = "time" if mapping.columns.get("time", "") != "" else first_column(table, "age", "time")
-    is_log = key not in table.stated and _LAYOUT.match(table.headings.get(key, "")) != Column(key)
-    columns = {
-        resource: column
-        for resource in RESOURCES
-        if (column := first_column(table, resource, column_of(resource), f"{resource}_fraction"))
-    }
-    if timed and CPU not in (*columns, *table.stated):
-        _refuse_counter(table)
-    if not ((key or timed == "time") and columns and len(table.frame)):
-        missing = [name for name, found in (("pod", key), (CPU, columns), (MEMORY, columns)) if not found]
-        advice = f". {table.advice.for_missing(missing)}" if missing else ""
-        raise InputError(f"{table.origin} has {counted(len(table.frame), 'row')}; {_EXPECTED}{advice}")
+    key = table.first(prefer, *name_fields(mapping.columns))
+    timed = "time" if mapping.columns.get("time", "") != "" else table.first("age", "time")
+    is_log = key not in table.stated and USAGE.match(table.headings.get(key, "")) != Column(key)
+    has_names = bool(key or timed == "time")
     if not key:
         key = "pod"
         table.frame[key] = table.headings[key] = UNNAMED
-    # docker stats lists containers under the heading NAME, with their CPU in percent.
-    is_docker = key == "name" and CPU in columns.values() and CPU not in table.stated and _in_percent(table, CPU)
-    columns = settled_columns(table, key, _with_percentages(table, key, columns))
+    columns = choose_columns(table, key, RESOURCES) if has_names and len(table.frame) else {}
+    if timed and CPU not in (*columns, *table.stated):
+        _refuse_counter(table)
+    if not columns:
+        found = set(map(field_of, table.headings))
+        missing = [] if table.headings[key] else ["pod"]
+        missing += [] if found & {*RESOURCES} else [CPU, MEMORY]
+        advice = f". {table.advice.for_missing(missing)}" if missing else ""
+        raise InputError(f"{table.origin} has {counted(len(table.frame), 'row')}; {_EXPECTED}{advice}")
     # `kubectl top pods --containers` has the headings POD and NAME.
-    container = first_column(table, "container", "name") if key == "pod" else first_column(table, "container")
+    container = table.first("container", "name" if key == prefer or "pod" in table.headings else "")
     codes, names = _names(table, key)
-    parts, containers = _codes_and_texts(table, container) if container else (None, [""])
+    parts, containers = distinct_names(table.cells(container), may_be_empty=True) if container else (None, [""])
     series = codes if parts is None else pd.factorize(codes * len(containers) + parts)[0]
-    is_usual = not timed or timed in (*table.stated, *table.stated_units) or _LAYOUT.knows(table.headings[timed])
+    is_usual = not timed or timed in (*table.stated, *table.stated_units) or USAGE.knows(table.headings[timed])
     if not is_usual and series.max() + 1 == len(series):
         timed = ""  # Single samples need no time, and the cells under such a heading may be anything.
-    seconds, clock = read_sample_times(table, timed, key, series)
+    seconds, clock = _sample_times(table, timed, key, series)
     used = {key, "namespace", container, timed, *columns.values()}
-    skipped = [heading for column, heading in table.headings.items() if column not in used]
-    table.report_columns([*skipped, *table.unknown], "Usage is read from columns such as 'cpu usage (m)' or 'memory'.")
+    table.report_unused(used, "Usage is read from columns such as 'cpu usage (m)' or 'memory'.")
     fractions = tuple(resource for resource, column in columns.items() if column.endswith("_fraction"))
-    amounts = {
-        resource: _fractions(table, column) if resource in fractions else read_amounts(table, column, resource)
-        for resource, column in columns.items()
-    }
-    if (key == "workload" or is_log) and timed and not container:
-        _report_mixed(table, codes, seconds)
+    amounts = {resource: read_amounts(table, column) for resource, column in columns.items()}
+    if "container" not in table.omitted and not prefer:
+        _refuse_several_series(table, key, series, seconds, has_containers=bool(container))
     if key == "job" and clock != "age":
         # The times of a job count from its first sample.
         seconds = since_first(seconds, codes)
@@ -177,17 +158,42 @@ def read_usage_table(source: TextSource | pd.DataFrame, mapping: ColumnMapping =
     apart = "time" if not timed else "pod" if is_log else "namespace" if container else "container"
     cells = replace(table.cells(timed or key), advice=table.advice.for_missing([apart]))
     samples = UsageSamples(
-        table.origin, subject, names, codes, seconds, clock, amounts, fractions, notices=table.notices, cells=cells
+        table.origin, subject, names, codes, seconds, clock, amounts, fractions, parts, table.notices
     )
     if CPU in columns and CPU not in fractions:
         samples = replace(samples, cpu_unit="stated" if states_unit(table, columns[CPU]) else "missing")
     if is_log and samples.cpu_unit == "missing":  # Most logs of containers and machines are in percent.
-        remedy = "Give its unit with units={'cpu': 'percent'} or units={'cpu': 'cores'}."
-        if "util" in squash(table.headings[CPU]):
-            raise InputError(f"{table.origin}: {table.headings[CPU]!r} can be a percentage or cores. {remedy}")
-        message = f"{table.origin}: {table.headings[CPU]!r} was read as cores. {remedy}"
-        table.notices.append(Notice("doubtful-unit", message))
-    return replace(samples, parts=parts, containers=tuple(containers), names_workloads=is_log or is_docker)
+        cpu = replace(table.cells(columns[CPU]), advice="")
+        percent = table.advice.call({CPU: cpu.heading}, {CPU: PERCENT})
+        remedy = f"Pass {cpu.unit_call('cores')} for cores, or {percent} for percentages"
+        cpu.reject(amounts[CPU] > _MAX_UNSTATED_CORES, f"a unit, because the CPU in a log can be in percent. {remedy}")
+        table.notices.append(Notice("doubtful-unit", f"{table.origin}: {cpu.heading!r} was read as cores. {remedy}."))
+    # docker stats lists containers under the heading NAME.
+    names_workloads = is_log or (key == "name" and is_stats_log(table, key))
+    return replace(samples, cells=cells, containers=tuple(containers), names_workloads=names_workloads)
+
+
+def _sample_times(table: Table, column: str, key: str, series: Ints) -> tuple[Numbers, Clock]:
+    """Return the seconds of each sample, and from when they count. Without a column, all samples have age 0."""
+    if not column:
+        return np.zeros(len(series)), "age"
+    heading = table.headings[column]
+    is_elapsed = ELAPSED.fullmatch(squash(heading)) is not None
+    if column == "age" or (is_elapsed and table.units.get(column, "s") in TIME_UNITS):
+        seconds = table.durations(column)
+        table.cells(column).reject(np.isnan(seconds), "a duration")
+        # The elapsed time is an age if each name has one sample, and otherwise the time of the run.
+        is_single = series.max() + 1 == len(series) and column not in table.stated and table.layout.knows(heading)
+        if column == "age" or is_single:
+            return seconds, "age"
+        if column not in table.stated:
+            remedy = f"If it is the age of each pod, pass {table.advice.call({'age': heading})}."
+            message = f"{table.origin}: {heading!r} was read as the time of all pods. {remedy}"
+            table.notices.append(Notice(READ_AS, message))
+        return seconds, "run"
+    # The times of a job count from its first sample anyway.
+    (seconds,), are_dates, _, _ = table.sample_times(series, keeps_start=key == "job" or is_elapsed)
+    return seconds, "date" if are_dates or seconds.min() >= MIN_UNIX_SECONDS else "run"
 
 
 def _refuse_counter(table: Table) -> None:
@@ -197,8 +203,8 @@ def _refuse_counter(table: Table) -> None:
             unit = known_unit(match[1] or "s", TIME_UNITS)
             raise InputError(
                 f"{table.origin}: {heading!r} is a counter of CPU time. To read its increase per second, pass "
-                f"{table.unit_option(CPU).format(unit)} and {table.advice.call({CPU: heading})}. If it is a rate "
-                "already, give the unit 'cores'. To skip it, map cpu to ''."
+                f"{table.advice.call({CPU: heading}, {CPU: unit})}. If it is a rate already, give the unit 'cores'. "
+                "To skip it, map cpu to ''."
             )
 
 
@@ -215,57 +221,16 @@ def _rates(totals: Numbers, series: Ints, seconds: Numbers) -> Numbers:
     return np.asarray(rates.reindex(range(len(totals))).to_numpy())
 
 
-def _in_percent(table: Table, column: str) -> bool:
-    """Return whether the user, the heading of a log or a cell says that a column of amounts is in percent."""
-    if unit := table.stated_units.get(field_of(column)):
-        return unit.lower() == PERCENT
-    return table.suffixes.get(column) == PERCENT or bool(_have_percent_sign(table.frame[column]).any())
-
-
-def _with_percentages(table: Table, key: str, columns: dict[str, str]) -> dict[str, str]:
-    """Return the columns after giving percentages their meaning: shares of a machine's size, or else of one core."""
-    for resource, column in columns.items():
-        fraction = f"{resource}_fraction"
-        if column == fraction or not _in_percent(table, column):
-            continue
-        heading = table.headings[column]
-        is_stated = resource in (*table.stated, *table.stated_units)
-        # A user who maps the names and the field cpu has chosen shares of one core.
-        if MACHINE.fullmatch(squash(table.headings[key])) and not (is_stated and key in table.stated):
-            columns = columns | {resource: fraction}
-            table.frame[fraction] = table.frame[column]
-            table.headings[fraction] = table.headings.pop(column)
-            table.scales[fraction] = Fraction(1, 100)
-            meaning = "the request, which must be the size of the machine"
-        else:
-            if table.suffixes.get(column) == PERCENT:
-                table.suffixes[column] = ""
-                table.scales[column] = Fraction(1, 100)
-            meaning = f"one core or GPU. If it is the request, pass {table.advice.call({fraction: heading})}"
-        if not is_stated:
-            table.notices.append(Notice("assumed-unit", f"{table.origin}: 100 % in {heading!r} was read as {meaning}."))
-    return columns
-
-
-def _report_mixed(table: Table, codes: Ints, seconds: Numbers) -> None:
-    """Add a notice for each skipped column that separates several series of the workload with the most samples."""
-    rows = codes == np.bincount(codes).argmax()
-    for heading, labels in table.unknown_cells.loc[table.frame.index[rows]].items():
-        if separates_series(labels, seconds[rows], has_step=False):
-            cause = f"the column {heading!r} separates several series of a workload, which were read as one"
-            remedy = f"If they are pods, pass columns={{'pod': {heading!r}}}. Otherwise, keep one or average them."
-            table.notices.append(Notice("skipped-columns", f"{table.origin}: {cause}. {remedy}"))
-
-
-def _codes_and_texts(table: Table, column: str) -> tuple[Ints, list[str]]:
-    """Return the code of each row and the distinct texts of a column, with "" for empty cells."""
-    import pandas as pd
-
-    codes, cells = table.frame[column].factorize(use_na_sentinel=False)
-    texts = ["" if pd.isna(cell) else str(cell).strip() for cell in cells]
-    # Cells that differ only in surrounding spaces get the same code.
-    merged, distinct = pd.factorize(np.array(texts, dtype=object))
-    return merged[codes], distinct.tolist()
+def _refuse_several_series(table: Table, key: str, series: Ints, seconds: Numbers, *, has_containers: bool) -> None:
+    """Raise InputError if a skipped column separates several series in the one with the most samples."""
+    rows = series == np.bincount(series).argmax()
+    skipped = [text for text in table.unknown if text in table.written and not table.layout.knows(text)]
+    labels = separating(table.written_frame.loc[rows, skipped], seconds[rows])
+    first = next(iter(labels), "")
+    calls = {} if squash(table.headings[key]).startswith("pod") else {"read each as a pod": {"pod": first}}
+    calls |= {} if has_containers else {"add them up": {"container": first}, "read one series": {"container": ""}}
+    others = {purpose: table.advice.call(columns) for purpose, columns in calls.items()}
+    refuse_several_series(table.origin, labels, table.advice, others)
 
 
 def since_first(seconds: Numbers, codes: Ints) -> Numbers:
@@ -275,13 +240,15 @@ def since_first(seconds: Numbers, codes: Ints) -> Numbers:
     return np.asarray(seconds - first[codes])
 
 
-def distinct_names(cells: Cells) -> tuple[Ints, list[str]]:
-    """Return the code of each row and the distinct names. Raises InputError for an empty cell."""
+def distinct_names(cells: Cells, *, may_be_empty: bool = False) -> tuple[Ints, list[str]]:
+    """Return the code of each row and the distinct names. An empty cell is "", or else raises InputError."""
     import pandas as pd
 
     codes, values = cells.distinct()
-    cells.reject(codes < 0, "a name")
-    merged, names = pd.factorize(np.array([(cell_text(value) or "").strip() for value in values], dtype=object))
+    cells.reject((codes < 0) & (not may_be_empty), "a name")
+    # Cells that differ only in surrounding spaces get the same code. The code -1 selects the appended "".
+    texts = [(cell_text(value) or "").strip() for value in values] + ([""] if (codes < 0).any() else [])
+    merged, names = pd.factorize(np.array(texts, dtype=object))
     return merged[codes], names.tolist()
 
 
@@ -292,28 +259,11 @@ def _names(table: Table, key: str) -> tuple[Ints, list[str]]:
     codes, names = distinct_names(table.cells(key))
     if "namespace" not in table.headings or names == [UNNAMED]:
         return codes, names
-    namespace_codes, namespaces = _codes_and_texts(table, "namespace")
+    namespace_codes, namespaces = distinct_names(table.cells("namespace"), may_be_empty=True)
     # Encode each pair of namespace and name as one integer, to find the distinct pairs.
     pair_of_row, pairs = pd.factorize(namespace_codes * len(names) + codes)
-    full_names = []
-    for pair in pairs.tolist():
-        namespace_code, name_code = divmod(pair, len(names))
-        namespace = namespaces[namespace_code]
-        name = names[name_code]
-        full_names.append(f"{namespace}/{name}" if namespace and "/" not in name else name)
+    parts = ((namespaces[pair // len(names)], names[pair % len(names)]) for pair in pairs.tolist())
+    full_names = [f"{namespace}/{name}" if namespace and "/" not in name else name for namespace, name in parts]
     # Different pairs can give the same full name, if a name already has its namespace. Their codes are merged.
     code_of_pair, distinct = pd.factorize(np.array(full_names, dtype=object))
     return code_of_pair[pair_of_row], distinct.tolist()
-
-
-def _fractions(table: Table, column: str) -> Numbers:
-    cells = table.cells(column)
-    values = percentages(cells)
-    cells.reject(values < 0, "0 or more")
-    return np.where(column in table.scales or _have_percent_sign(cells.values), values / 100, values)
-
-
-def _have_percent_sign(cells: pd.Series[Any]) -> Mask:
-    if cells.dtype.kind != "O":
-        return np.zeros(len(cells), dtype=np.bool_)
-    return np.asarray(cells.astype(str).str.endswith("%", na=False), dtype=np.bool_)

@@ -14,8 +14,6 @@ from contextlib import closing, contextmanager
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
-from k8slab.datasets.tables.cells import NumberFormat
-from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.text import MIN_EXPANSION_BYTES, decode
@@ -28,6 +26,9 @@ _SUFFIXES: Final = (".xlsx", ".xlsm", ".xls", ".ods", ".numbers")
 _MAGIC: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _MAX_CELLS: Final = 20_000_000
 _HEADER_SEARCH_ROWS: Final = 100
+# Text in a number format, where a percent sign does not scale the number.
+_LITERAL: Final = re.compile(r'"[^"]*"|[\\_*].')
+_DECIMAL_COMMA: Final = re.compile(r"\b0,\d|\d{4},\d|\d,(?:\d\d?|\d{4,})(?!\d)|\d\.\d{3}[.,]\d")
 _MERGED: Final = re.compile(rb"""<(?:\w+:)?mergeCell\s+ref=["']([^"'<]+)""")
 
 
@@ -65,12 +66,12 @@ def table_text(
     name: str,
     is_heading: Callable[[str], bool],
     titles: Collection[str],
-    mapping: ColumnMapping = UNMAPPED,
+    is_named: Callable[[str], bool] = lambda heading: False,
 ) -> TableText:
     """Decode a text file, or convert a sheet of an .xlsx workbook. Line numbers are the sheet's row numbers.
 
     Of several sheets, a sheet whose title contains one of the lowercase words `titles` is preferred, and then the sheet
-    with the most headings that `mapping` names, and that `is_heading` knows. Raises InputError if several sheets tie.
+    with the most headings that the user has named, and that `is_heading` knows. Raises InputError for a tie.
     """
     if not is_workbook(content, name) and not content.startswith(_MAGIC):
         return TableText(decode(content, name), name)
@@ -86,7 +87,7 @@ def table_text(
     ranks = []
     for sheet in sheets:
         is_preferred, known, has_title = _rank(sheet, is_heading, titles)
-        _, named, _ = _rank(sheet, mapping.names, titles)
+        _, named, _ = _rank(sheet, is_named, titles)
         ranks.append((is_preferred, named, known, has_title))
     sheet, *tied = [sheet for sheet, rank in zip(sheets, ranks, strict=True) if rank == max(ranks)]
     if tied:
@@ -131,7 +132,7 @@ def _visible_sheets(content: bytes, name: str) -> list[_Sheet]:
                 sheet = _Sheet(source.title, {}, [], _merged_ranges(source))
                 for cell in _cells(source, name):
                     if cell.value is not None:
-                        sheet.rows.setdefault(cell.row, {})[cell.column] = cell.value
+                        sheet.rows.setdefault(cell.row, {})[cell.column] = _value(cell)
                     if cell.data_type == "f":
                         sheet.formulas.append((cell.row, cell.column))
                 sheets.append(sheet)
@@ -148,6 +149,12 @@ def _cells(source: Any, name: str) -> Iterator[Any]:
         count += len(row) or 1
         _check_size(count, source.title, name)
         yield from (cell for cell in row if cell is not EMPTY_CELL)
+
+
+def _value(cell: Any) -> Any:
+    """Return the value of a cell. A percentage, which is stored as a fraction, becomes the text that it shows."""
+    is_percent = type(cell.value) in (int, float) and "%" in _LITERAL.sub("", cell.number_format)
+    return f"{cell.value * 100:.15g}%" if is_percent else cell.value
 
 
 def _check_size(cells: int, title: str, name: str) -> None:
@@ -185,7 +192,7 @@ def _with_results(sheet: _Sheet, content: bytes, name: str) -> _Sheet:
                 if cell.value is None and cell.data_type == "n":
                     remedy = "Open and save it in a spreadsheet."
                     raise InputError(f"{name}, cell {cell.coordinate}: the formula has no stored result. {remedy}")
-                sheet.rows[cell.row][cell.column] = cell.value
+                sheet.rows[cell.row][cell.column] = _value(cell)
     return sheet
 
 
@@ -215,7 +222,7 @@ def _csv_text(sheet: _Sheet, name: str) -> str:
     text = io.StringIO()
     previous = 0
     texts = {value for row in sheet.rows.values() for value in row.values() if isinstance(value, str)}
-    has_decimal_commas = any(NumberFormat.infer([value], ",").decimal_mark == "," for value in texts)
+    has_decimal_commas = any(map(_DECIMAL_COMMA.search, texts))
     writer = csv.writer(text, lineterminator="\n")
     for number, row in sorted(sheet.rows.items()):
         text.write("\n" * (number - previous - 1))  # Blank lines keep the line numbers equal to the row numbers.

@@ -54,16 +54,14 @@ def dlrm_instances(table: TraceTable) -> Derived:
 
 
 def wta_tasks(table: TraceTable) -> Derived:
-    """Return the run times and the starts, which are in milliseconds, and the cores. -1 is unknown."""
+    """Return the run times and the starts, which are in milliseconds. -1 is unknown."""
     runtime_ms = table.cells("runtime").numbers()
     amount = table.cells("resource_amount_requested").numbers()
     if table.find("resource_type"):
         is_core = table.texts("resource_type").str.lower().isin(_WTA_CORES).to_numpy()
         table.rows.impute(~is_core & (amount > 0), "read the request of {} as cores, although resource_type differs")
-    fields = {
-        "duration": np.where(runtime_ms == -1, np.nan, runtime_ms / 1000),
-        "cpu": np.where(amount > 0, amount, np.nan),
-    }
+    table.empty_cells("resource_amount_requested", amount <= 0)
+    fields = {"duration": np.where(runtime_ms == -1, np.nan, runtime_ms / 1000)}
     if table.find("wait_time"):
         with suppress(InputError):  # Only the default size of a pool needs the starts.
             submit_ms, wait_ms = (table.cells(heading, keep=True).numbers() for heading in ("ts_submit", "wait_time"))

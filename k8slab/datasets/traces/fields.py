@@ -10,8 +10,16 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.datasets.tables.column import Cells, Numbers
-from k8slab.datasets.tables.column_units import checked_unit, heading_unit, resource_units, unit_size, unknown_unit
+from k8slab.datasets.tables.column import Cells, Numbers, without_infinity
+from k8slab.datasets.tables.column_units import (
+    PERCENT,
+    checked_unit,
+    heading_unit,
+    percent_amount,
+    resource_units,
+    stated_unit,
+    unit_size,
+)
 from k8slab.datasets.tables.headings import WORKFLOW_COLUMN, squash
 from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS
 from k8slab.datasets.traces.table import TraceTable
@@ -22,7 +30,7 @@ from k8slab.units import parse_quantity
 
 RESOURCES: Final = (CPU, MEMORY, GPU)
 INSTANTS: Final = ("submit", "start", "end")
-# The only headings that name workflows without a mapping: those of `Trace.jobs` and of a saved workload.
+# The headings that k8slab gives workflows: in `Trace.jobs` and in a saved workload.
 WORKFLOW_HEADINGS: Final = (WORKFLOW, WORKFLOW_COLUMN)
 TEXT_FIELDS: Final = ("job", "gpu_model", "tenant", "topology_key", "depends_on")
 
@@ -65,10 +73,9 @@ FIELDS: Final[dict[str, tuple[str, ...]]] = {
 }  # fmt: skip
 
 
-# The units of each field, in seconds, cores, bytes or GPUs.
-_UNITS: Final[dict[str, Mapping[str, float]]] = {
+_UNITS: Final[dict[str, Collection[str]]] = {
     **dict.fromkeys((*INSTANTS, "deadline", "due_in", "duration", "estimate"), TIME_UNITS),
-    **{name: {unit: float(size) for unit, size in resource_units(name).items()} for name in RESOURCES},
+    **{name: resource_units(name) for name in RESOURCES},
 }
 
 
@@ -134,7 +141,7 @@ class TraceFormat:
         for mapping in (self.columns, columns):
             for name in TEXT_FIELDS:
                 stated += mapping.get(name, "").split("|")  # An entry can be "a|b", for two headings.
-        stated += [columns.get(WORKFLOW_FIELD, ""), *WORKFLOW_HEADINGS]
+        stated += [columns.get(WORKFLOW_FIELD, ""), WORKFLOW_FIELD, *WORKFLOW_HEADINGS]
         if squash(heading) in map(squash, stated):
             return bool(heading)  # A field without a column has added "", which must not match an empty heading.
         # Otherwise, a usual heading of a text field holds names, unless the user has mapped it to another field.
@@ -176,8 +183,8 @@ class Fields:
         The heading and the unit of each field. The unit is "" if nothing states it.
     mapped : dict of str to str
         The headings that the user has mapped to fields.
-    stated_units : set of str
-        The fields whose unit comes from the user or the format, and not from a heading.
+    given_units, stated_units : collection of str
+        The fields whose unit comes from the user, and from the user or the format.
     derived : dict
         The values of the fields that the format computes.
     per_pod : set of str
@@ -195,14 +202,16 @@ class Fields:
         self.table = table
         self._cells: dict[str, Cells] = {}
         given = {name.removesuffix("_per_pod"): heading for name, heading in columns.items()}
+        self.given_units = units
         self.mapped = _mapped_headings(table, given)
         switched_off = [name for name, heading in given.items() if not heading]
         # The user's mapping takes precedence over a value that the format computes.
         derived = format.derive(table) if format.derive else {}
         self.derived = {name: values for name, values in derived.items() if name not in {*self.mapped, *switched_off}}
         self.headings = self._find_headings(format, without_column=[*self.derived, *switched_off])
-        for name in self.headings.keys() & {"estimate", "max_per_node"}:
-            table.empty_infinite_cells(self.headings[name])
+        for name in self.headings.keys() & {"estimate", "max_per_node", "deadline", "due_in"}:
+            limits = without_infinity(table.cells(self.headings[name], keep=True).values)
+            table.empty_cells(self.headings[name], limits.isna().to_numpy())
         if "processors" in self and any(name in self for name in (CPU, GPU, "pods")):
             # A job with stated CPUs, GPUs or pods is not split by processors. The processors then serve as its CPUs,
             # unless another column has the CPUs.
@@ -227,17 +236,22 @@ class Fields:
 
     def _find_units(self, format: TraceFormat, given: Mapping[str, str], remapped: Collection[str]) -> dict[str, str]:
         """Return the unit of each field: the user's, else the format's, else the unit in the heading."""
-        units = {name: _heading_unit(name, heading) for name, heading in self.headings.items()}
+        units = {name: self._heading_unit(name) for name in self.headings if name not in given}
         # The format's unit describes the format's column, and not one that the user has chosen.
         units |= {name: unit for name, unit in format.units.items() if name not in remapped}
         for name, unit in given.items():
             if name not in _UNITS or name not in self.headings:
                 raise UnknownName("field with a unit", name, _UNITS.keys() & self.headings.keys())
             units[name] = _check_unit(name, unit)
-        for name, heading in self.mapped.items():
-            if name in _UNITS and not units.get(name):
-                self.table.rows.notices += unknown_unit(self.table.rows.file, name, heading)
         return units
+
+    def _heading_unit(self, name: str) -> str:
+        heading = self.headings[name]
+        if (match := match_heading(heading)) and match[0] == name:
+            return match[2]
+        if name not in self.mapped or name not in _UNITS:
+            return heading_unit(heading, _UNITS.get(name, ()))
+        return stated_unit(self.table.rows.file, heading, _UNITS[name], self.table.advice.unit_call(name))
 
     def __contains__(self, name: str) -> bool:
         return name in self.headings or name in self.derived
@@ -255,7 +269,8 @@ class Fields:
             return self.table.as_cells(self.derived[name], name)
         if name not in self._cells:  # Cached, so that a column finds its distinct cells only once.
             advice = self.table.advice.for_cell(name, is_optional=name not in (*INSTANTS, "duration"))
-            self._cells[name] = replace(self.table.cells(self.headings[name]), advice=advice)
+            cells = self.table.cells(self.headings[name])
+            self._cells[name] = replace(cells, advice=advice, unit_call=self.table.advice.unit_call(name))
         return self._cells[name]
 
     def whole_numbers(self, name: str, minimum: int) -> Numbers:
@@ -271,14 +286,17 @@ class Fields:
         unit = "" if resource in self.derived else self.units[resource]
         # The unit is either a name such as "gib", or a quantity such as "256Gi". `parse` returns multiples of it.
         scale = float(unit_size(resource, unit or "1"))
+        percent = unit_size(resource, unit) if resource in self.given_units or unit == PERCENT else None
+        call = "" if resource in self.mapped else self.table.advice.call({resource: cells.heading})
 
         def parse(text: str) -> float:
+            if text.endswith("%"):
+                return float(percent_amount(text, cells.number_format, resource, percent, call)) / scale
             if not text[-1].isalpha():
                 return float(text)
             return float(parse_quantity(cells.number_format.quantity(text, resource))) / scale
 
-        values = cells.numbers(parse, 'a quantity such as 2, "500m" or "1.5Gi"')
-        cells.reject(values < 0, "0 or more")
+        values = cells.non_negative(parse, 'a quantity such as 2, "500m" or "1.5Gi"')
         cells.reject(values > 2**63 / scale, "less; check its unit")
         # Dropped rows were not checked, so their values are replaced with 0.
         return np.where(self.table.rows.kept, values, 0) * scale
@@ -319,6 +337,15 @@ def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, s
             continue  # This column lists the names of nodes.
         candidates.setdefault(name, []).append((rank, heading))
 
+    # Nextflow's duration includes the wait, and its realtime does not.
+    if "duration" not in stated and (
+        realtime := next((text for text in table.headings if squash(text) == "realtime"), "")
+    ):
+        if table.find("native_id", "hash", "%cpu", "peak_rss"):
+            candidates["duration"] = [(0, realtime)]
+        elif "duration" in candidates and table.texts(realtime, keep=True).str.match(r"\d.").any():
+            candidates["duration"].append((0, realtime))
+
     # The heading with the lowest rank wins, and a tie is an error.
     chosen = {}
     for name, found in candidates.items():
@@ -326,17 +353,10 @@ def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, s
         best = sorted(heading for rank, heading in found if rank == best_rank)
         if len(best) > 1:
             both = f"{best[0]!r} and {best[1]!r}"
-            choice = f"{table.advice.found}. Choose with {table.advice.call({name: best[0]})}"
+            firsts = {heading: table.frame.iloc[:1, table.headings.index(heading)] for heading in best}
+            choice = f"{table.advice.found}. Pass {table.advice.choices(name, firsts)}"
             raise InputError(f"{table.rows.file}: both {both} could be {name}. {choice}")
         chosen[name] = best[0]
     if squash(chosen.get("submit", "")).startswith("timestamp") and "start" in {*chosen, *stated}:
         del chosen["submit"]  # The timestamp may be the time at which the row was logged.
     return chosen
-
-
-def _heading_unit(name: str, heading: str) -> str:
-    """Return the unit that a heading ends in, as in "t0_ms", or ""."""
-    match = match_heading(heading)
-    if match and match[0] == name:
-        return match[2]
-    return heading_unit(heading, _UNITS.get(name, ()))

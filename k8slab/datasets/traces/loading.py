@@ -21,7 +21,9 @@ import numpy as np
 
 from k8slab.datasets.opendc import looks_like_topology
 from k8slab.datasets.tables.advice import TableAdvice
+from k8slab.datasets.tables.column import skipped_rows
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Columns, find_column
+from k8slab.datasets.tables.extra_rows import is_total_label
 from k8slab.datasets.tables.files import parquet_frame, read_table
 from k8slab.datasets.tables.headings import PODS, Layout, squash
 from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
@@ -100,7 +102,6 @@ def load_trace(
         duration, estimate, pods, nodes, processors, cpu, memory, gpu, cpu_per_pod, memory_per_pod, gpu_per_pod,
         gpu_model, tenant, priority, min_count, topology_key, max_per_node, deadline, due_in, depends_on and workflow.
         A submit time and a duration or end time are required. The heading None leaves a field without a column.
-        A trace has workflows only if their column is named here; see docs/guides/workflows.md.
         A list has the fields in the order of the columns; see docs/reference/tables.md.
     units : mapping of str to str, optional
         For a table, the unit of each field whose heading has none, such as "ms", "milli", "percent" or "GiB". The
@@ -231,7 +232,7 @@ class _Reader:
         # The content of the file is freed before the table is read.
         found = self._from_frame(source) if isinstance(source, pd.DataFrame) else self.from_file(source)
         if isinstance(found, TraceTable):
-            found.advice = replace(found.advice, given=self.mapping.columns)
+            found.advice = replace(found.advice, given=self.mapping)
             found.rows.drop_negative_times = self.drop_negative_times
             found.rows.repair_dependencies = self.repair_dependencies
             found = read_mapped(found, FORMATS[self.format or "table"], self.columns, self.units)
@@ -247,7 +248,11 @@ class _Reader:
         headings = [str(heading) for heading in frame.columns]
         if self._choose_format(headings) == "workload":
             return read_listed(Table(frame, _pod_layout(headings), self.file, mapping=self.mapping))
-        return TraceTable(frame, JobRows(self.file, np.arange(len(frame)), "row"))
+        totals = [(len(frame) - 1, str(label)) for label in frame.iloc[1:, :1].tail(1).to_numpy().ravel()]
+        totals = [(row, label) for row, label in totals if is_total_label(label)]
+        frame = frame.iloc[: len(frame) - len(totals)]
+        notices = skipped_rows(self.file, "total", totals)
+        return TraceTable(frame, JobRows(self.file, np.arange(len(frame)), "row", notices=notices))
 
     def _from_folder(self, folder: Path) -> TraceTable | Trace:
         import pandas as pd
@@ -288,15 +293,16 @@ class _Reader:
         if self.format in ("swf", "batsim"):
             read_format = read_swf if self.format == "swf" else read_batsim
             return read_format(content, file, self.drop_negative_times)
-        if self.format in ("philly", "wfformat"):
-            as_table = philly_table if self.format == "philly" else workflow_table
-            return as_table(parse_json(decode(content, file), file), file)
+        if self.format == "philly":
+            return philly_table(parse_json(decode(content, file), file), file)
+        if self.format == "wfformat":
+            return workflow_table(parse_json(decode(content, file), file), file, has_memory_unit="memory" in self.units)
         if is_parquet:
             frame = parquet_frame(content, file, "a trace")
             return self._from_frame(frame.reset_index() if frame.index.name else frame)
 
         # Everything else is delimited text, or a workbook that is converted to such text.
-        text, self.file, skipped = table_text(content, file, self._is_heading, ("job", "trace"), self.mapping)
+        text, self.file, skipped = table_text(content, file, self._is_heading, ("job", "trace"), self.mapping.names)
         self.workbook = file if self.file != file else ""
         text = sacct_text.separate_columns(text)
         header = self._find_header(text)
@@ -352,8 +358,9 @@ class _Reader:
         return None
 
     def _first_row(self, text: str) -> tuple[list[str], str]:
-        """Return the cells of the first line that is not empty, and their separator."""
-        line = text[:_SNIFFED_BYTES].lstrip("\r\n").partition("\n")[0].partition("\r")[0]
+        """Return the cells of the first row, and their separator. A comment counts only as a format's own header."""
+        lines = filter(None, re.split("[\r\n]", text[:_SNIFFED_BYTES]))
+        line = next((line for line in lines if not line.startswith("#") or _is_published_header(line)), "")
         if self.format in FORMATS and FORMATS[self.format].is_unquoted and "\t" in line:
             separator = "\t"
             written = line.split(separator)
@@ -412,6 +419,10 @@ class _Reader:
         # The published trace names parents that it lacks.
         self.repair_dependencies |= self.format == "alibaba-2018"
         return self.format
+
+
+def _is_published_header(line: str) -> bool:
+    return any(format.matches(re.split("[,;\t|]", line)) for format in FORMATS.values())
 
 
 def _lists_pods(headings: list[str]) -> bool:

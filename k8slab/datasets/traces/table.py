@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,16 +12,15 @@ import numpy as np
 
 from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
-from k8slab.datasets.tables.column import Cells, Numbers, without_infinity
+from k8slab.datasets.tables.column import Cells, Mask, Numbers
 from k8slab.datasets.tables.column_mapping import find_column
-from k8slab.datasets.tables.extra_rows import find_text_rows, is_total_label
+from k8slab.datasets.tables.extra_rows import data_rows
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.table import holds_names
-from k8slab.datasets.tables.times import check_seconds, read_times
+from k8slab.datasets.tables.times import check_seconds, day_heading, read_times
 from k8slab.datasets.traces.rows import JobRows
-from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-from k8slab.files.csv_reader import Header, check_extra_cells, read_rows
+from k8slab.files.csv_reader import Header, read_rows
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -80,13 +80,7 @@ class TraceTable:
 
         parsed = read_rows(text, file, header, is_read_as_number)
 
-        skipped = _rows_without_data(parsed.frame, header, headings)
-        frame = parsed.frame
-        # Titles are above the header, so the frame does not have them.
-        extra = [line for kind, lines in skipped.items() for line, _ in lines if kind != "title"]
-        if extra:
-            frame = frame.drop(index=extra)
-        check_extra_cells(frame, file, header)
+        frame, notices = data_rows(parsed.frame, header, file)
         # Each row must reach the last column that has a heading.
         needed = max((position + 1 for position, heading in enumerate(headings) if heading), default=0)
         short = parsed.widths[parsed.widths < needed]
@@ -94,11 +88,7 @@ class TraceTable:
         if len(short):
             line, width = next(iter(short.items()))
             raise InputError(f"{file}, line {line}: the row has {counted(width, 'cell')}; the header has {needed}")
-        rows = JobRows(file, frame.index.to_numpy())
-        for kind, lines in skipped.items():
-            if lines:
-                message = f"{file}: skipped {counted(len(lines), f'{kind} row')} (first in line {lines[0][0]})"
-                rows.notices.append(Notice("skipped-text", message, len(lines)))
+        rows = JobRows(file, frame.index.to_numpy(), notices=notices)
         frame = frame.iloc[:, : len(headings)].set_axis(headings, axis="columns")
         return cls(frame, rows, header.separator, header.line)
 
@@ -113,13 +103,15 @@ class TraceTable:
         if not keep:
             self._used.add(index)
         if index not in self._cells:  # Cached, so that a column finds its distinct cells only once.
-            self._cells[index] = self.as_cells(self.frame.iloc[:, index], self.headings[index])
+            cells = self._cells[index] = self.as_cells(self.frame.iloc[:, index], self.headings[index])
+            if days := day_heading(cells, self.headings):
+                self._cells[index] = replace(cells, days=self.cells(days, keep=True))
         return self._cells[index]
 
-    def empty_infinite_cells(self, heading: str) -> None:
-        """Empty the cells of an optional limit that say infinity."""
+    def empty_cells(self, heading: str, is_empty: Mask) -> None:
+        """Empty the cells that stand for no value."""
         index = find_column(heading, self.headings, self.rows.file)
-        self.frame.isetitem(index, without_infinity(self.frame.iloc[:, index]).array)
+        self.frame.isetitem(index, self.frame.iloc[:, index].mask(is_empty).array)
         self._cells.pop(index, None)
 
     def as_cells(self, values: Any, heading: str) -> Cells:
@@ -179,15 +171,6 @@ class TraceTable:
         cells = self.frame.head(_NUMBER_FORMAT_ROWS).to_numpy(dtype=object).ravel().tolist()
         numeric = (cell for cell in cells if isinstance(cell, str) and cell[:1].isdigit() and ":" not in cell)
         return NumberFormat.infer(numeric, self._separator)
-
-
-def _rows_without_data(frame: pd.DataFrame, header: Header, headings: list[str]) -> dict[str, Any]:
-    """Return the titles, comments and other rows that are not data, by kind, each as a line number and a text."""
-    skipped: dict[str, Any] = {"title": header.titles, **find_text_rows(frame, headings, frame.index)}
-    skipped.pop("footnote", None)  # in a log, a last line of text is more likely a damaged row
-    last_label = frame[0].tail(1).dropna()  # The first cell of the last row, unless it is empty.
-    skipped["total"] = [(line, label) for line, label in last_label.items() if is_total_label(str(label))]
-    return skipped
 
 
 def _list_text(cell: Any) -> str | None:

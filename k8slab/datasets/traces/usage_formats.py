@@ -11,8 +11,7 @@ import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.files import parquet_frame
-from k8slab.datasets.tables.usage import WHAT
-from k8slab.datasets.tables.usage_samples import UsageSamples, distinct_names
+from k8slab.datasets.tables.usage_samples import WHAT, UsageSamples, distinct_names
 from k8slab.datasets.traces.folders import task_files, usage_files
 from k8slab.datasets.traces.loading import sacct_table
 from k8slab.datasets.traces.rows import JobRows
@@ -40,7 +39,7 @@ _GOOGLE_MACHINE: Final = {CPU: 64, MEMORY: 256 * 2**30}
 # with a line of 18 numbers after any comments.
 _STARTS: Final = {
     "prometheus": re.compile(r"\s*(?:\[\s*)?\{"),
-    "google-2011": re.compile(r"\s*(?:\d+,){5}(?:[-+.eE\d]*,){13}"),
+    "google-2011": re.compile(r"(?:\s*#[^\n]*\n)*\s*(?:\d+,){5}(?:[-+.eE\d]*,){13}"),
     "sacct": re.compile(r"(?is).*\b(?:TotalCPU|MaxRSS)\b"),
     "swf": re.compile(r"(?:\s*;[^\n]*\n)*\s*-?[\d.]+(?:[ \t]+-?[\d.]+){17}"),
 }
@@ -77,10 +76,10 @@ def read_opendc(path: Path) -> UsageSamples:
     has_gpus = fragments.find("gpu_usage") and tasks.find("gpu_capacity")
     resources = (CPU, GPU) if has_gpus else (CPU,)
     for resource in resources:
-        used_mhz = _not_negative(fragments.cells(f"{resource}_usage"))
+        used_mhz = fragments.cells(f"{resource}_usage").non_negative()
         # A task's capacity is the MHz of all its `count` cores or GPUs together. Both are indexed by fragment here.
-        count = _not_negative(tasks.cells(f"{resource}_count"))[task]
-        mhz = _not_negative(tasks.cells(f"{resource}_capacity"))[task]
+        count = tasks.cells(f"{resource}_count").non_negative()[task]
+        mhz = tasks.cells(f"{resource}_capacity").non_negative()[task]
         # `~(mhz > 0)` also holds for NaN, which stands for an empty cell.
         fragments.cells(f"{resource}_usage").reject((used_mhz > 0) & ~(mhz > 0), "0, as its task has no capacity")
         amounts[resource] = used_mhz * count / np.where(mhz > 0, mhz, 1)
@@ -90,7 +89,7 @@ def read_opendc(path: Path) -> UsageSamples:
 
 def read_google(content: bytes, file: str) -> UsageSamples:
     """Read the table task_usage of clusterdata-2011, which has no header row."""
-    text = decode(content, file)
+    text = re.sub("(?m)^#.*", "", decode(content, file))
     width = text.lstrip().partition("\n")[0].count(",") + 1
     headings = [*_GOOGLE_FIELDS, *(f"field_{number + 1}" for number in range(len(_GOOGLE_FIELDS), width))]
     table = TraceTable.parse(text, file, Header(headings, ",", 0, 0), lambda heading: heading.endswith("_id"))
@@ -99,7 +98,7 @@ def read_google(content: bytes, file: str) -> UsageSamples:
     table.cells("end").reject(end_us < start_us, "a time after the start")
     codes, names = distinct_names(table.as_cells(table.texts("job_id") + "/" + table.texts("task_index"), "the task"))
     order = np.argsort(start_us, kind="stable")
-    amounts = {name: _not_negative(table.cells(name))[order] * size for name, size in _GOOGLE_MACHINE.items()}
+    amounts = {name: table.cells(name).non_negative()[order] * size for name, size in _GOOGLE_MACHINE.items()}
     scale = f"{file}: usage is a fraction of the largest machine. 1 stands for 64 cores and 256 GiB"
     notices = [*table.rows.notices, Notice("assumed-units", scale)]
     return _consecutive(file, names, codes[order], (end_us - start_us)[order] / 1e6, amounts, notices)
@@ -122,15 +121,9 @@ def _parquet_table(path: Path) -> TraceTable:
     return TraceTable(frame, JobRows(name, np.arange(len(frame)), "row"))
 
 
-def _not_negative(cells: Cells) -> Numbers:
-    values = cells.numbers()
-    cells.reject(values < 0, "0 or more")
-    return values
-
-
 def _known(cells: Cells) -> Numbers:
     """Return a column of numbers. Raises InputError for a negative or empty cell."""
-    values = _not_negative(cells)
+    values = cells.non_negative()
     cells.reject(np.isnan(values), "a number")
     return values
 

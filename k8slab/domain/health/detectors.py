@@ -22,7 +22,6 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.domain.health.node_lifecycle.heartbeats import GRACE_NS
 from k8slab.domain.instants import MILLISECOND_NS, SECOND_NS
-from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.units import duration_ns
 from k8slab.validation import check_integer, check_positive, is_number
@@ -84,12 +83,7 @@ class FixedTimeout:
     Raises
     ------
     InputError
-        If the timeout is missing or not positive.
-
-    Warns
-    -----
-    InputWarning
-        If a number of nanoseconds is below one millisecond.
+        If the timeout is missing or not positive, or is a number of nanoseconds below one millisecond.
 
     Examples
     --------
@@ -322,7 +316,7 @@ def _set_time(detector: object, name: str, given_ns: Any, standard: _Time | None
         value = duration_ns(standard, where, least_ns=1)
     elif is_number(given_ns) and not isinstance(given_ns, np.timedelta64):
         if 0 < given_ns < MILLISECOND_NS:
-            warn_of_input(f'{where}: {given_ns:g} means {given_ns:g} ns. For seconds, pass "{given_ns:g}s".')
+            raise InputError(f'{where}: {given_ns:g} means {given_ns:g} ns. For seconds, pass "{given_ns:g}s".')
         # Deadlines must be integers, also for a number such as 20e9.
         value = math.ceil(given_ns) if math.isfinite(given_ns) else given_ns
     else:

@@ -21,7 +21,7 @@ def read_usage(reader: _Reader, value: Any) -> Any:
         return value
     table = {"file": value} if isinstance(value, str) else reader.table(value, _WHERE)
     if "file" in table:
-        reader.check_keys(table, ("file", "format", "start", "columns", "units"), _WHERE)
+        reader.check_keys(table, ("file", "format", "start", "columns", "units", "where"), _WHERE)
         options = {key: raw for key, raw in table.items() if key != "file"}
         return reader.checked(_WHERE, RecordedUsage, _source(reader, table["file"]), **options)
     if "kind" in table:

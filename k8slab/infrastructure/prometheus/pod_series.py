@@ -121,7 +121,7 @@ def _highest(group: list[LabeledSeries], seconds: Floats, name: str, origin: str
         if not are_copies and (np.abs(highest[positions] - item.values) > 0).any():
             raise InputError(
                 f"{origin}: {name!r} has different values at the same time, in series that differ in "
-                f"{', '.join(_differing_labels(group))}. Select one of them in the query."
+                f"{', '.join(_differing_labels(group))}. Select one of them in the query, or in a table with where=."
             )
         highest[positions] = np.fmax(highest[positions], item.values)
     return highest

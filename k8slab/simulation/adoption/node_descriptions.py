@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from decimal import Decimal
 from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -22,6 +23,7 @@ import numpy as np
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.tables.frames import DEFAULT_PODS
+from k8slab.domain.plausible_amounts import is_implausible_amount
 from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, unit_of
 from k8slab.simulation.adoption.provider_labels import TYPE_PROPERTY, gpu_count, with_provider_labels
 from k8slab.simulation.node_autoscaling import providers
@@ -127,7 +129,13 @@ def types_of_nodes(cluster: Cluster, nodes: Mapping[str, ApiObject]) -> dict[str
 
 def as_quantities(amounts: Mapping[str, int]) -> dict[str, Quantity]:
     """Return amounts in base units as the resources of an `InstanceType`."""
-    return {name: f"{value}m" if unit_of(name) == "milli" else value for name, value in amounts.items()}
+    quantities: dict[str, Quantity] = {}
+    for name, value in amounts.items():
+        if unit_of(name) == "milli":
+            quantities[name] = f"{value}m"
+        else:  # A few bytes without a suffix would be refused.
+            quantities[name] = f"{Decimal(value) / 1000}k" if is_implausible_amount(name, value, 0) else value
+    return quantities
 
 
 def like_node(listed: InstanceType, observed: InstanceType, keys: Collection[str]) -> InstanceType:

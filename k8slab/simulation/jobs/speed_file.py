@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from k8slab.application.jobs.speed import KEYS, NODE_LABEL, Speed, SpeedTable, as_speeds
+from k8slab.datasets.tables.column import shares
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.workbooks import table_text
 from k8slab.datasets.traces.table import TraceTable
@@ -25,7 +26,7 @@ def load_speed(text: str, folder: Path = Path()) -> Speed:
     speeds = table.cells("speed")
     columns = {_standard(name): list(values) for name, values in table.other_columns(_is_text).items()}
     emit_warnings([*table.rows.notices, *([Notice("skipped-sheets", skipped)] if skipped else [])])
-    return SpeedTable({**columns, "speed": speeds.numbers().tolist()}, table.rows.locate)
+    return SpeedTable({**columns, "speed": shares(speeds).tolist()}, table.rows.locate)
 
 
 def _standard(heading: str) -> str:

@@ -7,12 +7,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.datasets.tables.column_units import states_rate
-from k8slab.datasets.time_series import STATES_UNIT, cores_per_unit, other_unit
+from k8slab.datasets.tables.column_units import PERCENT, any_unit, heading_unit, resource_units, states_rate
+from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.usage_logs import measure_of
+from k8slab.datasets.time_series import STATES_UNIT, cores_per_unit
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_tracks import almost_only_rises
 
@@ -27,7 +30,7 @@ COUNTER_RISING_SHARE: Final = 0.8
 _MAX_PLAUSIBLE_CORES: Final = 1000
 
 
-def as_cores(series: pd.Series[Any], times_ns: Ints, values: Floats, given_cores: float) -> Floats:
+def as_cores(series: pd.Series[Any], times_ns: Ints, values: Floats, given_cores: float, *, is_given: bool) -> Floats:
     """Return the demand at each sample of a series, with NaN where `values` has it. `given_cores` is cpu_per_unit."""
     name = _measured_name(series)
     if _COUNTER_NAME.fullmatch(name):
@@ -36,8 +39,12 @@ def as_cores(series: pd.Series[Any], times_ns: Ints, values: Floats, given_cores
     named_cores = cores_per_unit(name)
     # The default of 1 means that the caller gave no unit, so the unit in the name applies.
     if given_cores == 1:
-        if unit := other_unit(name, is_large=float(np.nanmax(values)) > MAX_PLAUSIBLE_POD_CORES):
-            _warn(f"{name!r} seems to hold {unit}, but was read as cores. Give the CPU for one unit as cpu_per_unit.")
+        unit = other_unit(name, is_large=float(np.nanmax(values)) > MAX_PLAUSIBLE_POD_CORES)
+        if unit and not (is_given or series.attrs.get(STATES_UNIT)):
+            first = values[np.argmin(np.isnan(values))]
+            percent = f"cpu_per_unit='10m' for {first / 100:g} cores, " if unit == "percentages" else ""
+            remedy = f"Pass {percent}cpu_per_unit='1' for {first:g} cores, or another CPU that 1 stands for."
+            raise InputError(f"load: {name!r} seems to hold {unit}. {remedy}")
         cores = values * named_cores
     else:
         if named_cores not in (1, given_cores):
@@ -49,6 +56,23 @@ def as_cores(series: pd.Series[Any], times_ns: Ints, values: Floats, given_cores
         remedy = "If it is a counter, query its rate(...), or end its name in _seconds_total."
         _warn(f"{subject} keeps rising, to {np.nanmax(cores):,.6g} cores. {remedy}")
     return cores
+
+
+def other_unit(heading: str, *, is_large: bool = False) -> str:
+    """Return what a heading says that its series holds instead of CPU, such as "memory" or "MHz", or else "".
+
+    `is_large` says that the values are high for cores. An unknown word in parentheses then counts as a unit.
+    """
+    measure = measure_of(heading)
+    word = squash(heading.partition("{")[0])
+    if word.endswith("bytes") or (measure and measure.resource == MEMORY):
+        return "memory"
+    if word.endswith(("%", "percent", "percentage", "pct")) or heading_unit(heading.partition("{")[0], [PERCENT]):
+        return "percentages"
+    is_known = cores_per_unit(heading) != 1 or heading_unit(heading, resource_units(CPU))
+    if not (is_large or re.search("cpu|usage|load|value", word)):
+        heading = heading.replace("[", "(").replace("]", ")")  # After a name, as in "web [prod]", it may be a label.
+    return "" if is_known else any_unit(heading, in_parentheses=is_large and " " in heading)
 
 
 def _measured_name(series: pd.Series[Any]) -> str:

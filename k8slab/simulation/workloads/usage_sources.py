@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
-from k8slab.datasets.tables.usage import WHAT
-from k8slab.datasets.tables.usage_samples import UsageSamples, read_usage_table
+from k8slab.datasets.tables.usage_samples import WHAT, UsageSamples, read_usage_table
 from k8slab.datasets.traces import usage_formats
 from k8slab.domain.api_parsing import describe_type
 from k8slab.errors import InputError, UnknownName

@@ -274,7 +274,7 @@ def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tupl
         subject = f"{samples.subject} {name!r}" if name else "without a column of names, the table"
         problem = (
             f"{subject} has different values of {resource} at the same time. "
-            "Add the column time, namespace or container, or aggregate the rows."
+            "Add the column time, namespace or container, select rows with where=, or aggregate them."
         )
         if samples.cells is None:
             raise InputError(f"{samples.origin}: {problem}")

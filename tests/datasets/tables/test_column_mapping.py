@@ -104,7 +104,7 @@ def test_load_selects_rows_and_counts_steps():
     table = "vm,cpu_milli\na,1\na,2\nb,3\nb,4\n"
     load = RecordedLoad.from_file(StringIO(table), where={"vm": "b"}, step="5m", units={"value": "cores"})
     assert (load.times_ns.tolist(), load.cpu_milli.tolist()) == ([0, 300e9], [3000, 4000])
-    with pytest.warns(InputWarning, match="'vm' may separate 2 series"):
+    with pytest.raises(InputError, match="2 series, which differ in 'vm'"):
         RecordedLoad.from_file(StringIO(table), column="cpu_milli", step="5m")
     with pytest.raises(InputError, match="unknown value of vm 'c'"):
         RecordedLoad.from_file(StringIO(table), where={"vm": "c"}, step="5m")
@@ -120,7 +120,7 @@ def test_separator_is_found_without_headings(text):
 @pytest.mark.long
 def test_loads_of_a_long_table_apply_one_unit():
     table = "time,vm_id,cpu_percent\n0,1,50\n0,2,10\n30,1,50\n30,2,10\n"
-    with pytest.raises(InputError, match="'vm_id' separates 2 series"):
+    with pytest.raises(InputError, match="2 series, which differ in 'vm_id'"):
         RecordedLoad.by_workload(StringIO(table))
     columns = {"series": "vm_id", "value": "cpu_percent"}
     assert RecordedLoad.by_workload(StringIO(table), columns=columns)["1"].cpu_milli[0] == 500

@@ -1,4 +1,4 @@
-"""A guess that the data contradicts is reported, with the argument that settles it."""
+"""A guess that the data contradicts is refused, with the argument that settles it."""
 
 from io import StringIO
 
@@ -18,11 +18,11 @@ def load(columns, /, **options):
 @pytest.mark.long
 def test_unix_seconds_under_a_heading_in_milliseconds():
     table = pd.DataFrame({"Timestamp [ms]": [1_400_000_000, 1_400_000_300], "cpu": 1})
-    with pytest.warns(InputWarning, match="2014-05-13.*time_unit='s'"):
+    with pytest.raises(InputError, match=r"units={'time': 's'} for 2014-05-13"):
         load(table)
-    with pytest.warns(InputWarning, match="--usage-unit time=s"):
+    with pytest.raises(InputError, match="--usage-unit time=s"):
         RecordedUsage(table.assign(pod="a"))
-    with pytest.warns(InputWarning, match="--unit submit=s"):
+    with pytest.raises(InputError, match="--unit submit=s"):
         load_trace(table.assign(duration=1))
     assert load(table, time_unit="s").duration_ns == 600e9
     assert load(table, time_unit="ms").duration_ns == 600e6
@@ -31,9 +31,7 @@ def test_unix_seconds_under_a_heading_in_milliseconds():
 @pytest.mark.long
 def test_clock_times_that_pass_midnight():
     table = {"time": ["23:58:00", "23:59:00", "00:00:00", "00:01:00"], "cpu": [1, 2, 3, 4]}
-    with pytest.warns(InputWarning, match="line 4.*time_unit='clock'"):
-        load(table)
-    assert load(table, time_unit="clock") == load(table | {"time": [0, 60, 120, 180]})
+    assert load(table) == load(table, time_unit="clock") == load(table | {"time": [0, 60, 120, 180]})
     jobs = pd.DataFrame({"submit": ["23:58", "00:01"], "start": ["23:59", "00:01"], "end": "00:02", "cpu": 1})
     times = load_trace(jobs, units={"submit": "clock"}).jobs[["submit_s", "duration_s"]]
     assert times.values.tolist() == [[0, 180], [180, 60]]
@@ -45,12 +43,12 @@ def test_end_of_daylight_saving_time():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("heading", ["CPU usage [MHZ]", "cpu_mhz", "load (req/s)", "CPU (ECU)"])
+@pytest.mark.parametrize("heading", ["CPU usage [MHZ]", "cpu_mhz", "load (req/s)", "CPU [ECU]"])
 def test_unknown_unit_in_a_heading(heading):
-    with pytest.warns(InputWarning, match="cpu_per_unit"):
+    with pytest.raises(InputError, match="cpu_per_unit"):
         load({"time": [0], heading: 5200})
     assert load({"time": [0], heading: 5200}, cpu_per_unit="1m").cpu_milli[0] == 5200
-    with pytest.warns(InputWarning, match="as cpu without its unit.*units="):
+    with pytest.raises(InputError, match=r"has the unit.*units="):
         k8slab.Cluster.from_frame({"node": ["a"], heading: 4, "memory": "1Gi"}, columns={"cpu": heading})
 
 
@@ -62,9 +60,9 @@ def test_label_in_a_heading_is_no_unit(heading):
 @pytest.mark.long
 @pytest.mark.parametrize(("heading", "labels"), [("pod", "ab"), ("Dienst", "ab"), ("vm_id", (7, 8))])
 @pytest.mark.parametrize("order", ["time", "value"])
-def test_interleaved_series_give_a_warning(heading, labels, order):
+def test_interleaved_series_are_refused(heading, labels, order):
     table = pd.DataFrame({"time": range(0, 120, 15), heading: [*labels] * 4, "value": [1, 3] * 4}).sort_values(order)
-    with pytest.warns(InputWarning, match=f"'{heading}' may separate 2 series.*where=.*by_workload"):
+    with pytest.raises(InputError, match=f"(?s)2 series, which differ in '{heading}'.*where=.*by_workload"):
         load(table, column="value")
     assert load(table, where={heading: labels[1]}).cpu_milli.tolist() == [3000] * 4
 
@@ -77,9 +75,8 @@ def test_columns_that_describe_one_series_are_accepted():
 
 def test_amounts_that_rounding_changes():
     table = {"pod": ["a"], "cpu": 0.1005, "memory": 0.125}
-    with pytest.warns(InputWarning) as caught:
+    with pytest.raises(InputError, match=r"'0.125' means"):
         k8slab.Workload.from_frame(table)
-    assert "memory '0.125' was rounded up to 1" in str(caught[-1].message)
     assert k8slab.Workload.from_frame(table, units={"memory": "8Gi"}).to_frame()["memory_bytes"][0] == 2**30
     with pytest.warns(InputWarning, match="rounded up the cpu"):
         load_trace(pd.DataFrame({"submit": [0], "duration": 1, "cpu": 0.0004}))
@@ -100,20 +97,20 @@ def test_trace_without_run_times_names_the_skipped_columns():
 
 @pytest.mark.parametrize("heading", ["cpuUsageMHz", "CPU MHz used", "cpu_mhz_avg"])
 def test_frequency_inside_a_heading(heading):
-    with pytest.warns(InputWarning, match="(?i)hold mhz.*cpu_per_unit"):
+    with pytest.raises(InputError, match=r"(?i)hold mhz.*cpu_per_unit"):
         load({"time": [0, 60], heading: 2000})
 
 
 def test_period_inside_a_heading():
     jobs = pd.DataFrame({"submit": [0], "hours_run": 2, "cpu": 1})
-    with pytest.warns(InputWarning, match="without its unit 'hours'.*units="):
+    with pytest.raises(InputError, match=r"has the unit 'hours'.*units="):
         load_trace(jobs, columns={"duration": "hours_run"})
     assert load_trace(jobs, columns={"duration": "hours_run"}, units={"duration": "h"}).jobs["duration_s"][0] == 7200
 
 
 @pytest.mark.long
 def test_period_at_the_start_of_a_heading_matters_only_for_numbers():
-    with pytest.warns(InputWarning, match="without its unit 'hour'"):
+    with pytest.raises(InputError, match="has the unit 'hour'"):
         load({"hour_index": [0, 1], "cpu": 2}, columns={"time": "hour_index"})
     dates = {"hour_start": ["2024-01-01 00:00", "2024-01-01 01:00"], "cpu": 2}
     assert load(dates, columns={"time": "hour_start"}).duration_ns == 7200e9
@@ -133,14 +130,14 @@ def test_label_in_brackets_is_no_unit():
 @pytest.mark.long
 def test_numbers_separate_series_that_are_sampled_together():
     table = {"time": [0, 1, 60, 61, 120, 121], "shard": [0, 1] * 3, "cpu": [1, 20] * 3}
-    with pytest.warns(InputWarning, match="'shard' may separate 2 series"):
+    with pytest.raises(InputError, match="2 series, which differ in 'shard'"):
         load(table, column="cpu")
     assert load({"time": range(0, 180, 30), "second": [0, 30] * 3, "cpu": 1}, column="cpu").duration_ns == 180e9
 
 
 def test_column_that_separates_the_usage_of_a_workload():
     table = pd.DataFrame({"workload": "web", "time": [0, 1, 60, 61], "host": ["a", "b"] * 2, "cpu": [1, 9] * 2})
-    with pytest.warns(InputWarning, match="skipped"), pytest.warns(InputWarning, match="'host' separates.*columns="):
+    with pytest.raises(InputError, match=r"(?s)differ in 'host'.*columns={'pod': 'host'}"):
         RecordedUsage(table)
 
 
@@ -152,6 +149,8 @@ def test_date_and_time_of_day_in_two_columns():
 
 def test_failure_that_passes_midnight():
     log = pd.DataFrame({"node": ["a"], "start": "23:50:00", "end": "00:10:00"})
+    assert ListedFailures.from_file(log).events[0]["duration"] == 1200
+    log["end"] = "13:50:00"
     with pytest.raises(InputError, match=r"units={'at': 'clock'}"):
         ListedFailures.from_file(log)
-    assert ListedFailures.from_file(log, units={"at": "clock"}).events[0]["duration"] == 1200
+    assert ListedFailures.from_file(log, units={"at": "clock"}).events[0]["duration"] == 14 * 3600

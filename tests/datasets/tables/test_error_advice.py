@@ -48,8 +48,8 @@ CASES = {
     "container of usage": ("usage", "pod,time,part,cpu\na,0,x,1\na,0,y,2", 3, {"container": "part"}, [3]),
     "effect of a failure": ("failures", "host,start,duration,effect\na,0,60,down\nb,5,30,no mail", 3, {}, [60, 30]),
     "end of a failure": ("failures", "host,start,end,fixed\na,0,soon,60", 2, {"end": "fixed"}, [60]),
-    "two pods in a load": ("load", "time,pod,cpu\n0,a,1\n0,b,5\n60,a,2\n60,b,5", 3, {}, [1000, 2000]),
-    "two labels in a load": ("load", "time,pod,part,cpu\n0,a,x,1\n0,a,y,3\n0,b,x,5\n0,b,y,7", 3, {}, [1000]),
+    "two pods in a load": ("load", "time,pod,cpu\n0,a,1\n0,b,5\n60,a,2\n60,b,5", 1, {}, [1000, 2000]),
+    "two labels in a load": ("load", "time,pod,part,cpu\n0,a,x,1\n0,a,y,3\n0,b,x,5\n0,b,y,7", 1, {}, [1000]),
     "pods and resources in a load": (
         "load", "Timestamp,Namespace,Pod,CPU (m),Memory (MiB)\n0,s,a,100,1\n0,s,b,300,2\n30,s,a,150,1",
         1, {}, [100, 150],
@@ -59,7 +59,9 @@ CASES = {
 
 def shown_call(message):
     """Return the arguments that an error shows first. `where` is an alternative to `columns`."""
-    shown = {name: literal_eval(value) for name, value in re.findall(r"\b(column|where)=('.*?'|\{.*?\})", message)}
+    shown = {
+        name: literal_eval(value) for name, value in re.findall(r"\b(column|where)=('.*?'|\{.*?\})", message)[::-1]
+    }
     return shown or {"columns": literal_eval(re.search(r"columns=(\{.*?\})", message)[1])}
 
 
@@ -95,7 +97,9 @@ def test_shown_columns_read_each_series():
     table = "t0,pod,cpu\n0,a,1\n0,b,5"
     with pytest.raises(InputError) as error:
         RecordedLoad.from_file(StringIO(table), column="cpu", columns={"time": "t0"})
-    columns = literal_eval(re.search(r"by_workload and columns=(\{.*?\})", str(error.value))[1])
+    columns = literal_eval(
+        re.search(r"columns=(\{[^{]*\}) to read each with RecordedLoad.by_workload", str(error.value))[1]
+    )
     loads = RecordedLoad.by_workload(StringIO(table), columns=columns)
     assert {name: load.at(0) for name, load in loads.items()} == {"a": 1000, "b": 5000}
 

@@ -1,4 +1,4 @@
-"""A data frame gets the same warnings about units as its CSV file."""
+"""A data frame gets the same errors about units as its CSV file."""
 
 import io
 
@@ -7,13 +7,13 @@ import pytest
 
 from k8slab import Cluster, Workload
 from k8slab.datasets import load_trace
-from k8slab.errors import InputWarning
+from k8slab.errors import InputError
 
 
-def messages(read, source):
-    with pytest.warns(InputWarning) as caught:
+def message(read, source):
+    with pytest.raises(InputError) as caught:
         read(source)
-    return [str(warning.message).partition(": ")[2] for warning in caught]
+    return str(caught.value).partition(": ")[2].partition(". Found")[0]
 
 
 @pytest.mark.parametrize(("kind", "key"), [(Cluster, "node"), (Workload, "pod")])
@@ -22,17 +22,17 @@ def messages(read, source):
     [{"memory": 32}, {"memory": 0.5}, {"memory": 512.0}, {"ephemeral-storage": 100}, {"cpu": 4000}],
     ids=str,
 )
-def test_frame_and_parquet_warn_as_csv_does(kind, key, amounts):
+def test_frame_and_parquet_are_refused_as_csv_is(kind, key, amounts):
     frame = pd.DataFrame({key: ["a", "b"], "cpu": 1, "memory": "1Gi"} | amounts)
-    expected = messages(kind.load, io.StringIO(frame.to_csv(index=False, float_format="%g")))
-    assert messages(kind.from_frame, frame) == messages(kind.from_frame, frame.to_dict("list")) == expected
+    expected = message(kind.load, io.StringIO(frame.to_csv(index=False, float_format="%g")))
+    assert message(kind.from_frame, frame) == message(kind.from_frame, frame.to_dict("list")) == expected
     pytest.importorskip("pyarrow")
-    assert messages(kind.load, io.BytesIO(frame.to_parquet())) == expected
+    assert message(kind.load, io.BytesIO(frame.to_parquet())) == expected
 
 
-def test_frame_of_pods_warns_as_a_trace_too():
+def test_frame_of_pods_is_refused_as_a_trace_too():
     frame = pd.DataFrame({"pod": ["a"], "cpu": 1, "memory": 32, "submit_s": 0, "duration_s": 60})
-    assert "means 32 bytes" in messages(load_trace, frame)[0]
+    assert "means 32 B" in message(load_trace, frame)
 
 
 @pytest.mark.parametrize(

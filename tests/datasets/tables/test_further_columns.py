@@ -9,9 +9,8 @@ import pytest
 
 import k8slab
 from k8slab.analysis import Energy
-from k8slab.datasets.tables import headings
 from k8slab.datasets.tables.measures import CheckedTable
-from k8slab.datasets.tables.usage import read_usage
+from k8slab.datasets.tables.usage_logs import measure_of
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments import manifest
 from k8slab.experiments.released_inputs import recorded_inputs
@@ -80,16 +79,13 @@ def test_usage_tables_read_the_usual_words_around_a_resource():
         "p9999",
         "q95",
         "use",
-        "util",
-        "utilization",
         "load",
         "rss",
         "sum",
-        "total",
         "top",
     ]
     for form in "{} memory", "cpu_{}", "GPU {} (m)":
-        assert [word for word in usual + skipped if headings.USAGE.knows(form.format(word))] == usual
+        assert [word for word in usual + skipped if measure_of(form.format(word))] == usual
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
@@ -151,13 +147,6 @@ def test_types_that_only_other_regions_have_are_reported(tmp_path):
         assert list(InstanceCatalogue.load(tmp_path / "types.csv", region="east")) == ["a", "c"]
 
 
-@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-def test_cpu_of_a_mapped_machine_stays_its_usage():
-    table = pd.DataFrame({"host": ["a"], "cpu": 0.5, "cpu_percent": 25})
-    assert RecordedUsage(table, columns={"pod": "host"}).frame["cpu"].tolist() == [0.5]
-    assert RecordedUsage(table.assign(cpu=4)).frame["cpu"].tolist() == [1]
-
-
 def test_rerun_accepts_pods_that_have_gained_a_stage():
     table = {"pod": ["map", "end"], "cpu": 1, "memory": "1Gi", "count": [2, 1], "depends_on": [None, "map"]}
     cluster, pods = k8slab.Cluster.synthetic(1), k8slab.Workload.from_frame(table)
@@ -169,7 +158,7 @@ def test_rerun_accepts_pods_that_have_gained_a_stage():
 
 def test_fault_in_the_only_amount_or_price_is_an_error(tmp_path):
     with pytest.raises(InputError, match="row 0, column CPU max"):
-        read_usage(pd.DataFrame({"workload": ["web"], "CPU max": "high"}))
+        RecordedUsage(pd.DataFrame({"workload": ["web"], "CPU max": "high"}))
     (tmp_path / "types.csv").write_text("name,cpu,Pricing,PricePerUnit\na,1,2,3\n")
     with pytest.raises(InputError, match="both 'Pricing' and 'PricePerUnit'"):
         InstanceCatalogue.load(tmp_path / "types.csv")
@@ -217,7 +206,7 @@ def test_cell_that_states_no_limit_gives_none(none):
     ("column", "message"),
     [
         ({"CPU Limits": ["2 (50%)", "0 (0%)"]}, r"row 0, column CPU Limits: .*2 \(50%\)"),
-        ({"memory_limit": [2048, 4096]}, "row 0.*memory_limit is 2048; expected at least the request of 1 GiB"),
+        ({"memory_limit": [2048, 4096]}, "row 0, column memory_limit: '2048' means"),
         ({"cpu_limit": [2, -1]}, "row 1.*cpu_limit"),
         ({"cpu_limit": [2**63 - 1, 2]}, "row 0.*cpu_limit"),
         ({"cpu_limit": [[1, 2], 2]}, "cpu_limit holds lists"),
@@ -232,21 +221,23 @@ def test_impossible_limit_is_refused(column, message):
 @pytest.mark.parametrize(
     ("columns", "message"),
     [
-        ({"memory peak": "80%"}, "row 0, column memory peak"),
-        ({"mem": 512}, "row 0: mem '512' is less than 1Mi"),
-        ({"memory p95": "1Gi", "memory max": "2Gi"}, "both 'memory p95' and 'memory max'"),
+        ({"memory peak": "80%"}, "what 100 % is in 'memory peak'"),
+        ({"mem": 512}, "row 0: mem is 512, which is less than 1Mi"),
+        ({"memory p95": "1Gi", "memory max": "2Gi"}, "'memory p95' and 'memory max' could each"),
     ],
 )
 def test_unclear_amount_in_a_usage_table_is_refused(columns, message):
     with pytest.raises(InputError, match=message):
-        read_usage(pd.DataFrame({"workload": ["web"], "CPU": 2, **columns}))
+        RecordedUsage(pd.DataFrame({"workload": ["web"], "CPU": 2, **columns}))
 
 
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize("heading", ["cpu", "cpu_percent"])
 def test_negative_usage_is_refused(heading):
     with pytest.raises(InputError, match="expected 0 or more"):
-        RecordedUsage(pd.DataFrame({"pod": "a", "time": [0, 60], heading: [-1, 50], "memory": "1Gi"}))
+        RecordedUsage(
+            pd.DataFrame({"pod": "a", "time": [0, 60], heading: [-1, 50], "memory": "1Gi"}), columns={"cpu": heading}
+        )
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")

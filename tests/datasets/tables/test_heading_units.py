@@ -7,7 +7,7 @@ from k8slab import Workload
 from k8slab.datasets import load_trace
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.usage_samples import read_usage_table
-from k8slab.errors import InputWarning
+from k8slab.errors import InputError
 
 PERCENTAGES = [
     "cpu_percent_5m",
@@ -43,15 +43,10 @@ def test_every_table_reads_two_cores(heading, value):
     assert usage.amounts["cpu"].item() == pytest.approx(2)
 
 
-@pytest.mark.parametrize("heading", ["cpu_pct95", "cpu_95pct", "cpu_95th_pct"])
-def test_percentile_without_a_unit_is_in_cores(heading):
-    with pytest.warns(InputWarning, match="a percentile in cores.*units={'cpu': 'percent'}"):
-        assert pod_milli(heading, 2) == 2000
-
-
-def test_number_that_stands_apart_leaves_a_percentage_with_a_warning():
-    with pytest.warns(InputWarning, match="a percentage.*units={'cpu': 'cores'}"):
-        assert pod_milli("cpu_pct_95", 200) == 2000
+@pytest.mark.parametrize("heading", ["cpu_pct95", "cpu_95pct", "cpu_95th_pct", "cpu_pct_95"])
+def test_heading_of_a_percentile_or_a_percentage_is_refused(heading):
+    with pytest.raises(InputError, match=r"units={'cpu': 'cores'}.* percentile.*units={'cpu': 'percent'}"):
+        pod_milli(heading, 2)
 
 
 def test_unit_in_two_words_agrees_with_its_field():
@@ -61,8 +56,7 @@ def test_unit_in_two_words_agrees_with_its_field():
 
 
 def test_unit_in_two_words_overrides_another_field():
-    with pytest.warns(InputWarning, match="read in its own unit"):
-        assert pod_milli("nano_cores", 2 * 10**9, "cpu_milli") == 2000
+    assert pod_milli("nano_cores", 2 * 10**9, "cpu_milli") == 2000
 
 
 @pytest.mark.parametrize(

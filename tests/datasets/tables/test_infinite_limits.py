@@ -28,10 +28,10 @@ def test_infinite_limit_of_a_job_is_no_limit(field, cell):
     )
 
 
-def test_deadlines_found_by_their_heading_count_and_stay_as_written():
+def test_deadlines_found_by_their_heading_count_and_stay_a_column():
     found = jobs("deadline", "inf")
     np.testing.assert_equal(found[DUE_IN_S].tolist(), [np.nan, 150])
-    assert found["deadline"].tolist() == [np.inf, 150]
+    np.testing.assert_equal(found["deadline"].tolist(), [np.nan, 150])
 
 
 @pytest.mark.parametrize("heading", ["cpu_limit", "estimate_s"])

@@ -57,7 +57,8 @@ def test_numeric_column_reads_like_a_column_of_objects(values, others):
 def test_numeric_column_rounds_like_single_quantities(values, dtype):
     cells = np.array(values).astype(dtype)
     for resource, unit in UNITS:
-        size = parse_quantity(f"1{unit or ''}")
+        unit = unit or {"cpu": "cores", "memory": "bytes"}.get(resource)  # Without a unit, some amounts are refused.
+        size = 1 if unit in ("cores", "bytes") else parse_quantity(f"1{unit or ''}")
         assert read(cells, resource, unit)[0] == [amount(resource, parse_quantity(cell) * size) for cell in cells]
 
 

@@ -8,7 +8,7 @@ import pandas as pd
 import pytest
 
 from k8slab import Cluster, Workload
-from k8slab.errors import InputError, InputWarning, OutputError
+from k8slab.errors import InputError, OutputError
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
 NAMES = ["=1+1", "'=x", "+a", "-b", "@c", "\td", "-5", " e ", "#1", "---", "pod", 'a,"b"\nc', "Total"]
@@ -77,7 +77,7 @@ def test_truncation_is_detected_at_every_byte(tmp_path):
     for size in range(len(content) - 1):
         file.write_bytes(content[:size])
         if content[:size].endswith((b"a,1", b"a,1\n")) and b"default" in content[:size]:
-            with pytest.warns(InputWarning, match="saved with 2 rows but ends after 1"):
+            with pytest.raises(InputError, match="saved with 2 rows but ends after 1"):
                 Workload.load(file)
         else:
             with pytest.raises(InputError):
@@ -117,5 +117,6 @@ def test_total_row_added_to_a_saved_table_is_skipped(tmp_path):
     file = tmp_path / "p.csv"
     pods_named(["a", "b"]).save(file)
     file.write_text(file.read_text() + f"  \nTotal,2000,{2**31},,0,,,3\n")
-    with pytest.warns(InputWarning, match="1 total row: line 5"):
-        assert list(Workload.load(file).names) == ["a", "b"]
+    pods = Workload.load(file)
+    assert list(pods.names) == ["a", "b"]
+    assert "1 total row: line 5" in pods.notices[0].message

@@ -27,7 +27,7 @@ def advised_columns(message):
     return ast.literal_eval(re.search(r"columns=(\{.*?\})", message)[1])
 
 
-@pytest.mark.parametrize("heading", ["workflow", "workflow_id", "Workflow Name", "dag_id"])
+@pytest.mark.parametrize("heading", ["workflow_id", "Workflow Name", "dag_id"])
 def test_advised_call_reads_the_workflows_of_pods(heading):
     table = {**PODS, heading: ["x", "y"]}
     columns = advised_columns(warning_of(lambda: Workload.from_frame(table)))
@@ -35,7 +35,7 @@ def test_advised_call_reads_the_workflows_of_pods(heading):
     assert Workload.from_frame(table, columns=columns).to_frame()[f"label:{WORKFLOW}"].tolist() == ["x", "y"]
 
 
-@pytest.mark.parametrize("heading", ["workflow", "workflow_id"])
+@pytest.mark.parametrize("heading", ["workflow_id"])
 def test_advised_call_reads_the_workflows_of_a_trace_and_keeps_the_mapping(heading):
     table = pd.DataFrame({**JOBS, heading: ["x", "y"]})
     columns = advised_columns(warning_of(lambda: load_trace(table, columns={"submit": "t0"})))

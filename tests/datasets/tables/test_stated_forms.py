@@ -8,10 +8,9 @@ import pandas as pd
 import pytest
 
 from k8slab import Cluster, Simulation, Workload
-from k8slab.datasets.tables.usage import read_usage
-from k8slab.datasets.time_series import other_unit
 from k8slab.errors import InputError, InputWarning
 from k8slab.simulation import Deployment, Exponential, PodStream, Poisson, RecordedLoad, RecordedUsage
+from k8slab.simulation.workloads.load_units import other_unit
 
 NODE = Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
 
@@ -46,33 +45,30 @@ def test_unit_in_a_heading_applies_to_a_named_column(field, heading, cells, expe
 
 def test_unit_in_a_heading_prevails_over_that_of_a_field():
     frame = {"pod": ["a"], "cpu": 1, "RAM (GiB)": 2, "took (ms)": 1500}
-    with pytest.warns(InputWarning, match="was read in its own unit"):
-        pods = Workload.from_frame(frame, columns={"memory_bytes": "RAM (GiB)", "duration_ns": "took (ms)"}).to_frame()
-    with pytest.warns(InputWarning, match="not in that of cpu_milli"):
-        assert usage("busy (cores)", [1, 2], columns={"cpu_milli": "busy (cores)"}) == [1, 2]
+    pods = Workload.from_frame(frame, columns={"memory_bytes": "RAM (GiB)", "duration_ns": "took (ms)"}).to_frame()
+    assert usage("busy (cores)", [1, 2], columns={"cpu_milli": "busy (cores)"}) == [1, 2]
     assert usage("busy (cores)", [1, 2], columns={"cpu_milli": "busy (cores)"}, units={"cpu": "m"}) == [0.001, 0.002]
     assert pods[["memory_bytes", "duration_ns"]].to_numpy().tolist() == [[2**31, 1_500_000_000]]
 
 
 def test_percent_sign_is_a_share_of_one_core_unless_units_gives_another():
-    with pytest.warns(InputWarning, match="100 % in 'CPU %' was read as one core"):
-        assert usage("CPU %", [25, 50], columns={"cpu": "CPU %"}) == [0.25, 0.5]
+    assert usage("CPU %", [25, 50], columns={"cpu": "CPU %"}) == [0.25, 0.5]
     assert usage("CPU %", [25, 50], columns={"cpu": "CPU %"}, units={"cpu": "40m"}) == [1, 2]
 
 
-def test_amounts_that_are_named_as_fractions_warn():
-    with pytest.warns(InputWarning, match="has a unit, but was read as fractions"):
+def test_amounts_that_are_named_as_fractions_are_refused():
+    with pytest.raises(InputError, match="takes no unit but percent"):
         usage("CPU usage (m)", [25, 50], columns={"cpu_fraction": "CPU usage (m)"})
 
 
 def test_small_memory_is_accepted_only_with_a_unit():
     assert usage("memory_bytes", [4096, 1]) == usage("memory", [4096, 1], units={"memory": "bytes"}) == [4096, 1]
-    assert read_usage(pd.DataFrame({"pod": ["a"], "memory_bytes": 4096})).rows[0].amounts == {"memory": 4096}
-    for heading, cell in ("memory", 512), ("MEMORY(bytes)", 512), ("memory (bytes)", "512m"):
+    with pytest.raises(InputError, match="The unit m is milli"):
+        usage("memory (bytes)", ["512m"] * 2)
+    for heading in "memory", "MEMORY(bytes)":
         with pytest.raises(InputError, match="less than 1Mi") as error:
-            usage(heading, [cell] * 2)
-        assert "expected bytes" not in str(error.value)
-    units = literal_eval(re.search(r"units=(\{.*?\})", str(error.value))[1])
+            usage(heading, [512] * 2)
+    units = literal_eval(re.search(r"units=(\{[^{]*\})[^{]* for 512 MiB", str(error.value))[1])
     assert usage("MEMORY(bytes)", [512, 1], units=units) == [2**29, 2**20]
 
 
@@ -127,7 +123,7 @@ def test_usage_of_a_workload_does_not_apply_to_a_pod_of_the_same_name():
 
 
 @pytest.mark.parametrize(
-    ("columns", "cores"), [({"CPU cores": [1, 3], "CPU %": [25, 75]}, [1, 3]), ({"cpu_used": 4, "cpu_max": 2}, [4, 4])]
+    ("columns", "cores"), [({"CPU cores": [1, 3], "CPU %": [25, 75]}, [1, 3]), ({"cpu": 4, "cpu_max": 2}, [4, 4])]
 )
 def test_columns_that_a_refused_choice_shows_read_the_usage(columns, cores):
     frame = pd.DataFrame({"pod": "a", "time": [0, 60], **columns})

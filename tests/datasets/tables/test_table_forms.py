@@ -2,11 +2,13 @@
 
 import gzip
 import io
+import re
 
 import pytest
 
 from k8slab import Cluster, Workload
 from k8slab.datasets import openb, swf
+from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError, InputWarning
 from k8slab.files import text
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
@@ -70,10 +72,12 @@ def test_streams_and_standard_input_are_read(monkeypatch):
     ],
 )
 def test_skipped_rows_and_columns_are_reported(file, content, message):
-    with pytest.warns(InputWarning, match=message) as warned:
+    with collected_warnings() as warned:
         cluster = Cluster.load(file(content))
     assert_two_nodes(cluster)
-    assert [notice.message for notice in cluster.notices] == [str(warned[0].message)]
+    (notice,) = cluster.notices
+    assert re.search(message, notice.message)
+    assert warned == ([notice.message] if re.search("footnote|columns|cells", message) else [])
 
 
 def test_rows_that_only_resemble_totals_are_kept(file):
@@ -101,10 +105,10 @@ def test_unreadable_row_error_gives_file_line_and_cause(file, rows, message):
 
 @pytest.mark.parametrize(
     ("cells", "message"),
-    [("1,12", "memory '12' means 12 bytes"), ("1,512m", "0.512 bytes.*'512Mi'"), ("500,1Gi", "500 cores")],
+    [("1,12", "'12' means 12 B"), ("1,512m", "0.512 bytes.*'512Mi'"), ("500,1Gi", "500 cores")],
 )
-def test_implausible_units_are_reported(file, cells, message):
-    with pytest.warns(InputWarning, match=rf"t\.csv, line 2: .*{message}"):
+def test_impossible_amounts_are_refused(file, cells, message):
+    with pytest.raises(InputError, match=rf"t\.csv, line 2, .*{message}"):
         Workload.load(file(f"pod,cpu,memory\nweb,{cells}\n"))
 
 

@@ -16,11 +16,11 @@ AFTERNOON = pd.Timestamp("2026-03-13 14:05:00", tz="UTC").timestamp()
 
 
 def cells(*values):
-    return Cells(pd.Series(values), "when", lambda row: f"t.csv, line {row + 2}")
+    return Cells(pd.Series(values), "when", lambda row: f"t.csv, line {row + 2}", unit_call="--unit when={}".format)
 
 
 def seconds(*values, unit=""):
-    return read_times([cells(*values)], unit, "--unit when={}").seconds[0]
+    return read_times([cells(*values)], unit).seconds[0]
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ def test_one_column_settles_the_order_of_another():
 
 
 def test_numbers_that_are_read_as_dates_are_reported():
-    times = read_times([cells(20260301, 20260401)], option="--unit when={}")
+    times = read_times([cells(20260301, 20260401)])
     assert np.diff(times.seconds[0]).tolist() == [31 * 86_400]
     assert "--unit when=s" in times.notices[0].message
     assert seconds(20260301, 20260399).tolist() == [20260301, 20260399]

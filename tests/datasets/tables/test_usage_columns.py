@@ -11,7 +11,6 @@ import pytest
 from k8slab import Cluster
 from k8slab import simulation as sim
 from k8slab.datasets.tables.column_mapping import ColumnMapping
-from k8slab.datasets.tables.usage import read_usage
 from k8slab.datasets.tables.usage_samples import read_usage_table
 from k8slab.errors import InputError, InputWarning
 
@@ -30,17 +29,19 @@ CHOICES = [
     ({"max_cpu_usage": 4, "cpu": 0.2}, ["cpu"], 0.2),
     ({"cpu_usage_p95": 4, "CPU": 0.2}, ["CPU"], 0.2),
     ({"peak CPU used": 4, "cpu usage": 0.2}, ["cpu usage"], 0.2),
-    ({PERCENT: 4, "CPU(cores)": 0.2}, ["CPU(cores)"], 0.2),
+    ({PERCENT: 4, "CPU(cores)": [0.2, 0.3]}, ["CPU(cores)"], [0.2, 0.3]),
     ({"avg_cpu_capacity": 4, "cpu": 0.2}, ["cpu"], 0.2),
     ({"cpu_median": 4, "cpu": 0.2}, ["cpu"], 0.2),
     ({"vcpus": 4, "cpu_fraction": 0.2}, ["cpu_fraction"], 0.2),
     ({"cpu_max": 4, "cpu_fraction": 0.2}, ["cpu_fraction"], 0.2),
     ({"cpu_count": 2, "cpu": 0.25}, ["cpu"], 0.25),
     ({"CPU": 2, "CPU max": "high"}, ["CPU"], 2),
-    # A heading that says usage wins.
-    ({"cpu": 2, "cpu_usage": 0.25}, ["cpu_usage"], 0.25),
-    ({"cpu": 4, "cpu_usage": 0.5}, ["cpu_usage"], 0.5),
-    ({"cpu_milli": 2, "CPU used": 0.25}, ["CPU used"], 0.25),
+    # Two columns that could be the usage are refused, unless they agree.
+    ({"cpu": 2, "cpu_usage": 0.25}, REFUSED, None),
+    ({"cpu_milli": 2, "CPU used": 0.25}, REFUSED, None),
+    ({"avg_cpu": 0.5, "cpu_fraction": 0.25}, REFUSED, None),
+    ({"cpu": "250m", "cpu_usage_millicores": 250}, ["cpu"], 0.25),
+    ({"cpus": 4, "cpu_usage": 0.5}, ["cpu_usage"], 0.5),
     ({"vcpus": 2, "avg_cpu": 0.25}, ["avg_cpu"], 0.25),
     ({"CPU request": 4, "CPU usage": 1}, ["CPU usage"], 1),
     # A peak wins only over a size.
@@ -54,10 +55,11 @@ CHOICES = [
         for percents in ([10, 30], ["10%", "30 %"])
     ),
     ({"CPU cores": 4, "max CPU %": [10, 30]}, ["max CPU %", "CPU cores"], [0.4, 1.2]),
-    # Beside a percentage, whole numbers of cores are a size even if they change, unless they change with it.
-    ({"CPU cores": [4, 4, 0], PERCENT: [2.5, 5, 0]}, [PERCENT, "CPU cores"], [0.1, 0.2, 0]),
-    ({"CPU cores": [4, 0], PERCENT: [2.5, 0]}, [PERCENT, "CPU cores"], [0.1, 0]),
-    ({"cpus": [2, 4, 8.0], "cpu_util_pct": [50, 50, 10]}, ["cpu_util_pct", "cpus"], [1, 2, 0.8]),
+    ({"vCPUs": [4, 4, 0], PERCENT: [2.5, 5, 0]}, [PERCENT, "vCPUs"], [0.1, 0.2, 0]),
+    ({"cpu_request": 1, "cpu_limit": 2, PERCENT: 50}, REFUSED, None),
+    # Beside a percentage, a plain heading can be a size, unless its amounts change and have fractions.
+    ({"cpu": 4, PERCENT: [10, 30]}, REFUSED, None),
+    ({"CPU cores": [4, 4, 0], PERCENT: [2.5, 5, 0]}, REFUSED, None),
     ({"CPU cores": [1, 2.5], PERCENT: [50, 20]}, ["CPU cores"], [1, 2.5]),
     ({"CPU cores used": [1, 3], PERCENT: [50, 20]}, ["CPU cores used"], [1, 3]),
     ({"CPU cores": [1, 3], "cpu_max": 3}, ["CPU cores"], [1, 3]),
@@ -66,17 +68,12 @@ CHOICES = [
     ({"CPU cores": 4, MHZ: [500, 1000]}, REFUSED, None),
     ({"cpu_max": 4, MHZ: [500, 1000]}, REFUSED, None),
     ({"vCPU": 4, "cores": 2}, REFUSED, None),
-    # A column that exceeds a peak is not the usage.
-    ({"cpu": 4, "cpu_usage_p95": 2.0}, ["cpu_usage_p95"], 2),
-    ({"cpu_milli": [4000, 2500], "max CPU (cores)": [1, 2.5]}, ["max CPU (cores)"], [1, 2.5]),
-    ({"CPU": ["1500m", "2"], "peak CPU (m)": ["N/A", 300]}, ["peak CPU (m)"], [np.nan, 0.3]),
-    ({"cpu": 4, "cpu_max": 2, PERCENT: [10, 30]}, [PERCENT, "cpu"], [0.4, 1.2]),
-    ({"cpu": 4, "cpu_max": ["#DIV/0!", 2]}, REFUSED, None),
+    # A column that mostly exceeds a peak can be a size.
+    ({"cpu": 4, "cpu_usage_p95": 2.0}, REFUSED, None),
+    ({"cpu_milli": [4000, 3000], "max CPU (cores)": [1, 2.5]}, REFUSED, None),
+    ({"CPU": ["1500m", "2"], "peak CPU (m)": ["N/A", 300]}, REFUSED, None),
     ({"cpu": 4, "cpu_max": 2, MHZ: 500}, REFUSED, None),
-    ({"cpu_usage": 4, "cpu_usage_max": 2}, REFUSED, None),
-    ({"cpu": [1, 1, 5], "cpu_max": 2}, REFUSED, None),
-    ({"cpu": 2, "cpu_max": [0, 0, 0, 0, 2.5]}, ["cpu_max"], [0, 0, 0, 0, 2.5]),
-    ({"cpu": 2, "cpu_p95": [1, 2, 2]}, ["cpu_p95"], [1, 2, 2]),
+    ({"cpu": 2, "cpu_max": [0, 0, 0, 0, 2.5]}, REFUSED, None),
     # A peak that is always 0 was not collected.
     ({"cpu": 1, "cpu_max": 0}, ["cpu"], 1),
     ({"cpu_usage": [1, 2], "cpu_max": [0, None]}, ["cpu_usage"], [1, 2]),
@@ -87,7 +84,7 @@ CHOICES = [
     ({"cpu": [1, 1, 5], "cpu_p95": 2}, ["cpu"], [1, 1, 5]),
     ({"cpu": 4, "cpu_p50": 2}, ["cpu"], 4),
     ({"cpu (m)": 500, "cpu_max": 1}, ["cpu (m)"], 0.5),
-    ({"cpu_usage_max": 4, "cpu_p95": 2}, ["cpu_usage_max"], 4),
+    ({"cpu_usage_max": 4, "cpu_p95": 2}, REFUSED, None),
 ]
 
 
@@ -96,28 +93,23 @@ CHOICES = [
 def test_choice_among_usage_columns(columns, headings, usage):
     frame = table(columns)
     if headings == REFUSED:
-        for read in read_usage_table, read_usage:
-            with pytest.raises(InputError, match="columns="):
-                read(frame)
+        with pytest.raises(InputError, match="columns="):
+            read_usage_table(frame)
         return
     expected = pytest.approx(np.broadcast_to(usage, len(frame)).tolist(), nan_ok=True)
     for source in frame, io.StringIO(frame.to_csv(index=False)):
         samples = read_usage_table(source)
         assert samples.amounts["cpu"].tolist() == expected
-        (notice,) = samples.notices
-        assert all(heading in notice.message for heading in columns if heading not in headings)
-        if len(headings) > 1 or "CPU request" not in columns:  # A request is no rival of a usage.
-            assert f"read from {', as a percentage of '.join(map(repr, headings))}." in notice.message
-    if "cpu_fraction" not in columns:  # A table of requests has no fractions.
-        assert [float(row.amounts.get("cpu", np.nan)) for row in read_usage(frame).rows] == expected
+        skipped = " ".join(notice.message for notice in samples.notices if notice.code == "skipped-columns")
+        assert all(heading in skipped for heading in columns if heading not in headings)
 
 
-def test_peak_that_replaces_a_column_gives_the_cause_and_the_call_that_undoes_it():
-    frame = table({"cpu": 2, "cpu_max": [0, 0, 0, 0, 2.5]})
-    (notice,) = read_usage_table(frame).notices
-    assert "'cpu' exceeds the peak 'cpu_max' in 4 of 5 rows" in notice.message
-    assert "columns={'cpu': 'cpu'}" in notice.message
-    assert read_usage_table(frame, ColumnMapping.of({"cpu": "cpu"}, None)).amounts["cpu"].tolist() == [2] * 5
+def test_resized_machine_is_read_with_the_call_that_names_its_percentage():
+    frame = table({"CPU cores": [4, 8, 0], PERCENT: [2.5, 5, 0]})
+    with pytest.raises(InputError, match=r"columns={'cpu': 'CPU usage \[%\]'}.* for 0.1 cores"):
+        read_usage_table(frame)
+    samples = read_usage_table(frame, ColumnMapping.of({"cpu": PERCENT}, None))
+    assert samples.amounts["cpu"].tolist() == [0.1, 0.4, 0]
 
 
 def test_uncollected_peak_leaves_the_memory_usage():
@@ -137,7 +129,6 @@ def test_placeholder_is_a_missing_sample(word, tmp_path):
     frame = table({"cpu": ["200m", word], "memory": [word, "1Gi"]})
     samples = read_usage_table(io.StringIO(frame.to_csv(index=False)))
     np.testing.assert_equal(samples.amounts, {"cpu": [0.2, np.nan], "memory": [np.nan, 2**30]})
-    assert [list(row.amounts) for row in read_usage(frame).rows] == [["cpu"], ["memory"]]
     series = pd.Series([0.2, word, 0.35], index=pd.Index([0, 15, 30], name="time"), name="cpu")
     series.to_csv(tmp_path / "load.csv")
     for load in sim.RecordedLoad(series, gaps="hold"), sim.RecordedLoad.from_file(tmp_path / "load.csv", gaps="hold"):
@@ -158,19 +149,22 @@ def test_sizes_that_a_person_may_have_written_are_still_read():
     assert len(Cluster.load(io.StringIO("Node,CPU (cores),Memory (bytes)\na,8,32Gi\n"))) == 1
 
 
-@pytest.mark.parametrize("read", [read_usage, read_usage_table])
 @pytest.mark.parametrize(
     ("columns", "expected"),
     [
         ({"cpu": "<unknown>"}, ["the column 'cpu' has no sample, only '<unknown>'"]),
-        ({"cpu": 0.5, "cpu_usage": None}, ["read from 'cpu_usage', which has no sample."]),
+        ({"cpu": 0.5, "cpu_usage": None}, ["skipped 1 column: cpu_usage"]),
         ({"cpu": ["<unknown>", "500m"]}, []),
         ({"cpu": ""}, []),
         ({"cpu": " "}, []),
     ],
 )
-def test_cpu_column_without_a_sample_is_named_unless_it_is_empty_and_alone(read, columns, expected):
-    notices = [item for item in read(table({"memory": "1Gi", **columns})).notices if "column: time" not in item.message]
+def test_cpu_column_without_a_sample_is_named_unless_it_is_empty_and_alone(columns, expected):
+    notices = [
+        item
+        for item in read_usage_table(table({"memory": "1Gi", **columns})).notices
+        if "column: time" not in item.message
+    ]
     assert len(notices) == len(expected)
     assert all(text in notice.message for text, notice in zip(expected, notices, strict=True))
 

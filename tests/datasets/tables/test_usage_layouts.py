@@ -13,13 +13,14 @@ import pytest
 import k8slab
 from k8slab.errors import InputError
 from k8slab.simulation import RecordedUsage
+from tests.support.shown_calls import shown_calls
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::UserWarning")]
 
 CASES = {case["id"]: case for case in json.loads(Path(__file__).with_name("usage_layouts.json").read_bytes())}
-COUNTERS = ["cgroup-named", "cgroup-t-ms"]
-# These have rules between their rows, or a line with the time beside each block of rows.
-UNSUPPORTED = ["report-grid", "top-blocks-date-before", "top-blocks-epoch-after"]
+UNCLEAR = ["cgroup-named", "cgroup-t-ms", "vm-percentages"]
+# These have a line with the time beside each block of rows.
+UNSUPPORTED = ["top-blocks-date-before", "top-blocks-epoch-after"]
 COLUMNS = {"cpu": "cpu_demand_milli", "memory": "memory_used_bytes"}
 
 
@@ -50,16 +51,17 @@ def check_run(usage, times, pods):
                 assert expected is None or found == pytest.approx(expected, rel=0.01, abs=1), (name, resource)
 
 
-@pytest.mark.parametrize("name", [name for name in CASES if name not in (*COUNTERS, *UNSUPPORTED)])
+@pytest.mark.parametrize("name", [name for name in CASES if name not in (*UNCLEAR, *UNSUPPORTED)])
 def test_layout_is_read_right(name, tmp_path):
     check_run(read(name, tmp_path), **CASES[name]["truth"])
 
 
-@pytest.mark.parametrize("name", COUNTERS)
-def test_counter_is_refused_with_the_call_that_reads_it_right(name, tmp_path):
-    with pytest.raises(InputError, match=r"units={'cpu': 'us'}.*columns={'cpu': 'cpu_usage_usec'}"):
+@pytest.mark.parametrize("name", UNCLEAR)
+def test_unclear_layout_is_refused_with_the_call_that_reads_it_right(name, tmp_path):
+    with pytest.raises(InputError) as error:
         read(name, tmp_path)
-    check_run(read(name, tmp_path, columns={"cpu": "cpu_usage_usec"}, units={"cpu": "us"}), **CASES[name]["truth"])
+    call = next(call for call in shown_calls(error.value) if name != "vm-percentages" or "cpu" not in call["columns"])
+    check_run(read(name, tmp_path, **call), **CASES[name]["truth"])
 
 
 @pytest.mark.parametrize("name", UNSUPPORTED)

@@ -10,7 +10,7 @@ from k8slab.datasets import load_trace
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.measures import read_carbon_intensity
 from k8slab.datasets.tables.usage_samples import read_usage_table
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 from k8slab.simulation import RecordedLoad, RecordedUsage
 
 NODE = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
@@ -30,7 +30,7 @@ def log(**columns):
     return {"pod": "a", "cpu": [1, 2], **columns}
 
 
-def test_times_of_day_count_from_the_first_sample_with_one_warning():
+def test_times_of_day_count_from_the_first_sample_with_one_notice():
     table = log(time=["16:00:00", "16:01:00"])
     samples = read(table)
     (notice,) = samples.notices
@@ -63,8 +63,7 @@ def test_durations_keep_their_start(times, seconds):
 
 
 def test_carbon_intensities_at_times_of_day_count_from_the_first():
-    with pytest.warns(InputWarning, match="time of day"):
-        table = read_carbon_intensity({"time": ["06:00:00", "07:00:00"], "carbon_intensity": [300, 200]})
+    table = read_carbon_intensity({"time": ["06:00:00", "07:00:00"], "carbon_intensity": [300, 200]})
     assert table.frame["time_s"].tolist() == [0, 3600]
 
 
@@ -79,7 +78,7 @@ def test_times_around_noon_are_no_serial_dates():
         read(log(time=[41_400, 41_460]))
 
 
-def test_elapsed_is_the_time_of_the_run_with_one_warning():
+def test_elapsed_is_the_time_of_the_run_with_one_notice():
     table = log(elapsed_s=[30, 60])
     samples = read(table)
     (notice,) = samples.notices
@@ -127,7 +126,7 @@ def test_samples_are_five_seconds_apart(columns):
 
 
 def test_headings_of_logs_do_not_displace_the_usual_ones():
-    others = {"t": [7, 9], "service": "s", "host": "h", "cpu_percent": 50, "cpu_mcores": 5, "cpu_seconds_total": 9}
+    others = {"t": [7, 9], "service": "s", "host": "h", "cpu_percent": 50, "cpu_seconds_total": 9}
     samples = read(log(time=[0, 60], **others))
     assert (samples.names, samples.seconds.tolist(), samples.amounts["cpu"].tolist()) == (["a"], [0, 60], [1, 2])
     assert read({"pod": ["a", "b"], "cpu": 1, "captured_at": "?"}).clock == "age"
@@ -140,8 +139,8 @@ def test_headings_of_logs_do_not_displace_the_usual_ones():
         ("cpu(n)", 125_000_000, None),
         ("CPU_in_nanocores", 125_000_000, None),
         ("cpu_mcores", 125, None),
-        ("CPUPerc", "12.50%", None),
-        ("CPU %", 12.5, None),
+        ("CPUPerc", "12.50%", {"cpu": "percent"}),
+        ("CPU %", 12.5, {"cpu": "percent"}),
         ("cpu", "12.5 %", {"cpu": "percent"}),
         ("cpu", "3.125%", {"cpu": "0.04"}),
     ],
@@ -165,21 +164,20 @@ def test_output_of_docker_stats():
 
 def test_percentages_of_a_machine_are_shares_of_its_size():
     usage = {"cpu_pct": [25], "mem_pct": [50]}
-    machine = read({"vm_id": "a", **usage})
+    machine = read({"vm_id": "a", **usage}, {"cpu_fraction": "cpu_pct", "memory_fraction": "mem_pct"})
     assert (machine.fractions, machine.amounts) == (("cpu", "memory"), {"cpu": [0.25], "memory": [0.5]})
-    sized = read({"vm_id": "a", "vcpus": 4, "memory_mb": 1000, **usage})
-    assert (sized.fractions, sized.amounts) == ((), {"cpu": [1], "memory": [5e8]})
-    container = read({"container": "a", "cpus": 4, **usage})
-    assert (container.fractions, container.amounts) == ((), {"cpu": [0.25]})
-    assert read({"vm_id": "a", **usage}, {"pod": "vm_id", "cpu": "cpu_pct"}).fractions == ("memory",)
+    for name in "vm_id", "container", "pod":
+        sized = read({name: "a", "vcpus": 4, "memory_mb": 1000, **usage})
+        assert (sized.fractions, sized.amounts) == ((), {"cpu": [1], "memory": [5e8]})
 
 
-def test_cpu_of_a_log_without_a_unit_warns_and_a_utilization_is_refused():
-    assert "'cpu' was read as cores" in said(read({"service": ["a"], "cpu": 12.5}))
-    table = {"machine_id": ["a"], "cpu_util": 12.5}
-    with pytest.raises(InputError, match=r"units={'cpu': 'percent'}"):
-        read(table)
-    assert read(table, units={"cpu": "percent"}).amounts["cpu"].tolist() == [0.125]
+def test_cpu_of_a_log_needs_a_unit_if_it_can_be_a_percentage():
+    assert "'cpu' was read as cores" in said(read({"service": ["a"], "cpu": 0.5}))
+    for heading in "cpu", "cpu_util":
+        table = {"machine_id": ["a"], heading: 12.5}
+        with pytest.raises(InputError, match=r"units={'cpu': 'percent'}"):
+            read(table)
+        assert read(table, {"cpu": heading}, {"cpu": "percent"}).amounts["cpu"].tolist() == [0.125]
 
 
 def test_counter_becomes_rates_across_a_restart():

@@ -29,7 +29,7 @@ def load(source, *messages, **options):
 @pytest.mark.parametrize(
     ("lines", "message"),
     [
-        ([HEADINGS, swf_line(1), swf_line(2)], "skipped the headings in line 1"),
+        ([HEADINGS, swf_line(1), swf_line(2)], "as KiB per processor"),
         ([f"{swf_line(1)} {{3,3}} q_2h 1:ppn=4", swf_line(2)], "ignored the fields after the 18th of 1 job"),
         ([f"{HEADINGS} dag", f"{swf_line(1)} A", f"{swf_line(2, preceding='1&5')} A"], "dependency of 1 job"),
     ],

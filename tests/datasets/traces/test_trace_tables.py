@@ -68,7 +68,11 @@ def test_processors_are_split_into_pods_and_share_the_memory():
         ("submit,duration\n0,1\n,1", {}, "t.csv, line 3: submit is missing"),
         ("submit,duration\n0,1\n4,1,9", {}, "t.csv, line 3: the row has 3 cells"),
         ("job,submit,duration\na,0,1\ndisk full", {}, "t.csv, line 3: the row has 1 cell"),
-        ("submit,duration\n1700000000000,1", {}, "line 2: .*check its unit"),
+        (
+            "submit,duration\n1700000000000,1",
+            {},
+            "line 2: .*too large for seconds.*units={'submit': 'ms', 'duration': 'ms'}",
+        ),
         ("submit,start,end\n0,5,4", {}, "line 2: end is '4'"),
         ("submit,duration,cpu\n0,1,-2", {}, "line 2: cpu is -2"),
         ("submit,duration,memory\n0,1,16", {}, "line 2: memory is 16; expected a unit"),

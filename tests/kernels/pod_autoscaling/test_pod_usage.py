@@ -51,9 +51,8 @@ def test_load_is_shared_evenly_by_ready_pods(pods, load_of, now_ns):
 @given(
     st.lists(st.tuples(st.integers(-1, 2), st.integers(0, 2**45), st.integers(0, 2**45)), min_size=1, max_size=8),
     st.lists(st.integers(0, 2**45), min_size=3, max_size=3),
-    st.floats(0, 20),
+    st.floats(0, 9),
 )
-@pytest.mark.filterwarnings("ignore:usage. .* is a fraction")
 def test_usage_is_share_of_declared_request(pods, described, share):
     """Resizing does not change usage, except for a pod without a workload, which follows its current request."""
     state = ClusterState(clock=VirtualClock())

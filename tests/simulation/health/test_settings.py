@@ -8,7 +8,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 
 SECOND_NS = 10**9
 
@@ -39,8 +39,8 @@ def test_each_time_of_a_detector_takes_a_duration(kind, name):
     for given in ({name: "20s"}, {name: 20}, {field: "20s"}, {field: timedelta(seconds=20)}, {field: 20e9}):
         assert repr(kind(**given)) == repr(expected)
     assert pickle.loads(pickle.dumps(expected)) == replace(expected) == expected
-    with pytest.warns(InputWarning, match='20 means 20 ns. For seconds, pass "20s"'):
-        assert getattr(kind(**{field: 20}), field) == 20
+    with pytest.raises(InputError, match=r'20 means 20 ns. For seconds, pass "20s"'):
+        kind(**{field: 20})
     with pytest.raises(InputError, match="got both"):
         kind(**{name: 20, field: "20s"})
 

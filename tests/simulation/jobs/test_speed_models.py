@@ -57,7 +57,6 @@ def test_usage_above_the_request_needs_no_warning_while_the_node_has_room():
     assert Simulation(SMALL, job).run("completion", progress=False).notices == ()
 
 
-@pytest.mark.filterwarnings("ignore:.*skipped 1 title row")
 @pytest.mark.parametrize(
     "content",
     [

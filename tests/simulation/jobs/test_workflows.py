@@ -89,11 +89,11 @@ def test_warmup_and_window_keep_workflows_whole():
 
 
 @pytest.mark.filterwarnings("ignore:.*form no gang")
-def test_heading_alone_names_no_workflows():
-    with pytest.warns(InputWarning, match="skipped 1 column: workflow"):
-        assert workflow_names(k8slab.Workload.from_frame(STAGES)) is None
-    with pytest.warns(InputWarning, match="1 column: workflow.*depends_on[.] To group the jobs into workflows"):
-        workload = load_trace(LATE.assign(submit=0)).workload(NODE)
+def test_heading_names_the_workflows_unless_it_is_skipped():
+    assert workflow_names(k8slab.Workload.from_frame(STAGES)) == ["report", "query"]
+    assert workflow_names(load_trace(LATE.rename(columns=str.title)).workload(NODE)) == ["a", "b"]
+    with pytest.warns(InputWarning, match="1 column: workflow"):
+        workload = load_trace(LATE.assign(submit=0), columns={"workflow": ""}).workload(NODE)
     assert workflow_names(workload) is None
     with pytest.raises(PluginError, match="no job belongs to a workflow"):
         Simulation(NODE, workload, queue=SHORTEST).run("1m")
@@ -142,7 +142,9 @@ def test_critical_path_needs_only_dependencies(parents, paths):
         assert not hasattr(pod, "workflow_row")
         assert all(hasattr(pod, name) for name in dir(pod))
 
-    table = {name: cells for name, cells in (STAGES | {"depends_on": parents}).items() if cells is not None}
+    table = {
+        name: cells for name, cells in (STAGES | {"depends_on": parents, "workflow": None}).items() if cells is not None
+    }
     nodes = k8slab.Cluster.from_frame({"count": [2], "cpu": 8, "memory": "8Gi"})
     Simulation(nodes, k8slab.Workload.from_frame(table), policy=record).run("completion")
     assert seen == paths
@@ -221,4 +223,4 @@ def test_replay_without_named_workflows_keeps_its_metrics_and_columns():
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_window_without_named_workflows_selects_by_submit_time():
-    assert load_trace(LATE).window(0, 5).jobs["submit_s"].tolist() == [0]
+    assert load_trace(LATE.drop(columns="workflow")).window(0, 5).jobs["submit_s"].tolist() == [0]

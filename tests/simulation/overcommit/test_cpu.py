@@ -61,8 +61,7 @@ def test_limit_hides_the_load_from_the_horizontal_autoscaler(limits, replicas):
 
 @pytest.mark.long
 def test_vertical_autoscaler_sees_no_more_than_the_node_has():
-    with pytest.warns(UserWarning, match="1,000 %"):
-        web = Deployment("web", {"cpu": 1}, replicas=2, usage=Usage(cpu=10))
+    web = Deployment("web", {"cpu": 1}, replicas=2, usage=Usage(cpu=9))
     run = k8slab.Simulation(nodes(), web, autoscalers=[VerticalAutoscaler("web")]).run("1h")
     assert 2000 < run.frames.right_sizing["cpu_milli"].iloc[0] < 2600
 

@@ -34,12 +34,12 @@ def long_table(**seconds_by_pod):
         ("shift", [*"ababab"]),
     ],
 )
-def test_label_that_returns_gives_a_warning(heading, labels):
+def test_label_that_returns_is_refused(heading, labels):
     table = {"time": range(0, 1800, 300), "cpu": range(1, 7), heading: labels}
-    with pytest.warns(InputWarning, match=f"'{heading}' may separate.*where=.*by_workload"):
-        load = RecordedLoad.from_file(csv(table), column="cpu")
+    with pytest.raises(InputError, match=f"(?s)differ in '{heading}'.*where=.*by_workload.*'series': ''"):
+        RecordedLoad.from_file(csv(table), column="cpu")
+    load = RecordedLoad.from_file(csv(table), column="cpu", columns={"series": ""})
     assert load.cpu_milli.tolist() == [1000, 2000, 3000, 4000, 5000, 6000]
-    assert RecordedLoad.from_file(csv(table), column="cpu", columns={"series": ""}) == load
 
 
 @pytest.mark.long
@@ -53,27 +53,29 @@ def test_fractional_amounts_are_no_identifiers():
 @pytest.mark.long
 def test_overlapping_exports_are_merged():
     table = {"time": [0, 60, 120, 60, 120, 180], "cpu": [1, 2, 3, 2, 3, 4], "source": [*"aaabbb"]}
-    with pytest.warns(InputWarning, match="'source'"), pytest.warns(InputWarning, match="line 5: merged 2 rows"):
-        load = RecordedLoad.from_file(csv(table), column="cpu")
-    assert load.cpu_milli.tolist() == [1000, 2000, 3000, 4000]
-    assert RecordedLoad.from_file(csv(table), column="cpu", repeats="merge") == load
+    with pytest.raises(InputError, match=r"(?s)'source'.*repeats='merge'"):
+        RecordedLoad.from_file(csv(table), column="cpu")
+    assert RecordedLoad.from_file(csv(table), column="cpu", repeats="merge").cpu_milli.tolist() == [
+        1000,
+        2000,
+        3000,
+        4000,
+    ]
 
 
 @pytest.mark.long
-def test_rows_of_single_requests_are_summed_on_request():
+def test_rows_of_single_requests_are_summed():
     table = {"timestamp": np.repeat([0, 1, 2], [5, 20, 10]), "requests": 1}
-    with pytest.warns(InputWarning, match="merged 32 rows.*repeats='sum'"):
-        RecordedLoad.from_file(csv(table))
-    assert RecordedLoad.from_file(csv(table), repeats="sum", cpu_per_unit="10m").cpu_milli.tolist() == [50, 200, 100]
+    assert RecordedLoad.from_file(csv(table), cpu_per_unit="10m").cpu_milli.tolist() == [50, 200, 100]
     assert RecordedLoad.by_workload(csv(table), repeats="sum")["requests"].cpu_milli.tolist() == [5000, 20_000, 10_000]
     with pytest.raises(UnknownName, match="did you mean 'sum'"):
         RecordedLoad.from_file(csv(table), repeats="summed")
 
 
 @pytest.mark.long
-def test_sum_of_series_without_common_times_gives_a_warning():
+def test_sum_of_series_without_common_times_is_refused():
     assert RecordedLoad.from_file(long_table(a=[0, 60], b=[0, 60]), column="cpu", repeats="sum").at(0) == 4000
-    with pytest.warns(InputWarning, match="'pod' may separate"):
+    with pytest.raises(InputError, match="differ in 'pod'"):
         RecordedLoad.from_file(long_table(a=[0, 60], b=[1, 61]), column="cpu", repeats="sum", gaps="hold")
 
 
@@ -175,7 +177,7 @@ def test_sum_reports_rows_without_a_value():
 @pytest.mark.parametrize("first", ["a", ""])
 def test_advice_selects_the_label_of_the_first_row(first):
     table = {"time": [0, 60, 120, 180], "cpu": [1, 2, 3, 4], "pod": [first, "b", first, "b"]}
-    with pytest.warns(InputWarning, match=f"Select one with where={{'pod': '{first}'}}"):
+    with pytest.raises(InputError, match=f"these:\n  where={{'pod': '{first}'}}"):
         RecordedLoad.from_file(csv(table), column="cpu")
     assert RecordedLoad.from_file(csv(table), where={"pod": first}).cpu_milli.tolist() == [1000, 3000]
 

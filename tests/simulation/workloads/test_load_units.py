@@ -5,6 +5,7 @@ import io
 import pandas as pd
 import pytest
 
+from k8slab.domain.notices import observed_notices
 from k8slab.errors import InputError, InputWarning
 from k8slab.simulation import RecordedLoad
 
@@ -55,7 +56,7 @@ def test_given_unit_replaces_that_of_the_heading():
     ("heading", "unit"), [("CPU (%)", "percentages"), ("Memory (MiB)", "memory"), ("rss_bytes{pod=a}", "memory")]
 )
 def test_heading_of_another_unit_needs_cpu_per_unit(heading, unit):
-    with pytest.warns(InputWarning, match=f"seems to hold {unit}"):
+    with pytest.raises(InputError, match=f"seems to hold {unit}"):
         read(heading, 80)
     assert read(heading, 80, cpu_per_unit="10m") == [800]
 
@@ -91,6 +92,8 @@ def test_counters_by_workload_are_refused():
     ("line", "kind"), [("Total,3", "total"), ("# exported,by hand,today", "comment"), ("Time,cpu", "repeated header")]
 )
 def test_rows_without_data_are_skipped_as_in_other_tables(line, kind):
-    with pytest.warns(InputWarning, match=f"skipped 1 {kind} row: line 4"):
+    notices = []
+    with observed_notices(notices):
         load = RecordedLoad.from_file(io.StringIO(f"Time,cpu\n0,1\n60,2\n{line}\n"))
+    assert f"skipped 1 {kind} row: line 4" in notices[0].message
     assert load.cpu_milli.tolist() == [1000, 2000]

@@ -8,7 +8,7 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.errors import InputWarning
+from k8slab.errors import InputError
 from k8slab.simulation import Deployment, Job, RecordedLoad, RecordedUsage
 
 RAMP = [10 + 5 * step for step in range(24)]
@@ -27,8 +27,8 @@ def table(**columns):
 
 @pytest.mark.mostly_long
 @pytest.mark.parametrize("heading", ["cpu_request", "vCPUs", "max_cpu_requested", "CPU capacity", "num_gpus"])
-def test_size_as_usage_warns_unless_it_is_confirmed(heading):
-    with pytest.warns(InputWarning, match=f"the usage was read from '{heading}'.*confirm with columns="):
+def test_size_as_usage_is_refused_unless_it_is_confirmed(heading):
+    with pytest.raises(InputError, match=f"Found: .*{heading}.*columns="):
         RecordedUsage(table(**{heading: 2}))
     resource = "gpu" if "gpu" in heading else "cpu"
     assert RecordedUsage(table(**{heading: 2}), columns={resource: heading}).frame[resource].tolist() == [2]

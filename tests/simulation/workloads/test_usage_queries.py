@@ -155,7 +155,7 @@ def test_lines_for_requests_and_limits_in_an_export_are_skipped(tmp_path):
     ("text", "message"),
     [
         ("Time,web-0\n1767225600000,1.2 GiB\n", "line 2.*expected cores"),
-        ("Time,web-0\n1767225600000,25%\n", "line 2.*expected cores"),
+        ("Time,web-0\n1767225600000,25%\n", "line 2.*units={'cpu': 'percent'}"),
         ("Time,Value #A\n1767225600000,1\n", "'Value #A' names no pod"),
         ("Time,web-0,web-0\n1767225600000,1,2\n", "appears twice"),
     ],

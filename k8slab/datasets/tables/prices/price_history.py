@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.datasets.tables.files import parse_table, read_table
 from k8slab.datasets.tables.headings import PRICE, Layout
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.times import MAX_SECONDS, read_times, since_first_time_of_day
+from k8slab.datasets.tables.times import TIME_HEADINGS
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
@@ -26,7 +26,7 @@ _LAYOUT: Final = Layout(
     "instance_type",
     ("type", "instance", "machinetype", "vmsize", "sku"),
     {
-        "time": "timestamp|date|datetime|times",
+        "time": TIME_HEADINGS,
         "zone": "availabilityzone|az",
         "zone_id": "availabilityzoneid|azid",
         PRICE: "price|spotprice|hourlyprice",
@@ -60,14 +60,12 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
 
     table = Table(source, _LAYOUT, _WHAT) if isinstance(source, pd.DataFrame) else _file_table(source)
     table.require("time", "instance_type", PRICE)
-    unused = [heading for column, heading in table.headings.items() if column not in (_LAYOUT.key, *_LAYOUT.fields)]
-    table.report_columns([*unused, *table.unknown], "Prices are read by time, instance type and zone.")
     _keep_linux(table)
-    types, times, prices = (table.cells(column) for column in ("instance_type", "time", PRICE))
-    instants = read_times([times], option="a date")
-    # The negated comparisons also reject NaN, which stands for an empty cell.
-    times.reject(~(np.abs(instants.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
-    time_s = since_first_time_of_day(times, instants.seconds[0], table.notices, "give it in seconds")
+    types, prices = table.cells("instance_type"), table.cells(PRICE)
+    labels = [column for column in ("instance_type", "zone", "zone_id") if column in table.headings]
+    series = table.frame.groupby(labels, sort=False, dropna=False, observed=True).ngroup().to_numpy()
+    (time_s,), are_dates, _, _ = table.sample_times(series)
+    table.report_unused((_LAYOUT.key, *_LAYOUT.fields), "Prices are read by time, instance type and zone.")
     amounts = prices.numbers(lambda text: float(text.removeprefix("$")), "a price")
     prices.reject(~(amounts >= 0), "a price of 0 or more")
     types.reject(np.array(table.texts("instance_type")) == "", "the name of an instance type")
@@ -83,7 +81,7 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
     # A row may be repeated exactly, but not with another price.
     prices.reject((rows.duplicated(keys) & ~rows.duplicated()).to_numpy(), "one price for each type, zone and time")
     rows = rows.drop_duplicates().sort_values(keys, ignore_index=True)
-    return PriceHistory(rows, instants.are_dates, [*table.notices, *instants.notices])
+    return PriceHistory(rows, are_dates, table.notices)
 
 
 def _file_table(source: str | PathLike[str]) -> Table:

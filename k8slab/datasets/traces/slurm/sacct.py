@@ -25,7 +25,7 @@ MARKER: Final = (
 )
 # A number, a binary suffix, and "c" or "n" for an amount per core or per node.
 _AMOUNT: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)([KMGTP]?)([cn?]?)")
-_NO_LIMIT: Final = ("Partition_Limit", "INVALID", "NOT_SET")
+_NO_LIMIT: Final = ("Partition_Limit", "Partition+", "INVALID", "NOT_SET")
 # The states of a job that has not ended, in full and abbreviated.
 _UNFINISHED: Final = "RUNNING|SUSPENDED|R$|S$"
 _NOT_CUT: Final = "a cell that is not cut off. Run sacct with --parsable2"
@@ -165,6 +165,8 @@ def _is_missing(table: TraceTable, heading: str, *words: str) -> Mask:
 
 def _seconds(table: TraceTable, heading: str, unit: str) -> Numbers:
     written = table.cells(heading).values
+    if heading == "Timelimit":  # A limit has whole minutes, so it loses nothing if its seconds are cut off.
+        written = written.replace(r"^(\d+-\d\d:\d\d):?\+$", r"\1:00", regex=True)
     cells = table.as_cells(written.mask(written.isin(_NO_LIMIT)), heading)
     return check_seconds(cells, read_durations(cells, unit))
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import csv
 import re
+from collections.abc import Iterator
 from dataclasses import replace
 from itertools import combinations_with_replacement, islice
 from typing import Final, NamedTuple
@@ -24,6 +25,7 @@ from k8slab.units import counted
 COMMAND: Final = "sacct -a -P -o JobID,User,Submit,Start,End,Elapsed,Timelimit,AllocTRES,State"
 
 _ALIGNED: Final = re.compile(r"\s*?^([^\n]*)\n(-+(?: -+)+) *\r?$", re.MULTILINE)
+_DAYS_AND_TIME: Final = re.compile(r"\d+-\d\d:\d\d:\d\d")
 _PASTED_COMMAND: Final = re.compile(r"(?:[^\n|,]{0,200}[$#%>] *)?sacct [^\n]*")
 _STEP: Final = re.compile(r"[0-9]\.(?:batch|extern)\b")
 _STATE: Final = re.compile(
@@ -42,7 +44,7 @@ _FORMS: Final = {
     **dict.fromkeys(("Start", "End", "Eligible"), r"\d|None|Unknown"),
     **dict.fromkeys(("Elapsed", "ExitCode", "Suspended"), r"[\d-]+:"),
     **dict.fromkeys(("AllocTRES", "ReqTRES"), r".*=|$"),
-    **dict.fromkeys(("Timelimit", "ReqMem", "UID", "GID"), r"\d|UNLIMITED|Partition_Limit|INVALID|$"),
+    **dict.fromkeys(("Timelimit", "ReqMem", "UID", "GID"), r"\d|UNLIMITED|Partition[_+]|INVALID|$"),
     "ReqGRES": "[^=]*$",
     "State": "[A-Z]{2}",
 }
@@ -75,7 +77,17 @@ def separate_columns(text: str) -> str:
         return text
     spans = [column.span() for column in re.finditer("-+", match[2])]
     lines = ("" if line.startswith(match[2]) else line for line in text.split("\n"))
-    return "\n".join("|".join(line[start:end].strip() for start, end in spans) for line in lines)
+    return "\n".join("|".join(_aligned_cells(line, spans)) for line in lines)
+
+
+def _aligned_cells(line: str, spans: list[tuple[int, int]]) -> Iterator[str]:
+    """Yield the cells of a row. sacct cuts text to its column, but a longer time moves the rest of the row."""
+    shift = 0
+    for start, end in spans:
+        long_time = _DAYS_AND_TIME.match(line, start + shift)
+        stop = max(end + shift, long_time.end() if long_time else 0)
+        yield line[start + shift : stop].strip()
+        shift = stop - end
 
 
 def lists_steps(text: str, header: Header) -> bool:
@@ -124,7 +136,7 @@ def as_csv(text: str, header: Header, file: str) -> SacctTable:
             f"{file}: read {counted(len(continuations), 'line')} as the rest of the previous job's {header.cells[-1]} "
             f"(first in line {header.line + 1 + continuations[0]})"
         )
-        notices.append(Notice("skipped-text", message, len(continuations)))
+        notices.append(Notice("joined-lines", message, len(continuations)))
     return SacctTable(text[: header.end] + body, replace(header, separator=separator), notices)
 
 

@@ -14,7 +14,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.datasets.kubernetes.requests import pod_total
-from k8slab.datasets.tables import usage as tables
+from k8slab.datasets.tables.usage_samples import UsageSamples, read_usage_table
 from k8slab.domain.api_parsing import describe_type
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.notices import Notice
@@ -121,7 +121,7 @@ def measure(baseline: Baseline, source: Any) -> Measurements:
     if isinstance(source, pd.DataFrame) or os.path.isfile(source) or os.path.isdir(source):
         return _from_table(baseline, source)
     # A pipe can be read only once.
-    return _from_rows(baseline, tables.read_usage(source))
+    return _from_rows(baseline, read_usage_table(source, prefer="workload"))
 
 
 def _is_assumed(source: Any) -> bool:
@@ -143,26 +143,22 @@ def _from_table(baseline: Baseline, source: Any) -> Measurements:
     try:
         usage = _recorded(source)
     except InputError as error:
-        return _from_refused_table(baseline, source, error)
-    tracks = usage._tracks
-    has_fractions = any(track.is_fraction for track in tracks.values())
-    if _changes_over_time(usage) or has_fractions or usage.subject == "job":
+        try:
+            samples = read_usage_table(source, prefer="workload")
+        except InputError:
+            raise error from None
+        if samples.seconds.any() or not _has_plain_rows(samples):
+            raise
+        return _from_rows(baseline, samples)
+    if _changes_over_time(usage) or usage.subject == "job":
         return _from_recorded(baseline, usage)
-    table = tables.usage_table(source)
-    if not tables.has_usage_columns(table, tracks.keys() & {CPU, MEMORY}):  # It has the headings of a log.
-        return _from_recorded(baseline, usage)
-    return replace(_from_rows(baseline, tables.usage_rows(table)), cpu_unit=usage.cpu_unit)
+    samples = read_usage_table(source, prefer="workload")
+    return _from_rows(baseline, samples) if _has_plain_rows(samples) else _from_recorded(baseline, usage)
 
 
-def _from_refused_table(baseline: Baseline, source: Any, error: InputError) -> Measurements:
-    """Read a table without times that `RecordedUsage` has refused with `error`. For any other, raise `error`."""
-    try:
-        table = tables.usage_table(source)
-    except InputError:
-        raise error from None
-    if tables.has_times(table) or not (isinstance(source, pd.DataFrame) or tables.has_usage_columns(table)):
-        raise error
-    return _from_rows(baseline, tables.usage_rows(table))
+def _has_plain_rows(samples: UsageSamples) -> bool:
+    """Return whether each row names a pod or a workload, and has amounts."""
+    return not (samples.fractions or samples.names_workloads or samples.subject == "job" or samples.names == [""])
 
 
 def _changes_over_time(usage: RecordedUsage) -> bool:
@@ -192,18 +188,25 @@ class _Owners:
         return self._workloads.get(next(iter(found), ""))
 
 
-def _from_rows(baseline: Baseline, usage: tables.Usage) -> Measurements:
-    owners = _Owners(baseline, {row.name for row in usage.rows}, are_pods=usage.names_pods)
-    found = Measurements(notices=list(usage.notices))
-    for row in usage.rows:
-        workload = owners.of(row.name, row.where)
-        if workload is None or not (row.amounts and _has_container(workload, row.container)):
-            found.unused.append(f"{row.name} {row.container}".strip())
+def _from_rows(baseline: Baseline, samples: UsageSamples) -> Measurements:
+    """Take each row of a table as one measurement."""
+    if not _has_plain_rows(samples):
+        raise InputError(f"{samples.origin}: expected amounts by pod or workload. Pass other usage as a file")
+    owners = _Owners(baseline, samples.names, are_pods=samples.subject == "pod")
+    found = Measurements(notices=list(samples.notices), cpu_unit=samples.cpu_unit)
+    for row, code in enumerate(samples.codes.tolist()):
+        name = samples.names[code]
+        container = samples.containers[0 if samples.parts is None else samples.parts[row]]
+        workload = owners.of(name, samples.cells.locate(row) if samples.cells else samples.origin)
+        amounts = {key: values[row] for key, values in samples.amounts.items() if not np.isnan(values[row])}
+        resources = [resource for resource in RESOURCES if resource in amounts]
+        if workload is None or not (resources and _has_container(workload, container)):
+            found.unused.append(f"{name} {container}".strip())
             continue
-        pods = 1 if usage.names_pods else len(workload.pods)
-        for resource, value in row.amounts.items():
-            values = np.array([float(value)])
-            found.series.append(Series(workload.part.name, row.name, pods, row.container, resource, _NO_TIME, values))
+        pods = 1 if samples.subject == "pod" else len(workload.pods)
+        for resource in resources:
+            values = np.array([round(amounts[resource], 9)])
+            found.series.append(Series(workload.part.name, name, pods, container, resource, _NO_TIME, values))
     return found
 
 

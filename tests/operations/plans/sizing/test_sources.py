@@ -101,7 +101,7 @@ def test_file_with_unreadable_times_is_an_error(baseline, tmp_path):
     [
         (3, 'expected "vpa", a file'),
         (pd.DataFrame({"workload": ["db"], "time": 0, "cpu_fraction": "much"}), "much"),
-        (pd.DataFrame({"owner": ["db"], "cpu": "1"}), "expected the columns workload or pod, and"),
+        (pd.DataFrame({"owner": ["db"], "cpu": "1"}), "expected rows with pod, job or workload"),
     ],
 )
 def test_invalid_source_gets_the_error_of_the_form_that_it_was_meant_as(source, message, baseline):
