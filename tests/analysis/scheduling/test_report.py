@@ -93,7 +93,7 @@ def test_images_are_embedded_and_have_alt_text(html: str) -> None:
 @pytest.mark.long
 def test_report_shows_inputs_and_results(comparison: Comparison) -> None:
     text = " ".join(_Page(render(comparison)).text.split())
-    assert comparison.answer() in text
+    assert " ".join(comparison.text.split()) in text
     assert "3 scheduling policies on" not in text  # up to three policies are listed by name
     assert "kube-default, best-fit and first-fit on 12 nodes and 240 pods" in text
     manifest = comparison.manifest()

@@ -49,7 +49,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
     examples = comparison.example_placements()
     notes = [note(comparison) for note in (bound_note, node_count_note, gpu_model_note, node_order_note)]
     text = paragraph(_method(comparison), f"{style.sentence(manifest['order_rule'])}.", *notes)
-    sections = [section("Policies", text, table=ranking_table(comparison, metrics))]
+    sections = [section("Policies, best first", text, table=ranking_table(comparison, metrics))]
     sections += _unschedulable(examples[comparison.ranked()[0]])
     sections += figure_sections(comparison, examples)
     for reference in [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]:
