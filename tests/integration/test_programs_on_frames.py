@@ -88,8 +88,8 @@ def test_tables_of_a_plan_are_renamed_for_a_slide():
 
 def test_table_of_a_loaded_replay_keeps_a_note_in_a_pickle():
     result = loaded(k8slab.replay(pods(), nodes(), ["fcfs", "sjf"], workers=1))
-    result.frames["differences"]["note"] = "checked"
-    assert "note" in pickle.loads(pickle.dumps(result)).frames["differences"]
+    result.jobs["note"] = "checked"
+    assert "note" in pickle.loads(pickle.dumps(result)).jobs
 
 
 def test_assigned_frame_is_completed_afterward():
