@@ -272,7 +272,7 @@ def sweeps(folder):
     options = {"seeds": 2, "workers": 1, "progress": False}
     return [
         k8slab.sweep(lambda value, seed, token=MARKER: len(TOKEN) + seed, grid, out=folder / "labels", **options),
-        k8slab.sweep(lambda size, seed: run(), {"size": [1]}, out=folder / "runs", **options),
+        k8slab.sweep(lambda size, seed: run(), {"size": [1]}, out=folder / "runs", **options | {"seeds": 1}),
         k8slab.sweep(partial(lambda size, seed, token: run_of_jobs(), token=MARKER), {"size": [1]}, **options),
     ]
 

@@ -171,8 +171,7 @@ def test_samples_that_disagree_with_the_trace_are_reported_everywhere(night_jobs
     assert night_jobs.summary["wait_mean"].min() > 600
     assert night_jobs.doubts("wait_mean") == dict.fromkeys(["fcfs", "sjf"], Doubt.DISAGREEMENT)
     assert "On the trace itself" in night_jobs.answer()
-    assert "Unreliable intervals" in night_jobs.focus("wait_mean").text
-    assert "Unreliable intervals" not in night_jobs.text  # The mean JCT is not in doubt.
+    assert "Unreliable intervals: for the mean first-start wait" in night_jobs.text
     table = night_jobs.table(["wait_mean", "jobs_too_large"])
     assert [cell.endswith(") (*)") for cell in table.iloc[0, 1:3]] == [True, False]
     assert table.columns[3].endswith("trace itself")

@@ -60,13 +60,14 @@ def replay_notes(result: QueueComparison, metrics: Sequence[str]) -> list[str]:
     lacks_workflows = (
         trials.column(WORKFLOW_JCT) and completion_metric(result.trials) == "jct_mean" and result.warmup_ns
     )
+    checked = list(dict.fromkeys([*metrics, mean_wait(runs)]))
     return [
         "No workflow began after the warm-up, so the metrics count single tasks." if lacks_workflows else "",
         _unfinished(result),
         harm,
         omitted_wait_sentence(metrics, runs),
-        _trace_itself(result, metrics),
-        result.caution(metrics),
+        _trace_itself(result, checked),
+        result.caution(checked),
         _EQUAL_SEEDS if len(trials.seeds) > 1 and trials.seed_independent.all() else "",
     ]
 
@@ -82,8 +83,8 @@ def _unfinished(result: QueueComparison) -> str:
     return paragraph(f"{fewest}{counted(int(counts.max()), 'job')} did not complete.", "" if STRANDED in runs else rule)
 
 
-def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding) -> Finding:
-    """Add the ranking of the samples to the finding about a metric.
+def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding, *, is_asked: bool) -> Finding:
+    """Add the ranking of the samples to the finding about a metric, if that metric is stated or comes first.
 
     An order can stand although the size of the difference is unclear. The ranking then replaces the finding, which
     would deny that order.
@@ -97,7 +98,7 @@ def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding) 
     sentences = [_wins(ranks, contrast.record.subject, contrast.direction), _order_doubts(ranks)]
     standing = [contrast.names.index(rank.queue) for rank in unequal if not rank.doubt]
     if all(map(contrast.is_distinguishable, standing)):
-        return finding._replace(sentences=[*finding.sentences, *sentences])
+        return finding._replace(sentences=[*finding.sentences, *sentences]) if is_asked else finding
     favored = []
     for variant in contrast.others:
         favored += contrast.better_sides(variant, contrast.means[variant], contrast.means[contrast.baselines[variant]])
@@ -123,10 +124,10 @@ def _wins(ranks: list[Rank], subject: str, direction: str | None = LOWER) -> str
         verb = "beat" if direction in (LOWER, HIGHER) else "was below"
         lead = f"In {wins[first.queue]:,} of {counted(first.samples, 'sample')}, {first.queue} {verb} {first.baseline}"
         clauses = [f"{rank.queue} did in {wins[rank.queue]:,}" for rank in others]
-        if all(math.isfinite(rank.ratio) for rank in ranks):
+        if all(0 < rank.ratio < math.inf for rank in ranks):
             lead += f", at {format_ratio(first.ratio)} times {subject}"
             clauses = [f"{text}, at {format_ratio(rank.ratio)}" for text, rank in zip(clauses, others, strict=True)]
-        else:  # The baseline's mean is 0.
+        else:  # A mean is 0.
             lead += f" in {subject}"
         sentences.insert(0, f"{'; '.join([lead, *clauses])}.")
     return " ".join(sentences)
@@ -147,7 +148,7 @@ def _order_doubts(ranks: list[Rank]) -> str:
 
 def _trace_itself(result: QueueComparison, metrics: Sequence[str]) -> str:
     """Give the first result of the trace itself that contradicts the samples."""
-    for metric in [*metrics, mean_wait(result.built_frame)]:
+    for metric in metrics:
         for queue, doubt in result.doubts(metric).items():
             if doubt is Doubt.DISAGREEMENT:
                 record = result.trials.record(metric)
