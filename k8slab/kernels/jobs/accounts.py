@@ -105,7 +105,7 @@ def _load_inputs(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) 
 
 def _load_inputs_in_numpy(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> None:
     writes = accounts.interval_ns, accounts.write_ns
-    rows = Accounts._make([*(column[jobs] for column in accounts[: -len(writes)]), *writes])
+    rows = Accounts._make(column[jobs] if isinstance(column, np.ndarray) else column for column in accounts)
     is_running = rows.since_ns < NEVER
     held_ns = np.where(is_running, now_ns - rows.since_ns, 0)
     ran_ns = np.maximum(now_ns - np.maximum(rows.since_ns, rows.resume_ns), 0)
