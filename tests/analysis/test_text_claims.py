@@ -35,7 +35,7 @@ def test_clear_difference_leads_and_noise_is_not_clearly_different():
     assert "chance" not in finding
 
 
-def test_few_seeds_change_the_lead_of_the_text_but_no_default_metric_verdict_or_column():
+def test_with_few_seeds_the_metric_whose_interval_excludes_zero_leads():
     def trial(x, seed):
         # Each seed raises all four, but only the interval of `steady` excludes 0.
         scattered = {f"scattered_{size}": 10 + x * size * [1, 30, 1][seed] for size in (3, 2, 1)}
@@ -43,7 +43,7 @@ def test_few_seeds_change_the_lead_of_the_text_but_no_default_metric_verdict_or_
 
     result = k8slab.sweep(trial, {"x": [0, 1]}, seeds=3, **QUIET)
     assert result.leading_metrics[0] == "steady"
-    assert result.effects()[["metric", "verdict"]].to_numpy().tolist() == [["scattered_3", "too few seeds"]]
+    assert result.effects()[["metric", "verdict"]].to_numpy().tolist() == [["steady", "too few seeds"]]
     assert list(result.table().columns)[:5] == ["x", "scattered 3", "scattered 2", "scattered 1", "steady"]
 
 

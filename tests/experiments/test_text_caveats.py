@@ -61,10 +61,10 @@ def test_suite_gives_its_warning_once(undrawn):
 def test_caveats_list_only_warnings():
     cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "8Gi"})
 
-    def place(memory, seed):
-        return k8slab.schedule(cluster, k8slab.Workload.from_frame({"pod": ["p"], "cpu": 1, "memory": memory}))
+    def place(cpu, seed):
+        return k8slab.schedule(cluster, k8slab.Workload.from_frame({"pod": ["p"], "cpu": cpu, "memory": "1Gi"}))
 
-    assert k8slab.sweep(place, {"memory": ["512Mi"]}, seeds=1, workers=1).caveats() == []
-    with pytest.warns(InputWarning, match="512Mi"):
-        (caveat,) = k8slab.sweep(place, {"memory": ["512m"]}, seeds=2, workers=1).caveats()
-    assert "512Mi" in caveat
+    assert k8slab.sweep(place, {"cpu": [0.001]}, seeds=1, workers=1).caveats() == []
+    with pytest.warns(InputWarning, match="rounded up"):
+        (caveat,) = k8slab.sweep(place, {"cpu": [0.0001]}, seeds=2, workers=1).caveats()
+    assert "rounded up to 1m" in caveat
