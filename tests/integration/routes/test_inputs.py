@@ -274,7 +274,7 @@ REQUESTS = {**NAMED, "CPU REQUESTS": "500m", "memory": "1Gi"}
 BOTH = {
     "floats": ({**NAMED, "cpu": [0.3, 1.0001], "Memory (GiB)": [0.5, 1.5]}, {}, [1301, 2 * GI], ""),
     "count": ({**SIZES, "count": [8, 0]}, {}, [16_000, 8 * GI], "skipped 1 row"),
-    "no unit": ({**SIZES, "memory": 512}, {}, [3000, 1024], "units={'memory': 'Mi'}"),
+    "no unit": ({**SIZES, "memory": 512}, {}, None, "units={'memory': 'Mi'}"),
     "unit": ({**SIZES, "memory": 512}, {"units": {"memory": "Mi"}}, [3000, GI], ""),
     "chosen requests": (REQUESTS, {"columns": {"cpu": "CPU REQUESTS"}}, [1000, 2 * GI], ""),
     "negative": ({**SIZES, "cpu": [1.5, -0.5]}, {}, None, "0 or more"),
@@ -307,10 +307,10 @@ def test_table_of_pods_has_one_reading(case):
     check(routes, table, right, message, **options)
 
 
-def test_no_route_takes_totals_or_usage_for_nodes_silently():
+def test_every_route_skips_totals_and_reports_usage_for_nodes():
     with_total = {"node": ["a", "b", "Total"], "cpu": [1, 2, 3], "Memory (GiB)": [1, 1, 2]}
     for name, route in table_routes(Cluster).items():
-        assert "total" in outcome(route, with_total)[1], name
+        assert outcome(route, with_total) == ([3000, 2 * GI], ""), name
         assert "kubectl top" in outcome(route, POD_TABLES["usage"][0])[1], name
 
 
@@ -367,8 +367,7 @@ LOAD_FRAMES = {
 # Three requests in each second, and 40 in one.
 LOG = [second + k / 50 for second in range(20) for k in range(40 if second == 9 else 3)]
 LOADS = {
-    "log": ({"time": LOG, "web": 1}, {}, 1000, "repeats='sum'"),
-    "log of sizes": ({"time": [0, 0.01, 1, 3, 3.5, 9], "web": 7}, {}, 7000, "repeats='sum'"),
+    "log of sizes": ({"time": [0, 0.01, 1, 3, 3.5, 9], "web": 7}, {}, None, "log of requests"),
     "sum": ({"time": LOG, "web": 1}, {"repeats": "sum"}, 40_000, ""),
     "confirmed samples": ({"time": LOG, "web": 1}, {"repeats": "merge"}, 1000, ""),
     "counted rows": ({"time": LOG, "status": 200}, {"columns": {"value": ""}}, 40_000, ""),
@@ -386,6 +385,11 @@ LOADS = {
 def test_table_of_a_load_has_one_reading(case):
     table, options, right, message = LOADS[case]
     check(LOAD_FILES | ({} if options else LOAD_FRAMES), table, right, message, gaps="zero", **options)
+
+
+def test_file_with_a_log_of_requests_is_summed_and_a_series_is_refused():
+    check(LOAD_FILES, {"time": LOG, "web": 1}, 40_000, gaps="zero")
+    check(LOAD_FRAMES, {"time": LOG, "web": 1}, None, "resample('1s').sum()", gaps="zero")
 
 
 def reply(metric, values):
