@@ -114,10 +114,13 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     ax = result.plot(ax=Figure().subplots())
     zero, points = ax.lines
     assert list(zero.get_xdata()) == [0, 0]
-    assert list(points.get_xdata()) == pytest.approx(expected["difference"].tolist(), abs=1e-6)
+    assert sorted(points.get_xdata()) == pytest.approx(sorted(expected["difference"]), abs=1e-6)
+    # The figure is in the order of the ranking.
+    rows = expected.sort_values("difference", kind="stable").to_dict("records")
+    labels = [ax.texts[row] for row in np.argsort(points.get_xdata(), kind="stable")]
     report = result.__k8slab_report__()
     means_by_key = {tuple(map(str, row[:-1])): row[-1] for row in original.means(metric).to_numpy(object)}
-    for row, label in zip(expected.to_dict("records"), ax.texts, strict=False):
+    for row, label in zip(rows, labels, strict=True):
         key = tuple(str(row[column]) for column in keys)
         _, difference, verdict, *_ = table[key]
         assert_rounds(difference, [row["difference"], row["low"], row["high"]])
@@ -132,6 +135,8 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
             # On a page, the condition comes first.
             start = list(map(typeset, reversed(key)))
             mean, gap, *rest = next(cells[len(key) :] for cells in table_rows(page) if cells[: len(key)] == start)
+            if kind == "samples":  # The value of the trace itself follows the mean.
+                gap, *rest = rest
             assert float(re.match(NUMBER, plain(mean))[0].replace(",", "")) == pytest.approx(
                 means_by_key[key], rel=0.006
             )
@@ -149,6 +154,7 @@ def test_every_view_answers_the_same_question(kind, seed, tmp_path):
     plt.close(levels.figure)
 
     opening, finding, *_ = result.text.splitlines()
+    name = name.replace("=", " ") if kind == "counterfactual" else name  # A text gives a setting in words.
     assert re.match(rf"Against (design=)?{name}, ", opening)
     is_found = expected["distinguishable"].any() or "Averaged over" in finding
     assert is_found == bool(

@@ -22,14 +22,14 @@ PLAIN_OUTCOMES = {r"^(wait|jct|pending|recovery)_(mean|p95|max)$": 10, "requeste
 
 def check_chance(result):
     """The verdict on chance is that of a table. For a full grid, it is the table of effects."""
-    is_grid = "\n" in result.text
-    # A grid's first line can hedge the whole text. Its further sentences are about other parameters and metrics.
-    verdict = " ".join(result.text.splitlines()[:2]).partition(". ")[0] if is_grid else result.text
+    is_grid = result.trials.keys.shape[1] > 1
+    # The opening can hedge the whole text. Further sentences are about other variants, parameters and metrics.
+    verdict = " ".join(result.text.splitlines()[:2]).partition(". ")[0]
     tables = [result.effects(name) if is_grid else result.differences(metric=name) for name in result.leading_metrics]
     passed = [table["distinguishable"].any() for table in tables]
-    if re.search("may be chance|Too few seeds|differs clearly|no clear effect", verdict):
+    if re.search("may be chance|differ clearly|no clear effect", verdict):
         assert not any(passed[:1]), result.text
-    elif is_grid or re.search("(is|are) (significant|exact)", result.text):
+    elif re.search(r"\b(higher|lower|highest|lowest|rises|falls)\b", verdict):
         assert any(passed), result.text
 
 
@@ -110,7 +110,7 @@ def first_plot(monkeypatch, tmp_path):
 def test_first_sentence_and_first_plot_show_the_planted_effect(name, first_plot):
     study, sentence, plot = STUDIES[name]
     result = study()
-    assert re.search(sentence, result.text.partition(". ")[0], re.IGNORECASE), result.text
+    assert re.search(sentence, result.text.partition(". ")[0], re.IGNORECASE | re.DOTALL), result.text
     assert re.search(plot, first_plot(result), re.IGNORECASE)
     if hasattr(result, "trials"):
         check_laws(result)

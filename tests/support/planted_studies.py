@@ -57,7 +57,7 @@ def large_pods_do_not_fit_under_any_policy():
     return sweep(trial, policy=["first-fit", "best-fit"], cpu=[1, 3])
 
 
-@planted("nodes in use from 6.0 to 2.0", "nodes in use")
+@planted("nodes in use is 67 % lower with best-fit: 2 against 6", "nodes in use")
 def packing_frees_nodes_in_a_run():
     return run(web(replicas=8), "abcdef").counterfactual(policy="best-fit", **QUIET)
 
@@ -83,7 +83,7 @@ def replica_limit_overloads_one_of_two_services():
     return run([quiet, web(load=surge(9))], autoscalers=[sim.HorizontalAutoscaler("web", 2, 5)])
 
 
-@planted("lean requests the least CPU", "CPU requested")
+@planted("CPU requested is .* higher with ample", "CPU requested")
 def low_target_doubles_the_replicas_among_idle_nodes():
     simulation = k8slab.Simulation(k8slab.Cluster.synthetic(100), web(startup=0, load=sim.Load(2)))
     variants = {name: sim.HorizontalAutoscaler("web", 1, 20, target=to) for name, to in (("lean", 70), ("ample", 35))}

@@ -126,6 +126,9 @@ class _Choice:
         measure = self._found[heading]
         if measure.role is not Role.PLAIN or not measure.is_absolute:
             return measure.role is Role.SIZE and measure.is_absolute
+        is_beside_usage = squash(heading) == self.resource and f"{self.resource}usage" in map(squash, self._found)
+        if is_beside_usage and self._is_constant(heading):
+            return True
         is_chosen_over = self.resource in self._table.stated and bool(self._percents())
         if self.resource == MEMORY:
             return (has_sizes or is_chosen_over) and bool(self._percents()) and self._is_constant(heading)

@@ -225,3 +225,10 @@ def test_realtime_is_the_run_time_only_in_a_trace_of_nextflow():
     assert load_trace(text({**jobs, "hash": "3c/91"})).jobs["duration_s"].tolist() == [600]
     with pytest.raises(InputError, match=r"for '1h'.* for '10m'"):
         load_trace(text(jobs))
+
+
+def test_plain_heading_beside_a_usage_is_a_size_only_if_it_is_constant():
+    table = {"workload": "web", "time": [0, 60], "cpu": 4, "cpu_usage": 0.5}
+    assert usage(table).equals(usage({"workload": "web", "time": [0, 60], "cpu": 0.5}))
+    with pytest.raises(InputError, match="could each be the usage"):
+        usage(table | {"cpu": [4, 3]})

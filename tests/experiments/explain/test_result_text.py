@@ -41,10 +41,9 @@ class Saved(RunExplanations):
 
 def test_loaded_run_explains_its_longest_waits():
     assert Saved().explain().answer.startswith("Job a waited 1m 30s, mainly because the cluster was full")
-    assert (
-        Saved().explain_job("b")
-        == "Job b waited 5s, mainly because its ClusterQueue had too little quota available. B."
-    )
+    second = Saved().explain("b", kind="job")
+    assert second.answer == "Job b waited 5s, mainly because its ClusterQueue had too little quota available."
+    assert second.details[0] == "B."
     assert Saved().wait_causes("job")["cause"].tolist() == ["full"]
 
 

@@ -103,7 +103,7 @@ def test_controller_that_scales_a_workload_is_not_called_its_autoscaler():
 def test_history_leaves_out_events_whose_text_only_starts_with_the_name():
     # Karpenter's message about the large pod starts with "no instance type fits: ".
     odd = sim.Deployment("no instance type fits", {"cpu": "1"}, replicas=1)
-    large = pods(name=["large"], cpu=9999)
+    large = pods(name=["large"], cpu="9999000m")
     result = k8slab.Simulation(nodes(1), [odd, large], autoscalers=[sim.Karpenter()]).run(20)
     assert result.frames.events["detail"].str.startswith(f"{odd.name}: ").any()
     assert result.explain(odd.name).history.empty

@@ -370,7 +370,7 @@ def test_killed_process_loses_only_runs_in_progress(folder, tmp_path, made):
 
 @pytest.mark.long
 def test_command_without_data_notes_the_approximation(tmp_path, monkeypatch):
-    monkeypatch.setattr("k8slab.analysis.fgd.reproduction.embed_plot", lambda *_: {"alt": "", "src": ""})
+    monkeypatch.setattr("k8slab.experiments.fgd.report.embed_plot", lambda *_: {"alt": "", "src": ""})
     ran = invoke("-p", "fgd", "--seed", "42", "--out", tmp_path / "fgd")
     assert ran.exit_code == 0, ran.output
     assert "no --data: using the embedded workload" in ran.output

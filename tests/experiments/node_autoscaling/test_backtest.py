@@ -47,28 +47,23 @@ def test_interrupted_backtest_compares_only_common_seeds():
         return {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 1.0), "cost": cost}
 
     begun = Backtest.of([row("a", 0, 10.0), row("a", 1, 2.0), row("b", 0, 9.0)], ("a", "b"), 60 * S, 3600 * S)
-    assert "b has the lowest cost, 9.00" in begun.answer()
+    assert "lower with b: 9 against 10." in begun.answer()
     alone = Backtest.of([row("a", 0, 10.0)], ("a", "b"), 60 * S, 3600 * S)
     assert alone.differences().empty
-    assert "a has the lowest cost, 10.00" in alone._repr_html_()
+    assert "node cost is 10" in alone._repr_html_()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("costs", "waits", "told"),
     [
-        ((2, 3), (60, 60), "a has the lowest cost, 2.00, against 3.00 with b. Too few seeds"),
-        ((2, 3), (60, 5), "the p95 wait time (s) is 5 with b and 60 with a. In these runs, a has the lowest cost"),
-        ((2, 2, 2), (5, 5, 5), "no outcome differs by an amount that matters; the variants cost 2.00."),
-        ((2, 2, 3), (60, 5, 5), "the p95 wait time (s) is 5 with b and 60 with a. In these runs, a and b have the"),
-        (
-            (2, 3, 4),
-            (30, 60, 5),
-            "the p95 wait time (s) is 5 with c and 60 with b. In these runs, a has the lowest cost, 2.00, against 4.00 "
-            "with c. With a, the p95 wait time (s) is 30.",
-        ),
-        ((2, 3), (np.nan, np.nan), "a has the lowest cost, 2.00, against 3.00 with b."),
-        ((2, 2.05), (np.nan, np.nan), "no outcome differs by an amount that matters; the variants cost 2.00 to 2.05."),
+        ((2, 3), (60, 60), "The node cost is 50 % higher with b: 3 against 2."),
+        ((2, 3), (60, 5), "The p95 wait time is 92 % lower with b: 5s against 1m."),
+        ((2, 2, 2), (5, 5, 5), "The node cost is the same with b and c: 2."),
+        ((2, 2, 3), (60, 5, 5), "The best variant, b, ties with c."),
+        ((2, 3, 4), (30, 60, 5), "with a, at 2. It is 50 % higher with b and 100 % higher with c."),
+        ((2, 3), (np.nan, np.nan), "The node cost is 50 % higher with b: 3 against 2."),
+        ((2, 2.05), (np.nan, np.nan), "The node cost is 2.5 % higher with b: 2.05 against 2."),
     ],
 )
 def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
@@ -77,7 +72,8 @@ def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
         for name, cost, wait in zip("abcd", costs, waits, strict=False)
     ]
     found = Backtest.of(rows, tuple("abcd"[: len(rows)]), 60 * S, 3600 * S)
-    assert found.answer().startswith(f"Over 1h and 1 seed, {told}")
+    assert found.text.startswith("Against a, for 1h, with one seed")
+    assert told in found.text
     assert told in found._repr_html_()
     found.plot.pareto()
 
@@ -120,7 +116,7 @@ def test_backtest_pairs_seeds_and_finds_the_pareto_front():
     ax = found.plot.pareto()
     assert "cost" in ax.get_title(loc="left").lower() + ax.get_title().lower()
     assert "10 minutes" in found._repr_html_()
-    assert "has the lowest cost" in found.answer()
+    assert "The node cost" in found.text
     # A row equals a separate run of the same simulation.
     mine = found.frame.query("autoscaler == '10 minutes' and seed == 2").iloc[0]
     assert mine["cost"] == alone.metrics["cost"][0]
@@ -170,7 +166,7 @@ def test_default_seeds_are_reported_as_too_few():
     variants = {"small": ClusterAutoscaler(groups=SMALL), "large": ClusterAutoscaler(groups=LARGE)}
     result = k8slab.backtest(simulation(), variants, until="10m", workers=1, progress=False)
     assert result.seeds_needed == 6
-    assert "Too few seeds: a significant difference needs at least 6." in result.answer()
+    assert "A significant difference needs at least 6 seeds." in result.answer()
     assert "6 needed" in repr(result)
 
 
@@ -183,7 +179,7 @@ def test_differences_are_exact_if_the_seed_has_no_effect():
     assert differences[["low", "high", "p_value"]].isna().all(axis=None)
     assert differences.loc["cost", "difference"] == pytest.approx((0.9 - 2 * 0.2) / 10)
     assert differences.loc["cost", "verdict"] == "higher"
-    assert result.answer().endswith("the differences are exact.")
+    assert "(exact, as the seed has no effect)" in result.text
 
     pairs = steady.run("1m", progress=False).counterfactual(policy="worst-fit", seeds=6, workers=1, progress=False)
     assert pairs.exact
@@ -201,7 +197,7 @@ def test_backtest_reports_the_overload_of_a_variant_with_too_few_replicas(tmp_pa
     three, eight = found.frame["overload_percent"]
     assert three == pytest.approx(25, abs=0.5)
     assert eight < 1
-    assert f"with eight and {found.frame['cpu_throttled_percent'][0]:.2f} with three" in found.answer()
+    assert f"against {found.frame['cpu_throttled_percent'][0]:.1f} %" in found.text
     assert found.pareto(x="overload_percent") == ["three", "eight"]
     found.save(tmp_path / "saved")
     assert k8slab.load(tmp_path / "saved").answer() == found.answer()
@@ -246,10 +242,10 @@ def test_fixed_cluster_is_compared_by_requests_and_has_no_cost():
     assert found.frame["cost"].isna().all()
     assert found.frame["node_hours"].tolist() == [1.0] * 4
     assert found.frame["cpu_requested_percent"][:2].tolist() == pytest.approx([100 * 3 / 16, 50], abs=0.5)
-    assert found.answer().startswith(
-        "Over 30m and 2 seeds on a fixed cluster, the overload (% of CPU demand) is 0.10 with eight and 25.00 with "
-        "three. In these runs, three requests the least CPU, 18.8 % of the cluster on average"
-    )
+    opening, overload, requested, *_ = found.text.splitlines()
+    assert opening.startswith("Against three, for 30m on a fixed cluster, with 2 seeds")
+    assert overload.endswith("against 25 %.")
+    assert requested.endswith("higher with eight: 49.9 against 18.8 %.")
     assert found.pareto("pending_p95") == ["three"]
     assert found.pareto() == found.pareto("overload_percent") == ["three", "eight"]
     assert "cost" not in " ".join(found.table().columns)

@@ -108,7 +108,9 @@ def test_differences_are_paired_by_seed(run, found):
 def test_single_pair_has_no_interval(run):
     same = run.counterfactual()
     assert (same.frame["difference"].fillna(0) == 0).all()
-    assert set(same.frame["verdict"]) <= {"equal", ""}
+    # The run draws failures, so a harm that none of them caused is not known to be equal.
+    assert set(same.frame["verdict"]) <= {"equal", "not distinguishable", ""}
+    assert same.frame.set_index("metric").loc["pods_arrived", "verdict"] == "equal"
     other = run.counterfactual(policy="most-allocated").frame
     assert other.query("verdict == 'too few seeds'")["low"].isna().all()
     with pytest.raises(InputError, match="seeds=0; expected an integer, 1 or more"):
@@ -169,6 +171,7 @@ def test_report_says_which_parts_show_only_the_first_seed(run, tmp_path, monkeyp
     monkeypatch.setattr("k8slab.experiments.runtime.report._sections", lambda run: [])
     against = run.counterfactual(policy="best-fit", seeds=2, workers=1, progress=False)
     page = run.to_html(tmp_path / "report.html", against=against).read_text(encoding="utf-8")
-    assert "the plots over time and the pod table show only kube-default with seed 5" in page
+    assert "kube-default with seed 5" in page
+    assert "The plots over time and the pod table show only that run." in page
     assert "and 2 seeds (5 and 6)" in page
     assert "show only" not in run.to_html(tmp_path / "report.html").read_text(encoding="utf-8")

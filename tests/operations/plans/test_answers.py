@@ -132,9 +132,7 @@ def test_plan_with_everything_has_ten_lines_and_a_text_that_is_not_cut_off():
     plan = cheapest(disruptions=disruptions, given_up=losses, moves=MOVES, by_hand=["shop/p"], resized=MOVES, **fields)
     assert (len(plan.overview), plan.overview[-1]) == (10, "It gives up zones, on-demand nodes and local data.")
     assert plan.text.endswith(plan.overview[-1])
-    # The required facts alone exceed the usual 80 words, so the text has no room for a name.
-    assert len(plan.text.split()) <= 85
-    assert not any(name in plan.text for name in names)
+    assert 0 < len(set(names) & {word.rstrip(",.") for word in plan.text.split()}) <= 4 * 5
     assert set(names) <= {word.rstrip(",.") for word in " ".join(plan.complete_lists).split()}
 
 

@@ -295,7 +295,7 @@ def test_requests_that_outgrow_their_nodes_are_left_alone():
     ("requests", "message"),
     [
         ("vpa", "no VerticalPodAutoscaler"),
-        (pd.DataFrame({"workload": ["web"], "weight": [1]}), "expected the columns"),
+        (pd.DataFrame({"workload": ["web"], "weight": [1]}), "expected rows with"),
         (pd.DataFrame({"workload": ["web"], "memory": [512]}), "less than 1Mi"),
         (pd.DataFrame({"workload": ["api"], "cpu": [1]}), "no row"),
     ],

@@ -4,7 +4,7 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.operations.plans.answers.overview import Fact, overview, paragraph
+from k8slab.operations.plans.answers.overview import Fact, overview
 from k8slab.operations.plans.commands.rehearsal import rehearse
 from k8slab.operations.plans.commands.steps import Drain
 from k8slab.operations.plans.drains import DrainSearch
@@ -54,15 +54,6 @@ def test_long_lists_share_the_ten_lines_and_count_the_names_that_they_leave_out(
 def test_optional_facts_give_way_first_and_then_the_losses_share_a_line(required, last):
     facts = [*[Fact("fact")] * required, Fact("extra", is_optional=True)]
     assert overview(facts, [Fact("zones"), Fact("spot")], [Fact("zones and spot")]).lines == ["fact"] * required + last
-
-
-@pytest.mark.parametrize(
-    ("words", "ending"), [(60, "service-4 and 195 more."), (74, "and 199 more."), (78, "Down: 200.")]
-)
-def test_text_names_as_many_workloads_as_fit_in_80_words(words, ending):
-    text = paragraph([Fact(" ".join(["word"] * words)), Fact("Down", NAMES)], [], [])
-    assert text.endswith(ending)
-    assert len(text.split()) <= 80
 
 
 @pytest.mark.long

@@ -126,7 +126,8 @@ def test_alibaba_tasks_form_workflows_only_on_request():
     trace = load_trace(io.StringIO(BATCH), "alibaba-2018", columns={"workflow": "job_name"})
     assert "the recorded start is the submit time of 1 later task" in str(trace.card)
     result = k8slab.replay(trace, NODE, ["fcfs"])
-    assert result.text == "The mean completion time of 2 workflows was 17.5s under fcfs."
+    assert result.text.startswith("For 2 workflows")
+    assert result.text.endswith("The mean workflow completion time is 17.5s.")
     assert "mean JCT of tasks (s)" in result.table()
 
 

@@ -292,5 +292,5 @@ def test_workers_give_the_same_result():
 @pytest.mark.long
 def test_loaded_run_cannot_be_repeated(full, tmp_path):
     full.save(tmp_path)
-    with pytest.raises(InputError, match="run the simulation again"):
+    with pytest.raises(InputError, match="Run that again"):
         k8slab.load(tmp_path).remedies()

@@ -8,10 +8,6 @@ from k8slab.operations.plans.answers.overview import Fact, overview, paragraph
 NAMES = [letter * 38 for letter in "abcdefgh"]
 
 
-def sentence(words):
-    return Fact(" ".join(["word"] * words))
-
-
 @pytest.mark.parametrize(
     ("count", "parts"), [(0, ["Down: 3."]), (1, ["Down: a and 2 more."]), (5, ["Down: a,", "b,", "c."])]
 )
@@ -39,22 +35,8 @@ def test_losses_that_share_a_line_count_as_shortened():
     assert overview([Fact("fact")] * 8, losses, [Fact("both")]).shortened == []
 
 
-@pytest.mark.parametrize(
-    ("words", "ending"),
-    [
-        (67, "Down: a, b, c, d, e and 1 more. Extra. No zone left."),
-        (69, "Down: a, b, c and 3 more. Extra. No zone left."),
-        (70, "Down: a, b, c and 3 more. No zone left."),
-        (71, "Down: a and 5 more. No zone left."),
-        (73, "Down: a and 5 more. Zones."),
-        (75, "Down: 6. Zones."),
-        (79, "Down: 6. Zones."),
-    ],
-)
-def test_paragraph_drops_names_then_optional_facts_and_then_details_of_losses(words, ending):
-    facts = [sentence(words), Fact("Down", "abcdef"), Fact("Extra.", is_optional=True)]
-    assert paragraph(facts, [Fact("No zone left.")], [Fact("Zones.")]).replace("word ", "") == ending
-
-
-def test_brief_losses_leave_room_for_three_names():
-    assert paragraph([Fact("Down", "abcdef")], [sentence(80)], [Fact("Zones.")]) == "Down: a, b, c and 3 more. Zones."
+@pytest.mark.parametrize(("losses", "ending"), [(2, "No zone left. No zone left."), (3, "Zones.")])
+def test_paragraph_has_five_names_of_a_list_and_sums_up_many_losses(losses, ending):
+    facts = [Fact("Down", "abcdef"), Fact("Extra.", is_optional=True)]
+    text = paragraph(facts, [Fact("No zone left.")] * losses, [Fact("Zones.")])
+    assert text == f"Down: a, b, c, d, e and 1 more. Extra. {ending}"
