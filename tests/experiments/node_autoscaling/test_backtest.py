@@ -50,7 +50,7 @@ def test_interrupted_backtest_compares_only_common_seeds():
     assert "lower with b: 9 against 10." in begun.answer()
     alone = Backtest.of([row("a", 0, 10.0)], ("a", "b"), 60 * S, 3600 * S)
     assert alone.differences().empty
-    assert "node cost is 10" in alone._repr_html_()
+    assert "The node cost is 10 with a, and has no value with b." in alone._repr_html_()
 
 
 @pytest.mark.long
@@ -74,7 +74,7 @@ def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
     found = Backtest.of(rows, tuple("abcd"[: len(rows)]), 60 * S, 3600 * S)
     assert found.text.startswith("Against a, for 1h, with one seed")
     assert told in found.text
-    assert told in found._repr_html_()
+    assert told in found._repr_html_().replace("\u00a0", " ")
     found.plot.pareto()
 
 

@@ -171,7 +171,7 @@ def test_report_says_which_parts_show_only_the_first_seed(run, tmp_path, monkeyp
     monkeypatch.setattr("k8slab.experiments.runtime.report._sections", lambda run: [])
     against = run.counterfactual(policy="best-fit", seeds=2, workers=1, progress=False)
     page = run.to_html(tmp_path / "report.html", against=against).read_text(encoding="utf-8")
-    assert "kube-default with seed 5" in page
+    assert "With kube-default and seed 5" in page
     assert "The plots over time and the pod table show only that run." in page
     assert "and 2 seeds (5 and 6)" in page
     assert "show only" not in run.to_html(tmp_path / "report.html").read_text(encoding="utf-8")
