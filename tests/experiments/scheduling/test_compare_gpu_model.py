@@ -49,7 +49,8 @@ def test_commands_use_the_gpu_model_and_the_report_names_it(flags, model, placed
     pods().save("pods.csv")
     options = ["--cluster", "nodes.csv", "--workload", "pods.csv", "-p", "first-fit", *flags]
     assert f"placed {placed} of 3" in CliRunner().invoke(app, ["schedule", *options]).stderr
-    assert f"places {placed} of 3" in CliRunner().invoke(app, ["compare", *options, "-s", "1"]).stdout
+    printed = " ".join(CliRunner().invoke(app, ["compare", *options, "-s", "1"]).stdout.split())
+    assert ("places all pods" if placed == 3 else f"places {placed} of 3") in printed
     assert f"GPU model: {model}." in (tmp_path / "report" / "report.html").read_text(encoding="utf-8")
 
 
