@@ -165,7 +165,8 @@ def _is_missing(table: TraceTable, heading: str, *words: str) -> Mask:
 
 def _seconds(table: TraceTable, heading: str, unit: str) -> Numbers:
     written = table.cells(heading).values
-    if heading == "Timelimit":  # A limit has whole minutes, so it loses nothing if its seconds are cut off.
+    # A limit has whole minutes, so it loses nothing if its seconds are cut off.
+    if heading == "Timelimit" and any(str(cell).endswith("+") for cell in written.unique()):
         written = written.replace(r"^(\d+-\d\d:\d\d):?\+$", r"\1:00", regex=True)
     cells = table.as_cells(written.mask(written.isin(_NO_LIMIT)), heading)
     return check_seconds(cells, read_durations(cells, unit))
