@@ -222,7 +222,7 @@ def planted(effect, size):
             usage = sim.Usage(memory=0.7 + 0.4 * size)
             cache = sim.Deployment("cache", {"memory": "1Gi"}, limits={"memory": "1Gi"}, usage=usage)
             return {}, [cache], {"usage": "workloads"}
-        case "above requests|throttl":
+        case "above requests|[Tt]hrottl":
             return {"load": sim.Load(cpu=1 + 8 * size, swing=0)}, [], {}
 
 
@@ -232,7 +232,7 @@ def planted(effect, size):
 @pytest.mark.parametrize("seed", range(18))
 def test_random_study_leads_with_its_planted_effect(seed):
     rng = np.random.default_rng(seed)
-    effect = ["recover", "never scheduled", "drain", "rollout", "OOM", "above requests|throttl"][seed % 6]
+    effect = ["recover", "never scheduled", "drain", "rollout", "OOM", "above requests|[Tt]hrottl"][seed % 6]
     size = int(rng.integers(1, 5))
     cluster = nodes("abcdef"[: rng.integers(4, 7)])
     replicas = len(cluster) + int(rng.integers(0, 3))
