@@ -353,9 +353,14 @@ def test_wait_follows_its_eviction_and_a_drain_counts_once(page, show):
 def test_lists_take_clicks_during_play(page, show, section):
     show(two_cause_run().explore())
     page.locator("#slider").fill("410")
-    box = page.locator(f"{section} .item").first.bounding_box()
-    page.click("#play")
-    page.mouse.click(box["x"] + 30, box["y"] + 8, delay=200)  # The view is drawn several times during the press.
+    start = drawn(page, "view.cursor")
+    page.locator(f"{section} .item").first.hover()
+    # Play starts after the press, because the lists would otherwise depend on the speed of the machine.
+    page.mouse.down()
+    page.locator("#play").dispatch_event("click")
+    page.wait_for_function("(start) => view.cursor > start", arg=start)
+    assert drawn(page, "view.cursor") > start
+    page.mouse.up()
     assert drawn(page, "view.variants[0].pods.name[view.panels[0].selectedPod]") == "huge"
 
 
