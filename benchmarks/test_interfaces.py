@@ -109,7 +109,7 @@ class Feature(NamedTuple):
     options: str
     limit: float
     by_hand: Callable | None = None
-    growth: float = 15
+    growth: float = 12
 
 
 FEATURES = {
