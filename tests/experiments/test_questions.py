@@ -90,7 +90,9 @@ def test_interrupted_study_keeps_its_question():
 
     with pytest.raises(Interrupted) as caught:
         k8slab.sweep(stopping, GRID, metric="speed", baseline="c", **QUIET)
-    assert "speed cannot be ranked with design=a" in caught.value.partial.text
+    text = caught.value.partial.text
+    assert text.startswith("Against design=c")
+    assert "speed is 10 with design=a, and has no value with design=c" in text
 
 
 @pytest.mark.long

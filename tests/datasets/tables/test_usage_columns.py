@@ -35,9 +35,10 @@ CHOICES = [
     ({"vcpus": 4, "cpu_fraction": 0.2}, ["cpu_fraction"], 0.2),
     ({"cpu_max": 4, "cpu_fraction": 0.2}, ["cpu_fraction"], 0.2),
     ({"cpu_count": 2, "cpu": 0.25}, ["cpu"], 0.25),
+    ({"cpu": 2, "cpu_usage": 0.25}, ["cpu_usage"], 0.25),
     ({"CPU": 2, "CPU max": "high"}, ["CPU"], 2),
     # Two columns that could be the usage are refused, unless they agree.
-    ({"cpu": 2, "cpu_usage": 0.25}, REFUSED, None),
+    ({"cpu": [2, 1.5], "cpu_usage": 0.25}, REFUSED, None),
     ({"cpu_milli": 2, "CPU used": 0.25}, REFUSED, None),
     ({"avg_cpu": 0.5, "cpu_fraction": 0.25}, REFUSED, None),
     ({"cpu": "250m", "cpu_usage_millicores": 250}, ["cpu"], 0.25),
