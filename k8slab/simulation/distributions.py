@@ -9,7 +9,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeGuard
 
 import numpy as np
 import numpy.typing as npt
@@ -269,6 +269,11 @@ DISTRIBUTIONS = {
     "fixed": Fixed, "exponential": Exponential, "weibull": Weibull,
     "lognormal": LogNormal, "uniform": Uniform, "empirical": Empirical,
 }  # fmt: skip
+
+
+def is_distribution(value: object) -> TypeGuard[Distribution]:
+    """Return whether a value is a distribution, and not a duration, a function or a class."""
+    return hasattr(value, "draw") and not isinstance(value, type)
 
 
 def as_distribution(value: Distribution | Duration) -> Distribution:

@@ -13,6 +13,7 @@ KINDS = {
     "descheduler": sim.Descheduler, "cluster": sim.ClusterAutoscaler, "karpenter": sim.Karpenter,
     "list": sim.ListedFailures, "node": sim.NodeFailures, "zone": sim.ZoneFailures, "pod-crash": sim.PodCrashes,
     "pod-hang": sim.PodHangs, "spot": sim.SpotInterruptions, "poisson": sim.Poisson, "exponential": sim.Exponential,
+    "images": sim.ImagePulls, "files": sim.FileTransfers, "containers": sim.ColdStarts,
 }  # fmt: skip
 CLASSES = {
     "deployment": sim.Deployment, "statefulset": sim.StatefulSet, "job": sim.Job, "daemonset": sim.DaemonSet,
@@ -76,7 +77,7 @@ def simulation_of(study, cluster=None, **settings):
 
     parts = [trace_of(study)] if study.get("pods") else []
     parts += [part for key in ("stream", "deployment", "statefulset", "job", "daemonset") for part in each(key)]
-    plain = ("seed", "policy", "start_ready", "usage", "queue", "checkpoints", "store", "schedulers")
+    plain = ("seed", "policy", "start_ready", "usage", "queue", "checkpoints", "store", "schedulers", "start_delays")
     settings |= {key: each(key) for key in plain if key in study}
     if {"health", "budget", "drain"} & set(study):
         probes = {name: sim.Probes(**value) for name, value in study.get("health", {}).get("probes", {}).items()}

@@ -40,7 +40,7 @@ def draw(seed):
 
     One in eight is static, one in four combines features of `feature_pairs`, and one in 40 is large. A third of the
     others are stormy, a fifth have overcommitted nodes, and in a third the jobs of the trace form workflows.
-    Two in seven of those without a job queue or a store have schedulers that take time.
+    Two in seven of those without a job queue or a store have schedulers that take time. Three in 11 have start delays.
     From `FIRST_WITH_ACTIONS` on, those without a job queue have random moves and resizes.
     From `FIRST_ABOUT_ACTIONS` on, all are studies of `draw_actions`.
     """
@@ -76,7 +76,25 @@ def draw(seed):
     if seed % 7 in (2, 4) and not (has_job_queue or "store" in study):
         time = rng.pick("10ms", 2, 15, {"kind": "exponential", "mean": 5})
         study["schedulers"] = {"count": rng.pick(1, 2, 4), "decision_time": time}
+    if seed % 11 in (3, 6, 8):
+        draw_start_delays(rng, study)
     return {key: value for key, value in study.items() if value != []}
+
+
+def draw_start_delays(rng, study):
+    parts = [part for key in ("deployment", "statefulset", "daemonset", "job") for part in study[key]]
+    for part in parts:
+        part["labels"] = part.get("labels", {}) | {"image": rng.pick("a", "b", "a;c"), "function": part["name"]}
+    for row in study["pods"]:
+        row |= {"label:image": rng.pick("a", "b"), "label:function": "f", "label:inputs": rng.pick("x", "x;y")}
+    limits = rng.maybe(0.3, capacity="2G") | rng.maybe(0.3, keep=60) | rng.maybe(0.3, serial=False)
+    delay = rng.pick(5, {"kind": "exponential", "mean": 10})
+    settings = [
+        {"kind": "images", "sizes": "1G", "bytes_per_second": rng.pick("100M", "15M"), **limits},
+        {"kind": "containers", "delay": delay, "keep": 120},
+        *([{"kind": "files", "sizes": "1G", "bytes_per_second": "50M"}] if study["pods"] else []),
+    ]
+    study["start_delays"] = rng.sample(settings, rng.randint(1, len(settings)))
 
 
 def draw_nodes(rng, study, has_gpus):

@@ -27,7 +27,7 @@ MAX_EVENTS_PER_KIND: Final = 20_000
 _MAX_TIME_BINS: Final = 500
 _PEAK_BINS: Final = 2000
 # The columns whose values are on the horizontal axis, and are rounded.
-_POSITIONS: Final = ("start", "end", "at", "wait")
+_POSITIONS: Final = ("start", "end", "at", "wait", "runs")
 _MAX_REPLICA_STEPS: Final = 10_000
 _POSITION_DECIMALS: Final = 3
 _METRIC_DECIMALS: Final = 3
@@ -186,13 +186,14 @@ def _variant(timeline: Timeline, columns: list[str]) -> dict[str, Any]:
     nodes = timeline.nodes
     pods = timeline.pods
     stays = timeline.stays
+    delay = ["runs", "awaited"] if "awaited" in stays and stays["awaited"].notna().any() else []
     unattributed = [resource_column(resource_of(column) or "", "unattributed") for column in columns]
     return {
         "name": timeline.name,
         "end": round(timeline.end, _POSITION_DECIMALS),
         "nodes": _table(nodes[["name", "zone", "group", "start", "end"]]),
         "pods": {**_table(pods.drop(columns=request_columns(pods))), "requests": _amounts(pods, columns)},
-        "stays": _table(stays[["pod", "node", "start", "end", "ended_by"]]),
+        "stays": _table(stays[["pod", "node", "start", "end", "ended_by", *delay]]),
         "waits": _table(timeline.waits),
         "conditions": _table(timeline.conditions),
         "events": _table(timeline.events),

@@ -122,7 +122,8 @@ class Timeline:
 
     nodes      : name, zone, group, start, end, and the columns of `capacity_columns`
     pods       : name, namespace, workload, job, workflow, tenant, wait, and one column of last requests per resource
-    stays      : pod, node, start, end, ended_by, and one column of requests per resource
+    stays      : pod, node, start, end, ended_by, and one column of requests per resource. Those of a run also have
+                 `runs`, the end of the start delay, and `awaited`, what caused it
     waits      : pod, start, end
     conditions : node, start, end, kind, text
     events     : the fields of `Event`, with the node -1 for none

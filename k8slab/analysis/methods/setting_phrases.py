@@ -201,6 +201,21 @@ _HEALTH: Final = {
     "Schedulers": Wording(
         "the control plane", ("{count} scheduler{s} with a shared queue", "a decision time of {decision_time}")
     ),
+    "StartDelay": Wording(
+        other=(
+            "a delay of {delay} per fetch",
+            "a retention time of {keep} for unused copies",
+            "a capacity of {capacity} bytes per node",
+            "an eviction order given by {evict}",
+        ),
+        omitted=("by",),
+    ),
+    "SizedItems": Wording(
+        main=("a speed of {bytes_per_second} bytes per second", "sizes of {sizes}"), other=("initial copies {held}",)
+    ),
+    "ImagePulls": Wording("image pulls", ("serial pulls turned {serial}",)),
+    "FileTransfers": Wording("file transfers"),
+    "ColdStarts": Wording("cold starts", ("a length of {delay}", "a keep-alive time of {keep}")),
     "Store": Wording(
         "the replicated store",
         ("{members} member{s}", "an election timeout of {election_timeout}", "a heartbeat interval of {heartbeat}"),

@@ -96,8 +96,15 @@ def downtimes(world: World) -> Outages:
 
 
 def running(world: World, history: History) -> StepFunction:
-    """Return the number of pods on machines that are up."""
+    """Return the number of pods on machines that are up, without those in their start delay."""
     at_ns, node, _, sign = history.bindings()
+    if world.start_delays is not None:
+        starts = [(start.node, start.bound_ns, start.end_ns) for start in world.start_delays.starts]
+        nodes, from_ns, to_ns = np.array(starts, dtype=np.int64).reshape(-1, 3).T
+        at_ns, node = np.concatenate([at_ns, from_ns, to_ns]), np.concatenate([node, nodes, nodes])
+        sign = np.concatenate([sign, np.repeat([-1, 1], len(nodes))])
+        order = at_ns.argsort(kind="stable")
+        at_ns, node, sign = at_ns[order], node[order], sign[order]
     return NodeChanges(at_ns, node, sign).outside(downtimes(world)).total()
 
 

@@ -192,6 +192,8 @@ class PreemptivePass(SchedulingPass):
         # `_restore` makes the progress skip all unread changes, so the earlier changes must be read now.
         progress.sync(now_ns)
         bindings = [self._binding(victim) for victim in victims]
+        if self._parts.start_delays is not None:
+            self._parts.start_delays.carry(np.concatenate([binding.pods for binding in bindings]))
         for victim in victims:
             self._stopper.unbind_job(victim)
         if not self._try_start(job):

@@ -27,8 +27,10 @@ class Fingerprinter(fingerprint.Fingerprinter):
         if isinstance(value, Cluster | Workload):
             self.sources.add(value.source)
             pods = value if isinstance(value, Workload) else value.bound
-            dates = [repr(pods.__k8slab_origin__)] if pods is not None and pods.__k8slab_origin__ else []
-            return [value.content_hash(), self.digest(None if pods is None else pods.manifest_limits), *dates]
+            unhashed = (
+                [] if pods is None else [repr(item) for item in (pods.__k8slab_origin__, pods.__k8slab_files__) if item]
+            )
+            return [value.content_hash(), self.digest(None if pods is None else pods.manifest_limits), *unhashed]
         return [self.digest(value.manifest())] if isinstance(value, Run) else super()._parts(value)
 
 

@@ -96,7 +96,7 @@ def _sharing_datasets(scenario: Scenario, known: dict[str, Any]) -> Scenario:
     simulation = scenario.simulation
     cluster = known.setdefault(simulation.cluster.content_hash(), simulation.cluster)
     parts = [
-        known.setdefault(f"{part.content_hash()} {part.__k8slab_origin__}", part)
+        known.setdefault(f"{part.content_hash()} {part.__k8slab_origin__} {part.__k8slab_files__}", part)
         if isinstance(part, Workload)
         else part
         for part in simulation.parts

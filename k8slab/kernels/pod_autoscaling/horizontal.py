@@ -229,6 +229,8 @@ def count_pods(now_ns, count, rules, metrics, pods, counts):
             continue
         p = pods.row[i]
         phase, ready_ns, start_ns = pods.phase[p], pods.ready_ns[p], pods.started_ns[p]
+        if phase == pods.running and now_ns < pods.runs_ns[p] < MAX_INT64 and pods.restarts[p] == 0:
+            phase = pods.pending  # The pod is in its start delay.
         ignored = not pods.alive[p] or pods.terminating[p] != 0 or phase == pods.failed
         ready = ready_ns <= now_ns
         counts.matched[h] += 1

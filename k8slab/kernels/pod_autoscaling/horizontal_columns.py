@@ -42,7 +42,8 @@ class HpaPods(NamedTuple):
     pending, running, failed : codes used in `phase`
     phase, terminating : int8[P]  phase, and nonzero if the pod is terminating
     alive      : bool[P]
-    ready_ns, unready_ns, started_ns : int64[P]  as in k8slab.state
+    ready_ns, unready_ns, started_ns, runs_ns : int64[P]  as in k8slab.state
+    restarts   : int32[P]
     request    : int64[P, R]  in each resource's unit; 0 means no request
     used       : int64[C, n]  usage, in each resource's unit
     taken_ns   : int64[n]     sample time, NEVER if there is no sample
@@ -61,6 +62,8 @@ class HpaPods(NamedTuple):
     ready_ns: Ints
     unready_ns: Ints
     started_ns: Ints
+    runs_ns: Ints
+    restarts: npt.NDArray[np.int32]
     request: Ints
     used: Ints
     taken_ns: Ints

@@ -94,6 +94,12 @@ class ReadyStart:
         self._uncreated.update(counts)
         self._revisions.update({owner: self._world.workloads.spec(owner).revision for owner in counts})
 
+    def skips_startup(self, row: int, now_ns: int) -> bool:
+        """Return whether a pod that is being bound now is an initial replica that will be ready at once."""
+        if now_ns == self._last_turn_ns:
+            self._find_initial_replicas(now_ns)
+        return row in self._unbound or (now_ns == 0 and row in self._unschedulable)
+
     def has_skipped(self, rows: Ints, start_ns: Ints) -> Mask:
         """Return bool[n]: whether the container of each pod that started at this time skipped its startup."""
         skipped_ns = np.array([self._skipped_ns.get(row, NEVER) for row in rows.tolist()], dtype=np.int64)

@@ -55,6 +55,11 @@ function podFacts(view, { pods }, pod) {
   ];
 }
 
+/** Return how long the pod of a stay waited on its node and for what, or "" if it started at once. */
+function delayText({ start, runs, awaited }, stay) {
+  return awaited?.[stay] && runs[stay] > start[stay] ? `${formatDuration(runs[stay] - start[stay])} for ${awaited[stay]}` : "";
+}
+
 function stayDetails(view, variant, stay) {
   const { stays, pods, nodes } = variant;
   const pod = stays.pod[stay];
@@ -66,6 +71,7 @@ function stayDetails(view, variant, stay) {
   pairs.set("Node", nodes.name[stays.node[stay]]);
   pairs.set("Bound", intervalText(view, stays, stay));
   pairs.set("Duration", view.hasTime ? formatDuration(stays.end[stay] - stays.start[stay]) : "");
+  pairs.set("Start delay", delayText(stays, stay));
   pairs.set("Outcome", stays.ended_by[stay]);
   return [heading(pods.name[pod]), facts([...pairs])];
 }
@@ -133,6 +139,7 @@ function stayHistory({ stays, events, eventsOfNode, staysOfPod, pods, nodes }, s
   const isEviction = (row) => events.evicted[row] === pods.name[pod] && isWithin(events.at[row]);
   const eviction = eventsOfNode[stays.node[stay]].find(isEviction);
   const lines = [{ at: start, text: `bound to ${nodes.name[stays.node[stay]]}` }];
+  if (delayText(stays, stay)) lines.push({ at: start, text: `waited ${delayText(stays, stay)}` });
   if (eviction !== undefined) lines.push({ at: events.at[eviction], text: events.text[eviction] });
   if (stays.ended_by[stay] === "running") return lines;
   return [...lines, { at: end, text: eviction === undefined ? stays.ended_by[stay] : "left the node" }];

@@ -7,6 +7,7 @@ const BIN_PIXELS = 4;
 const MIN_LEVELS = 20;
 const MIN_LABEL_PIXELS = 11;
 const DIMMED_ALPHA = 0.33;
+const DELAY_ALPHA = 0.4;
 
 class Lanes {
   constructor(view, panel) {
@@ -104,7 +105,12 @@ class Lanes {
       // A thin gap separates neighbors of the same color.
       if (bar.end === stays.end[bar.stay]) interval.end -= Math.min(width / 6, 1) * scale.perPixel;
       rows.top += Math.min(height / 6, 1);
-      this.bars.box(interval, rows, coloring.color(pods, pod), isDimmed ? DIMMED_ALPHA : 1);
+      // The part of a bar before the pod's start is pale.
+      const runs = clamp(stays.runs?.[bar.stay] ?? interval.start, interval.start, interval.end);
+      const color = coloring.color(pods, pod);
+      const alpha = isDimmed ? DIMMED_ALPHA : 1;
+      if (runs > interval.start) this.bars.box({ start: interval.start, end: runs }, rows, color, DELAY_ALPHA * alpha);
+      if (runs < interval.end || runs === interval.start) this.bars.box({ start: runs, end: interval.end }, rows, color, alpha);
       if (height >= MIN_LABEL_PIXELS && !isDimmed) this.labels.label(pods.name[pod], interval.start, rows, width);
     }
   }

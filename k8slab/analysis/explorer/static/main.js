@@ -217,6 +217,7 @@ class View {
     if (this.variants.some(({ unattributed }) => unattributed[this.resource].some(Boolean))) {
       entries.push(legendEntry({ label: "unattributed", color: NO_POD_COLOR }));
     }
+    if (this.variants.some(({ stays }) => stays.runs)) entries.push(element("span", "faint", "Pale: start delay"));
     const lacking = Math.max(...this.variants.map(({ capacity }) => capacity[this.resource].filter((a) => !a).length));
     if (lacking > 0) {
       const { name } = this.resources[this.resource];
