@@ -10,13 +10,13 @@ import pytest
 import k8slab
 from tests.laws.action_studies import Acted
 from tests.laws.building import simulation_of
-from tests.laws.evidence import differ
+from tests.laws.evidence import EPS, differ
 from tests.support.simulation import feature_pairs
 
 AMOUNTS = {"cpu": "cpu_milli", "memory": "memory_bytes", "gpu": "gpu_milli"}
 FRAMES_WITH_TIMES = (
     "pods", "pod_intervals", "nodes", "healing", "health", "faults", "right_sizing", "availability", "scaling",
-    "node_intervals", "leaderless",
+    "node_intervals", "leaderless", "start_delays",
 )  # fmt: skip
 
 
@@ -34,7 +34,7 @@ class Timed:
         times = [[0, self.end], [row["time"] for row in study.get("spot_prices", ())]]
         for name in set(FRAMES_WITH_TIMES) & set(self.frames):
             for column, values in self.frames[name].items():
-                if re.fullmatch("(time|start|end|ended|arrived|added|removed|launched)_n?s", column):
+                if re.fullmatch("(time|start|end|bound|ended|arrived|added|removed|launched)_n?s", column):
                     times.append(values.to_numpy(float) / (1e9 if column.endswith("_ns") else 1))
         times = np.unique(np.concatenate(times).round(9))
         self.edges = times[times <= self.end]
@@ -107,6 +107,17 @@ class Timed:
         node, at, is_set = events.node.to_numpy(), events.time_ns.to_numpy() / 1e9, is_set.to_numpy()
         flags = [self.steps(at[node == name], is_set[node == name]) for name in self.nodes.index]
         return np.array(flags, bool).reshape(self.present.shape)
+
+    @cached_property
+    def delayed(self):
+        """[S, K]: the pod is bound, and waits for its items. After an aborted start, it waits for its node's return."""
+        delayed = np.zeros_like(self.active)
+        for row in self.frames.start_delays.itertuples() if "start_delays" in self.study else ():
+            stays = self.stays
+            is_own = (stays.pod == row.pod) & (stays.node == row.node) & (stays.start_s <= row.bound_s + EPS)
+            later = self.at >= row.bound_s
+            delayed[np.flatnonzero(is_own)[-1], later] = ~(self.at[later] >= row.start_s)
+        return delayed & self.active
 
     @cached_property
     def down(self):

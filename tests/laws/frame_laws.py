@@ -237,6 +237,7 @@ def ranges(x):
             yield f"{name} as documented", fails(k8slab.analysis.check_frame, f"run_{name}", frame)
         for column, values in frame.items() if len(frame) else ():
             is_time = re.fullmatch("(time|start|end|up|down|found|bound|[a-z]+ed)_n?s", column)
+            is_time = is_time and (name, column) != ("start_delays", "start_s")  # It is planned at the binding.
             if is_time or column.endswith(("_s", "_percent")):
                 top = (
                     x.end * (1e9 if column.endswith("_ns") else 1)

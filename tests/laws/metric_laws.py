@@ -33,7 +33,7 @@ def of_pods(x):
         "pods_moved": (x.frames.events.event == "Moved").sum(),
         "moves_failed": (x.frames.events.event == "MoveFailed").sum(),
         "waiting_mean": pods.pending_s.sum() / x.end,
-        "running_mean": x.mean((x.active & ~x.down[x.host]).sum(axis=0)),
+        "running_mean": x.mean((x.active & ~x.delayed & ~x.down[x.host]).sum(axis=0)),
         "pods_descheduled": len(x.frames.descheduled),
         "pods_moved_back": (x.frames.descheduled.node == x.frames.descheduled.target).sum(),
         "oom_kills": (healing.reason == "OOMKilled").sum(),
@@ -216,6 +216,18 @@ def of_usage(x):
     return {"cpu_throttled_percent": 100 - 100 * (pods.cpu_used_milli @ pods.running_s) / demand if demand else 0}
 
 
+def of_start_delays(x):
+    items = x.frames.start_delays
+    starts = items.drop_duplicates(["pod", "node", "bound_s", "start_s"])
+    is_miss = items.outcome == "fetched"
+    misses = 100 * is_miss.groupby(items.kind).mean().reindex(["image", "file", "container"]).astype(float)
+    is_finished = is_miss & (items.kind != "container") & (items.ready_s <= x.end)
+    return statistics("start_delay", starts.start_s - starts.bound_s if len(starts) else pd.Series([0])) | {
+        **dict(zip(["image_miss_percent", "file_miss_percent", "cold_start_percent"], misses, strict=True)),
+        "fetched_gib": items.size_bytes[is_finished].sum() / 2**30,
+    }
+
+
 def recomputed(x):
     """Return the expected metrics. A value is None if the frames of this study do not determine it."""
     expected = of_pods(x) | of_events(x) | of_resources(x) | of_nodes(x) | of_replicas(x)
@@ -225,7 +237,7 @@ def recomputed(x):
         # Without a leader, a Job cannot count a pod that has succeeded.
         expected["completions_unfinished"] = None if x.leaderless[-1] else unfinished
     optional = {"jct_mean": of_jobs, "quota_wait_mean": of_kueue, "commits": of_store, "oom_kills": of_usage}
-    optional["workflows_completed"] = of_workflows
+    optional |= {"workflows_completed": of_workflows, "start_delay_mean": of_start_delays}
     for name, recompute in optional.items():
         if name in x.metric:
             expected |= recompute(x)

@@ -13,7 +13,7 @@ import pandas as pd
 
 import k8slab
 from tests.laws.building import has_partition, is_elastic, of_kind, run_of, services, toml, types_of
-from tests.laws.evidence import differ, frames_differ, runs_differ
+from tests.laws.evidence import differ, exceeds, frames_differ, runs_differ
 from tests.laws.facts import SMALL, Described
 from tests.laws.registry import law
 from tests.laws.studies import TRACKING_QUEUES, Choices
@@ -60,6 +60,9 @@ def stepped(x):
         run.advance(at - run.time_s)
         now = np.searchsorted(x.edges, at, side="right") - 1
         seen = Counter(pod.node for pod in run.view.pods(phase="running"))
+        starting = Counter(pod.node for pod in run.view.pods(phase="pending") if pod.node)
+        yield "view of delays", exceeds([starting[name] for name in x.nodes.index], x.by_node(x.delayed)[:, now])
+        seen += starting
         yield "view of pods", differ([seen[name] for name in x.nodes.index], held[:, now])
         for part in services(x.study):
             status = run.view.workload(part["name"])

@@ -24,7 +24,11 @@ def conservation(x):
         differ(pods.pending_s + per_pod(stays.end_s - stays.start_s), pods.ended_s.fillna(x.end) - pods.arrived_s),
     )
     yield "outcome", rows(pods, pods.outcome.isin(["pending", "running"]) != pods.ended_s.isna())
-    yield "running", differ(per_pod(stays.ended_by == "running"), pods.outcome == "running")
+    # A bound pod is pending until it starts.
+    starts = x.frames.get("start_delays", pods.assign(start_s=0)).drop_duplicates("pod", keep="last")
+    may_wait = pods.pod.isin(starts.pod[~(starts.start_s <= x.end)])
+    is_bound = per_pod(stays.ended_by == "running") > 0
+    yield "running", differ(per_pod(stays.ended_by == "running"), (pods.outcome == "running") | (is_bound & may_wait))
     yield "one node at a time", rows(stays, stays.start_s < stays.groupby("pod").end_s.shift() - EPS)
     yield "first binding", differ(pods.bound_s, stays.groupby("pod_row").start_s.min().reindex(pods.index))
     if not {"namespace", "store"} & set(x.study):

@@ -72,6 +72,9 @@ WORKED = {
     "simulation/runtime/test_schedulers.py": {
         "test_two_schedulers_collide_on_the_last_room": "bind_conflicts scheduler_busy_percent",
     },
+    "simulation/start_delays/test_rules.py": {
+        "test_classes_follow_each_other_and_a_container_stays_warm": "idle_memory_gib_hours",
+    },
     "simulation/health/test_serving.py": {
         "test_probes_rank_as_renewal_reward_says": "misrouted_traffic_percent",
     },

@@ -19,6 +19,7 @@ from tests.support.explorer import (
 )
 from tests.support.paths import ROOT
 from tests.support.servers.browser import chromium, jupyter_lab
+from tests.support.simulation import start_delays
 from tests.support.simulation.incidents import DOWN
 
 pytestmark = pytest.mark.servers
@@ -379,6 +380,14 @@ def test_narrow_page_does_not_scroll_sideways(page, show):
     expect(page.locator(".selected")).to_be_visible()
     hidden = "[...document.querySelectorAll('html, .panel aside')].map((one) => one.scrollWidth - one.clientWidth)"
     assert drawn(page, hidden) == [0, 0]
+
+
+def test_start_delay_is_pale_and_named(page, show):
+    show(start_delays.simulate(start_delays.pods("x", image="small")).explore())
+    expect(page.locator("#legend")).to_contain_text("Pale: start delay")
+    assert drawn(page, "[...view.panels[0].lanes.bars.source.data.fill_alpha]") == pytest.approx([0.4, 1])
+    history = "podDetails(view, view.variants[0], 0).map((line) => line.textContent)"
+    assert "0s: waited 10s for the image small" in drawn(page, history)
 
 
 def test_workflows_are_named_colored_and_found(page, show):

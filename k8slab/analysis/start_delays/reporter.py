@@ -13,7 +13,7 @@ import pandas as pd
 from k8slab.analysis.frames.runtime import RUNNING
 from k8slab.analysis.runtime.metric_text import format_in_text
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
-from k8slab.analysis.start_delays.intervals import FETCHED, FRAME, HELD, SHARED, item_words
+from k8slab.analysis.start_delays.intervals import FETCHED, FRAME, HELD, SHARED, item_words, needed_items
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
@@ -49,7 +49,7 @@ class StartDelayReporter(Reporter):
     def sections(self, run: RunRecord) -> list[Section]:
         from k8slab.analysis.start_delays.plot import start_delays
 
-        if run.world.start_delays is None or not run.world.start_delays.starts:
+        if (items := needed_items(run.built_frames)) is None or items.empty:
             return []
         text = "The time from a pod's binding to its start. Wait times end at the binding, and do not include it."
         return [Section("Start delays", text, {DELAY_PLOT: partial(start_delays, run)})]
