@@ -15,6 +15,8 @@ from k8slab.errors import InputWarning
 # The codes of lines that are no data, and of the way in which a cell was read. These readings need no warning.
 SKIPPED_TEXT: Final = "skipped-text"
 READ_AS: Final = "read-as"
+# The files of a trace, which only `FileTransfers` reads.
+UNUSED_FILES: Final = "unused-files"
 
 
 @dataclass(frozen=True)

@@ -151,7 +151,7 @@ def jobs(x):
     yield "lost work was done", rows(jobs, jobs.lost_work_s > worked + EPS)
     pod_s = sizes @ x.width
     is_undisturbed = ~is_rigid & (jobs.status == "completed") & (jobs.overhead_s == 0) & (jobs.lost_work_s == 0)
-    if not len(x.frames.faults) and not x.metric["restarts"]:
+    if not len(x.frames.faults) and not x.metric["restarts"] and not x.delayed.any():
         yield (
             "elastic pods share the work",
             differ(pod_s[is_undisturbed], (jobs.pods * jobs.duration_s)[is_undisturbed]),

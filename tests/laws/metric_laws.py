@@ -218,7 +218,9 @@ def of_usage(x):
 
 def of_start_delays(x):
     items = x.frames.start_delays
-    starts = items.drop_duplicates(["pod", "node", "bound_s", "start_s"])
+    # A pod can be bound twice in one instant. Each of its starts has one row of its first item.
+    item = items.kind + items.name
+    starts = items[item == item.groupby(items.pod).transform("first")]
     is_miss = items.outcome == "fetched"
     misses = 100 * is_miss.groupby(items.kind).mean().reindex(["image", "file", "container"]).astype(float)
     is_finished = is_miss & (items.kind != "container") & (items.ready_s <= x.end)

@@ -20,6 +20,7 @@ from k8slab.kernels.scheduling.scan import StaticTables
 from k8slab.policies.engine.scan import STATIC_TABLE_BYTES
 from k8slab.policies.engine.static_tables import static_tables
 from k8slab.policies.incremental.node_classes import ignores_hostnames, node_key, selects_hosts
+from k8slab.policies.plugins import ImageLocality
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
 
@@ -60,6 +61,8 @@ class StaticRows:
         # By constraint class: its row, and the number of changes that the row includes.
         self._rows: dict[int, int] = {}
         self._included: dict[int, int] = {}
+        # Once nodes have changed their images, the constraint classes whose rows include that.
+        self._has_images: set[int] | None = None
         width = len(self._changed_at)
         self.tables = StaticTables(np.zeros((0, width), dtype=np.bool_), *np.zeros((3, 0, width)))
 
@@ -67,6 +70,10 @@ class StaticRows:
         """Record that nodes were added, updated or removed."""
         self._changes += 1
         self._changed_at[rows] = self._changes
+
+    def images_changed(self) -> None:
+        """Record that nodes have other images, and are otherwise unchanged."""
+        self._has_images = set()
 
     def scores_images(self, spec: PodSpec, nodes: NodeColumns) -> bool:
         """Return whether the static scores of a pod can depend on how many nodes have its images."""
@@ -93,7 +100,17 @@ class StaticRows:
         outdated = {number: pod for number, pod in samples.items() if self._included.get(number) != self._changes}
         if outdated:
             self._update(outdated, pods, nodes)
+        if self._has_images is not None:
+            for number in samples.keys() - self._has_images:
+                self._score_images(self._rows[number], pods.spec(samples[number]), nodes)
+            self._has_images.update(samples)
         return np.fromiter(map(self._rows.__getitem__, numbers), dtype=np.int64)
+
+    def _score_images(self, row: int, spec: PodSpec, nodes: NodeColumns) -> None:
+        """Update the only table that depends on images."""
+        for score, weight in self._policy.scores:
+            if type(score) is ImageLocality:
+                self.tables.bonus[row, : len(nodes)] = weight * score.__k8slab_scores__(spec, nodes)
 
     def _update(self, samples: dict[int, int], pods: PodColumns, nodes: NodeColumns) -> None:
         """Update the rows of some constraint classes, given one of `pods` for each."""

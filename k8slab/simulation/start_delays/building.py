@@ -8,7 +8,7 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.columns import Codes
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.plugins import ImageLocality
@@ -20,6 +20,7 @@ from k8slab.simulation.start_delays.caches import NodeCaches
 from k8slab.simulation.start_delays.controller import Stage, StartDelays
 from k8slab.simulation.start_delays.image_lists import ImageLists
 from k8slab.simulation.start_delays.needs import ContainerNeeds, FileNeeds, ImageNeeds, Needs
+from k8slab.simulation.start_delays.pods import ListedPod
 from k8slab.simulation.start_delays.settings import ColdStarts, FileTransfers, ImagePulls, SizedItems, StartDelay
 
 
@@ -42,7 +43,7 @@ def build_start_delays(world: World, inputs: RunInputs) -> None:
     world.scheduler.binds_each_pod = any(map(takes_views, custom_plugins(world.policy)))
 
 
-def _templates(world: World, inputs: RunInputs) -> list[PodColumns]:
+def _templates(world: World, inputs: RunInputs) -> list[ListedPod]:
     """Return the pods of the cluster and of each part, and one pod for each update that changes labels."""
     tables = {getattr(part, "name", index): pod_templates(part) for index, part in enumerate(world.workload_parts)}
     updated = []
@@ -51,10 +52,11 @@ def _templates(world: World, inputs: RunInputs) -> list[PodColumns]:
             labels = {key: Codes.constant(value, 1) for key, value in update.labels.items()}
             updated.append(replace(tables[update.workload], labels=labels))
     bound = [] if world.cluster.bound is None else [world.cluster.bound]
-    return [table.columns(table.schema) for table in (*bound, *tables.values(), *updated)]
+    columns = [table.columns(table.schema) for table in (*bound, *tables.values(), *updated)]
+    return [ListedPod(pods, position) for pods in columns for position in range(len(pods))]
 
 
-def _stage(world: World, setting: StartDelay, templates: Sequence[PodColumns]) -> Stage:
+def _stage(world: World, setting: StartDelay, templates: Sequence[ListedPod]) -> Stage:
     needs: Needs
     if isinstance(setting, ImagePulls):
         needs = ImageNeeds(setting, (image for images in world.cluster.images.values for image in images))
@@ -64,7 +66,7 @@ def _stage(world: World, setting: StartDelay, templates: Sequence[PodColumns]) -
         assert isinstance(setting, ColdStarts)
         needs = ContainerNeeds(setting)
     # Looking at every pod also finds the unknown sizes before the run.
-    if not sum(len(needs.of(pods, pod)) for pods in templates for pod in range(len(pods))):
+    if not sum(len(needs.of(pod)) for pod in templates):
         remedy = f"Give pods the label {needs.label!r}, which is the column 'label:{needs.label}' in a table of pods"
         raise InputError(f"{type(setting).__name__}: no pod needs any {setting.kind}. {remedy}")
     rng = world.streams.generator(f"start delays/{setting.kind}")

@@ -9,7 +9,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.datasets import load_trace
 from k8slab.experiments.environments.job_queue_env import JobQueueEnv
-from k8slab.experiments.runtime.scenario import load_scenario
+from k8slab.experiments.runtime.scenario import parse_scenario
 from tests.support.explorer import page_data
 from tests.support.simulation.start_delays import PULLS, ends, nodes, outage, pods, simulate, simulation
 
@@ -59,11 +59,18 @@ def test_policy_that_trades_waits_for_delays_does_not_win_unnoticed():
     def only_warm(nodes, pod, feasible):
         feasible[:] = nodes.start_delay_s(pod) == 0
 
-    pulls = sim.ImagePulls("3G", "10M", held={"large": ["a"]})
-    run = simulate(pods("xy", cpu=4, image="large", duration_s=60), pulls, nodes("ab"), policy=only_warm, until="1h")
+    def study(policy, seed=0):
+        pulls = sim.ImagePulls("3G", "10M", held={"large": ["a"]})
+        workload = pods("xy", cpu=4, image="large", duration_s=60)
+        return simulate(workload, pulls, nodes("ab"), policy=policy, seed=seed, until="1h")
+
+    run = study(only_warm)
     assert "Pod y waited 1m" in run.explain("y").text
-    text = run.counterfactual(policy="first-fit", metric="pending_mean", seeds=1, progress=False).text
-    assert "adds 2m 30s to the mean start delay" in text
+    assert "mean start delay is 2m 30s higher" in run.counterfactual(policy="first-fit", progress=False).text
+    asked = k8slab.sweep(
+        study, {"policy": [only_warm, "first-fit"]}, 1, metric="pending_mean", workers=1, progress=False
+    )
+    assert "adds 2m 30s to the mean start delay" in asked.text
 
 
 def test_replay_omits_the_warm_up():
@@ -83,13 +90,12 @@ def test_replay_with_drawn_delays_runs_each_seed():
 def test_scenario_takes_the_setting(tmp_path):
     nodes().save(tmp_path / "nodes.csv")
     PAIR.save(tmp_path / "pods.csv")
-    (tmp_path / "study.toml").write_text(
+    text = (
         'until = "completion"\ncluster = {file = "nodes.csv"}\ntrace = [{file = "pods.csv"}]\n'
         '[[start_delays]]\nkind = "images"\nsizes = "1G"\nbytes_per_second = "100M"\n'
-        'delay = {kind = "fixed", value = "1s"}\n',
-        "utf-8",
+        'delay = {kind = "fixed", value = "1s"}\n'
     )
-    assert ends(load_scenario(tmp_path / "study.toml").run(progress=False)) == [21, 60]
+    assert ends(parse_scenario(text, folder=tmp_path).simulation.run("completion", progress=False)) == [21, 60]
 
 
 def test_copies_and_forks_give_the_same_run():
@@ -132,4 +138,5 @@ def test_files_of_a_trace_count_only_with_the_setting(tmp_path):
     assert ends(simulate(large, None)) == [10]
     runs = [simulate(workload, sim.FileTransfers(bytes_per_second="100M")) for workload in (small, large)]
     assert [ends(run) for run in runs] == [[11], [20]]
+    assert (len(simulate(large, None).caveats()), runs[0].caveats()) == (1, [])
     assert runs[0].manifest()["start_delays"] != runs[1].manifest()["start_delays"]
