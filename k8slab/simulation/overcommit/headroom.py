@@ -108,6 +108,11 @@ class Headroom:
         first = 2 * _AXES[resource]
         return np.asarray((self._free[node_rows, first : first + 2] < 0).any(axis=1))
 
+    def cpu_capacity(self) -> Ints:
+        """Return int64[N]: `capacity_for_pods` of the CPU."""
+        self._update()
+        return self._capacity[:, 2 * _AXES[CPU]]
+
     def calm_until_ns(self) -> int:
         """Return the time before which no node is tight, unless the state changes. It is 0 if one is tight now.
 

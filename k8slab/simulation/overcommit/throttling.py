@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 _LOAD_PERIOD_NS: Final = 60 * SECOND_NS
 # A pod gets at least the two shares of the kernel's scheduler, so it never stands still.
 _LEAST_SHARE: Final = 0.001
+# Unless a load moves to other pods, these events raise the demand on no node.
+_RELIEVING: Final = ("POD_ADDED", "UNBOUND", "FINISHED", "POD_REMOVED")
 
 
 class Throttling:
@@ -46,6 +48,7 @@ class Throttling:
         headroom.add_enforcer(CPU)
         # By pod row, each share that is below 1.
         self._shares: dict[int, float] = {}
+        self._slowing_nodes: set[int] = set()
         # By node, when it must be read again. `_next_ns` is the earliest of these times.
         self._due_ns = Column(np.int64)
         self._next_ns = 0
@@ -69,15 +72,18 @@ class Throttling:
 
     def run_once(self, now_ns: int) -> None:
         state = self._state
-        self._world.kubelets.catch_up()
-        self._due_ns.extend(state.node_count - len(self._due_ns.view), now_ns)
         changed_pods = self._read_journal(now_ns)
+        if self._next_ns > now_ns and not changed_pods:
+            return
+        self._world.kubelets.catch_up()
         (nodes,) = (self._due_ns.view <= now_ns).nonzero()
         self._due_ns.view[nodes] = NEVER
         pods = state.pods_on(nodes) if len(nodes) else nodes
         shares = np.ones(len(pods))
         if (is_contended := self._headroom.tight_nodes(CPU, state.pod_node[pods].astype(np.int64))).any():
             shares[is_contended] = self._read_shares(pods[is_contended], now_ns)
+        self._slowing_nodes.difference_update(nodes.tolist())
+        self._slowing_nodes.update(state.pod_node[pods[shares < 1]].tolist())
         self._set_shares(
             dict.fromkeys(changed_pods, 1.0) | dict(zip(pods.tolist(), shares.tolist(), strict=True)), now_ns
         )
@@ -92,15 +98,22 @@ class Throttling:
     def _read_journal(self, now_ns: int) -> list[int]:
         """Make the nodes due whose pods have changed. Return those of these pods that were slowed."""
         state = self._state
-        record = state.record(state.version if self._is_idle else self._seen)
+        if added := state.node_count - len(self._due_ns.view):
+            self._due_ns.extend(added, NEVER)  # A node is due once it has a pod.
         if self._is_idle:
-            self._due_ns.view[:] = now_ns
+            self._due_ns.view[:] = self._next_ns = now_ns
+        slowed = []
+        for change in () if self._is_idle else state.changes(self._seen):
+            pods = [row for row in change.pod_rows.tolist() if row >= 0]
+            slowed += [row for row in pods if row in self._shares]
+            nodes = {*change.node_rows.tolist(), *map(state.pod_last_node.item, pods)} - {-1}
+            if change.event_type in _RELIEVING and not self._world.usage.loads_by_owner:
+                nodes &= self._slowing_nodes
+            if nodes:
+                self._due_ns.view[list(nodes)] = self._next_ns = now_ns
         self._is_idle = False
         self._seen = state.version
-        pods = record.pod[record.pod >= 0]
-        nodes = np.concatenate([record.node, state.pod_last_node[pods]])
-        self._due_ns.view[nodes[nodes >= 0]] = now_ns
-        return [row for row in pods.tolist() if row in self._shares]
+        return slowed
 
     def _read_shares(self, pod_rows: Ints, now_ns: int) -> Floats:
         """Return the share of each pod of some tight nodes, or 1 if it is no job. Plan the next look at the nodes."""
