@@ -1,7 +1,8 @@
 """Sphinx configuration: `python -m sphinx -W docs build/site`.
 
-The pages are plain Markdown, and the README is the first. The navigation and the gallery follow from the links on the
-section pages. The notebooks, their thumbnails and the API reference are written to `docs/_generated/` before a build.
+The pages are plain Markdown, and the README is the first. The navigation follows from the links on the section pages, and
+the gallery from the index of the notebooks. The notebooks, their thumbnails and the API reference are written to
+`docs/_generated/` before a build.
 """
 
 from __future__ import annotations
@@ -35,9 +36,9 @@ from internal_names import internal_members, is_internal_export  # noqa: E402
 GENERATED = DOCS / "_generated"
 # The link at the start of each table row or list item of these pages is a child of the page.
 SECTIONS = ("index", "start", "guides", "examples", "reference", "internals")
-# An item of a list of examples: the question, and the notebook without its suffix.
-EXAMPLE = re.compile(r"^- \[([^]]+)\]\(([\w/-]+)\.ipynb\)$", re.MULTILINE)
-LIST = re.compile(r"(?:^- .*\n)+", re.MULTILINE)
+# A row of the index of the notebooks: the question, the notebook without its suffix, and the topic.
+EXAMPLE = re.compile(r"^\| \d+\. \[([^]]+)\]\(([\w-]+)\.ipynb\) \| (.*) \|$", re.MULTILINE)
+TABLE = re.compile(r"(?:^\|.*\n)+", re.MULTILINE)
 THUMBNAIL_PIXELS = (560, 360)
 API_MODULES = (
     "k8slab", "k8slab.datasets", "k8slab.simulation", "k8slab.envs", "k8slab.raft", "k8slab.analysis",
@@ -138,15 +139,20 @@ def thumbnail(notebook: dict[str, Any]) -> Image.Image:
     return picture
 
 
-def gallery(examples: re.Match[str]) -> str:
-    """Return a card for each item of a list of examples, with its topic from the index of the notebooks."""
+def cards(table: re.Match[str]) -> str:
+    """Return a card for each row of a table in the index of the notebooks."""
+    links = [
+        f"[![{topic}](_generated/{notebook}.png) **{question}** *{topic}*](_generated/{notebook}.ipynb)"
+        for question, notebook, topic in EXAMPLE.findall(table[0])
+    ]
+    return "\n\n".join(["```{container} gallery", *links, "```\n"])
+
+
+def gallery() -> tuple[str, list[str]]:
+    """Return the groups of the index of the notebooks as cards, and the notebooks' pages in that order."""
     index = (DOCS.parent / "notebooks/README.md").read_text(encoding="utf-8")
-    topics = dict(re.findall(r"\(([\w-]+)\.ipynb\) \| (.*) \|", index))
-    cards = []
-    for question, notebook in EXAMPLE.findall(examples[0]):
-        topic = topics[Path(notebook).name]
-        cards.append(f"[![{topic}]({notebook}.png) **{question}** *{topic}*]({notebook}.ipynb)")
-    return "\n\n".join(["```{container} gallery", *cards, "```\n"])
+    groups = index[index.index("\n## ") :]
+    return TABLE.sub(cards, groups), [f"_generated/{notebook}" for _, notebook, _ in EXAMPLE.findall(groups)]
 
 
 def readme() -> str:
@@ -159,7 +165,7 @@ def readme() -> str:
 def children_of(page: str, text: str) -> list[str]:
     """Return the pages below a section page. The table of guides also lists reference pages."""
     guides = (DOCS / "guides.md").read_text(encoding="utf-8")
-    own = re.findall(r"^[|-] \[[^]]+\]\(([\w/-]+)\.(?:md|ipynb)\)", text, re.MULTILINE)
+    own = re.findall(r"^[|-] \[[^]]+\]\(([\w/-]+)\.md\)", text, re.MULTILINE)
     return own + (re.findall(rf"\(({page}/[\w-]+)\.md\)", guides) if page in ("guides", "reference") else [])
 
 
@@ -204,6 +210,7 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     if page.startswith("_generated/"):
         return
     text = readme() if page == "index" else source[0]
+    text = text.replace("[notebook](../notebooks/README.md)", "notebook")  # On the site, the gallery is their index.
     text = re.sub(r"\]\(((?:\.\./)*)\.\./notebooks/", r"](\1_generated/", text)
     # The site does not hold the source tree, so a link into it becomes its path.
     source_link = r"\[([^]]+)\]\((?:\.\./)+((?:k8slab|tests)/[^)]*)\)"
@@ -211,7 +218,8 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     if page in SECTIONS:
         children = children_of(page, text)
         if page == "examples":
-            text = LIST.sub(gallery, text)
+            groups, children = gallery()
+            text += groups
         text += "\n".join(["", "```{toctree}", ":hidden:", *children, "```", ""])
     elif page == "reference/api":
         title, introduction, rest = text.split("\n\n", 2)

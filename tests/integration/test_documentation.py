@@ -104,18 +104,17 @@ def test_source_paths_exist(page):
     assert [path for path in paths if not (ROOT / path).exists() and not (ROOT / "k8slab" / path).exists()] == []
 
 
-def test_section_pages_list_every_page_and_notebook_once():
+def test_section_pages_list_every_page_once():
     def listed(page):
         return re.findall(r"^[|-] \[[^]]+\]\(([^)]+)\)", read(page), re.MULTILINE)
 
     assert [link for link in listed("README.md") if link.count("/") == 1] == [
         f"docs/{page}" for page in listed("docs/index.md")
     ]
-    sections = ("index", "start", "examples", "reference", "internals")
+    sections = ("index", "start", "reference", "internals")
     found = [file for section in sections for file in listed(f"docs/{section}.md")]
     found += re.findall(r"\]\(((?:guides|reference)/[^)]+)\)", read("docs/guides.md"))
-    notebooks = [f"../notebooks/{file.name}" for file in ROOT.glob("notebooks/*.ipynb")]
-    assert sorted(["index.md", *found]) == sorted([*(page.removeprefix("docs/") for page in PAGES[1:]), *notebooks])
+    assert sorted(["index.md", *found]) == sorted(page.removeprefix("docs/") for page in PAGES[1:])
 
 
 def test_readme_has_at_most_600_words_of_prose():

@@ -95,17 +95,14 @@ def test_notebook_imports_only_ports_from_the_domain(path: Path) -> None:
 
 
 @each_notebook
-def test_gallery_shows_the_title_of_the_notebook(path: Path) -> None:
+def test_index_shows_the_title_of_the_notebook(path: Path) -> None:
     title = _read(path).cells[0].source.splitlines()[0].removeprefix("# ")
-    assert f"- [{title}](../notebooks/{path.name})\n" in (ROOT / "docs/examples.md").read_text(encoding="utf-8")
+    assert f"| {path.name[:2]}. [{title}]({path.name}) |" in (ROOT / "notebooks/README.md").read_text(encoding="utf-8")
 
 
-def test_index_lists_every_notebook_in_the_groups_of_the_gallery() -> None:
+def test_index_lists_every_notebook_once() -> None:
     index = (ROOT / "notebooks/README.md").read_text(encoding="utf-8")
-    gallery = (ROOT / "docs/examples.md").read_text(encoding="utf-8").replace("../notebooks/", "")
     assert sorted(re.findall(r"\]\((.*\.ipynb)\)", index)) == [path.name for path in NOTEBOOKS]
-    headings_and_links = re.compile(r"## .*|\[.*\.ipynb\)")
-    assert headings_and_links.findall(index) == headings_and_links.findall(gallery)
 
 
 @pytest.mark.long

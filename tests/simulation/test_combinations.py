@@ -1,0 +1,225 @@
+"""The tables of docs/reference/combinations.md say which features run together."""
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import combinations
+from typing import Any
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab import simulation as sim
+from k8slab.errors import InputError, PluginError
+from tests.support.documentation import read
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+
+NODES = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 16, "memory": "64Gi", "label:pool": "main"})
+JOB_NAMES = ["first", "second", "third", "fourth"]
+JOBS = {"pod": JOB_NAMES, "job": JOB_NAMES, "tenant": "team", "cpu": 2, "memory": "1Gi", "duration_s": 20}
+WEB = sim.Deployment("web", {"cpu": 1, "memory": "1Gi"}, replicas=2, load=sim.Load(cpu=1))
+
+
+def kueue_object(kind: str, name: str, **spec: Any) -> dict[str, Any]:
+    return {"apiVersion": "kueue.x-k8s.io/v1beta2", "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+
+def kueue(**flavor: Any) -> k8slab.Kueue:
+    """Return one queue with enough quota for all jobs."""
+    quotas = [{"name": "cpu", "nominalQuota": 32}, {"name": "memory", "nominalQuota": "128Gi"}]
+    group = {"coveredResources": ["cpu", "memory"], "flavors": [{"name": "main", "resources": quotas}]}
+    return k8slab.Kueue(
+        [
+            kueue_object("Topology", "nodes", levels=[{"nodeLabel": "kubernetes.io/hostname"}]),
+            kueue_object("ResourceFlavor", "main", **flavor),
+            kueue_object("ClusterQueue", "all", namespaceSelector={}, resourceGroups=[group]),
+            kueue_object("LocalQueue", "team", clusterQueue="all"),
+        ]
+    )
+
+
+@k8slab.batch_policy
+def first_node(pods, feasible):
+    return {pod: feasible[pod].argmax() for pod in range(len(pods))}
+
+
+@dataclass
+class Once:
+    """A controller that acts once, while the job "first" runs."""
+
+    name: str
+    act: Callable[[sim.ClusterView, sim.ClusterActions], bool]
+    succeeded: bool | None = None
+    period = "5s"
+
+    def reconcile(self, cluster, actions):
+        if self.succeeded is None and cluster.time_s >= 10:
+            self.succeeded = self.act(cluster, actions)
+
+
+def move(cluster, actions):
+    pod = cluster.pods(workload="web")[0]
+    return actions.move(pod.name, "b" if pod.node == "a" else "a", live=True)
+
+
+def resize_job(cluster, actions):
+    job = next(pod for pod in cluster.pods(phase="running") if pod.name.startswith("first"))
+    return actions.resize(job.name, requests={"cpu": "500m"})
+
+
+def resize_deployment(cluster, actions):
+    return actions.resize("web", requests={"cpu": "500m"})
+
+
+# The arguments of `Simulation` for each feature of the page. "columns" go to the table of jobs.
+FEATURES: dict[str, dict[str, Any]] = {
+    "a `queue` other than `kubernetes`": {"queue": "fcfs"},
+    "gangs": {"columns": {"gang": [None, None, "pair", "pair"], "job": ["first", "second", "pair", "pair"]}},
+    "elastic jobs": {"arrays": {"min_cores": [2, 1, 2, 2], "max_cores": [2, 4, 2, 2]}},
+    "`kueue`": {"kueue": kueue()},
+    "`checkpoints`": {"checkpoints": k8slab.Checkpoints("10s")},
+    "`speed`": {"speed": sim.CpuContention()},
+    "a batch policy": {"policy": first_node},
+    "`schedulers`": {"schedulers": sim.Schedulers(count=2, decision_time="10ms")},
+    "`actions.move`": {"controllers": [Once("move", move)]},
+    "`actions.resize` of a job": {"controllers": [Once("resize-job", resize_job)]},
+    "`actions.resize` of a deployment": {"controllers": [Once("resize-deployment", resize_deployment)]},
+    "dependencies": {"columns": {"depends_on": [None, "first", None, None]}},
+    "workflows": {"columns": {"workflow": ["early", "early", "late", "late"]}},
+    "`usage`": {"usage": sim.Usage(cpu=0.5)},
+    "overcommit": {"cluster": NODES.with_overcommit(cpu=2), "usage": "workloads"},
+    "`faults`": {"faults": [sim.ListedFailures(events=[{"at": "50s", "duration": "5s", "node": "b"}])]},
+    "`store`": {"store": sim.Store()},
+    "`horizontalautoscaler`": {"autoscalers": [sim.HorizontalAutoscaler("web", 2, 4)]},
+    "`verticalautoscaler`": {"autoscalers": [sim.VerticalAutoscaler("web")]},
+    "`clusterautoscaler`": {
+        "autoscalers": [sim.ClusterAutoscaler(groups=[{"name": "extra", "instance_type": "general-4"}])]
+    },
+    "`karpenter`": {"autoscalers": [sim.Karpenter()]},
+    "`descheduler`": {"autoscalers": [sim.Descheduler(period="30s")]},
+}
+
+
+def jobs(columns: dict[str, Any] | None = None, arrays: dict[str, Any] | None = None) -> k8slab.Workload:
+    return k8slab.Workload.from_frame(JOBS | (columns or {})).with_arrays(**(arrays or {}))
+
+
+def simulate(*features: dict[str, Any]) -> k8slab.Run:
+    """Run four jobs and a Deployment for a minute, with the arguments of all these features."""
+    arguments: dict[str, Any] = {}
+    for feature in features:
+        for key, value in feature.items():
+            if isinstance(value, list):
+                arguments[key] = arguments.get(key, []) + value
+            elif isinstance(value, dict):
+                arguments[key] = arguments.get(key, {}) | value
+            else:
+                arguments[key] = value
+    workload = jobs(arguments.pop("columns", None), arguments.pop("arrays", None))
+    return k8slab.Simulation(arguments.pop("cluster", NODES), [workload, WEB], **arguments).run("1m", progress=False)
+
+
+def tables(page: str) -> list[list[list[str]]]:
+    """Return the cells of each table by row, with the headings in the first row."""
+    found = []
+    for table in re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE):
+        headings, _, *rows = table.splitlines()
+        found.append([[cell.strip() for cell in row.strip("|").split("|")] for row in (headings, *rows)])
+    return found
+
+
+PAGE = read("docs/reference/combinations.md").lower()
+(_, *COLUMNS), *GRID = tables(PAGE)[0]
+_, *REFUSED_PAIRS = tables(PAGE)[1]
+_, *REFUSED_SETTINGS = tables(PAGE)[2]
+OTHERS = re.split(r",\s", re.findall(r"with each other: (.*?)\.\n", PAGE, re.DOTALL)[0])
+LISTED = [*(row[0] for row in GRID), *COLUMNS, *OTHERS]
+REFUSED = {frozenset(row[:2]) for row in REFUSED_PAIRS} | {
+    frozenset((feature, column))
+    for feature, *cells in GRID
+    for column, cell in zip(COLUMNS, cells, strict=True)
+    if cell == "no"
+}
+PAIRS = list(combinations(LISTED, 2))
+
+
+def ids(pair: Sequence[str]) -> str:
+    return "+".join(pair).replace("`", "")
+
+
+def test_page_lists_the_features_that_are_run():
+    assert sorted(LISTED) == sorted(FEATURES)
+    assert {cell for _, *cells in GRID for cell in cells} <= {"yes", "no"}
+    assert set().union(*REFUSED) <= set(FEATURES)
+    assert [row[0] for row in REFUSED_SETTINGS] == list(SETTINGS)
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("pair", [pair for pair in PAIRS if frozenset(pair) not in REFUSED], ids=ids)
+def test_allowed_pair_finishes_its_jobs_and_actions(pair):
+    run = simulate(*(FEATURES[name] for name in pair))
+    assert set(run.frames.jobs["status"]) == {"completed"}
+    assert all(controller.succeeded for controller in run.controllers.values())
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("pair", [pair for pair in PAIRS if frozenset(pair) in REFUSED], ids=ids)
+def test_refused_pair_raises(pair):
+    acts = any(name.startswith("`actions.") for name in pair)
+    with pytest.raises(PluginError if acts else InputError) as caught:
+        simulate(*(FEATURES[name] for name in pair))
+    assert isinstance(caught.value.__cause__ if acts else caught.value, InputError)
+
+
+def stream_of(shapes: k8slab.Workload) -> k8slab.Run:
+    stream = sim.PodStream("batch", shapes, sim.Poisson("10s"), sim.Exponential("10s"))
+    return k8slab.Simulation(NODES, stream).run("1m")
+
+
+def replay(**settings: Any) -> k8slab.QueueComparison:
+    return k8slab.replay(k8slab.datasets.example_trace(jobs=20), **settings)
+
+
+# A call for each row of the table "Refused settings", and a part of its message.
+SETTINGS: dict[str, tuple[Callable[[], object], str]] = {
+    "`policy.with_order` in a simulation": (
+        lambda: simulate({"policy": k8slab.policy("first-fit").with_order(lambda pods: pods.cpu_milli)}),
+        "order",
+    ),
+    "backfilling with `preemption`": (
+        lambda: k8slab.QueuePolicy(when_blocked="backfill", preemption="suspend"),
+        "preemption requires when_blocked",
+    ),
+    "backfilling with `allocate`": (
+        lambda: k8slab.QueuePolicy(when_blocked="backfill", allocate=lambda jobs, capacity: {}),
+        "backfill",
+    ),
+    "a topology in both kueue and the queue policy": (
+        lambda: simulate(
+            {
+                "kueue": kueue(topologyName="nodes", nodeLabels={"pool": "main"}),
+                "queue": k8slab.QueuePolicy(topology=k8slab.Topology(["pool"])),
+            }
+        ),
+        "topology",
+    ),
+    "gangs in a `podstream`": (lambda: stream_of(jobs(**FEATURES["gangs"])), "gang"),
+    "elastic jobs in a `podstream`": (lambda: stream_of(jobs(**FEATURES["elastic jobs"])), "elastic"),
+    "overcommit without `usage`": (lambda: simulate({"cluster": NODES.with_overcommit(cpu=2)}), "need the argument"),
+    "a batch policy in `replay` with its default queues": (lambda: replay(policy=first_node), "batch"),
+    "`schedulers` in `replay` with its default queues": (lambda: replay(**FEATURES["`schedulers`"]), "schedulers"),
+    "`resample` with recorded usage": (
+        lambda: replay(resample=2, block="10m", usage=pd.DataFrame({"job": ["1"], "cpu": [1]})),
+        "usage",
+    ),
+}
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_refused_setting_raises(setting):
+    call, message = SETTINGS[setting]
+    with pytest.raises(InputError, match=message):
+        call()
