@@ -1,7 +1,7 @@
 """Sphinx configuration: `python -m sphinx -W docs build/site`.
 
-The pages are plain Markdown, and the README is the first. The navigation follows from the links on the section pages, and
-the gallery from the index of the notebooks. The notebooks, their thumbnails and the API reference are written to
+The pages are plain Markdown, and the README is the first. The navigation follows from the links on the section pages,
+and the gallery from the index of the notebooks. The notebooks, their thumbnails and the API reference are written to
 `docs/_generated/` before a build.
 """
 
