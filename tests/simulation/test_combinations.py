@@ -11,6 +11,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.analysis.runtime.input_summary import idle_settings
 from k8slab.errors import InputError, PluginError
 from tests.support.documentation import read
 
@@ -64,6 +65,11 @@ def move(cluster, actions):
     return actions.move(pod.name, "b" if pod.node == "a" else "a", live=True)
 
 
+def move_job(cluster, actions):
+    job = next(pod for pod in cluster.pods(phase="running") if pod.name.startswith("first"))
+    return actions.move(job.name, "b" if job.node == "a" else "a", live=True)
+
+
 def resize_job(cluster, actions):
     job = next(pod for pod in cluster.pods(phase="running") if pod.name.startswith("first"))
     return actions.resize(job.name, requests={"cpu": "500m"})
@@ -75,7 +81,8 @@ def resize_deployment(cluster, actions):
 
 # The arguments of `Simulation` for each feature of the page. "columns" go to the table of jobs.
 FEATURES: dict[str, dict[str, Any]] = {
-    "a `queue` other than `kubernetes`": {"queue": "fcfs"},
+    "a plain queue order": {"queue": "fcfs"},
+    "any other queue policy": {"queue": "easy"},
     "gangs": {"columns": {"gang": [None, None, "pair", "pair"], "job": ["first", "second", "pair", "pair"]}},
     "elastic jobs": {"arrays": {"min_cores": [2, 1, 2, 2], "max_cores": [2, 4, 2, 2]}},
     "`kueue`": {"kueue": kueue()},
@@ -83,7 +90,9 @@ FEATURES: dict[str, dict[str, Any]] = {
     "`speed`": {"speed": sim.CpuContention()},
     "a batch policy": {"policy": first_node},
     "`schedulers`": {"schedulers": sim.Schedulers(count=2, decision_time="10ms")},
-    "`actions.move`": {"controllers": [Once("move", move)]},
+    "`start_delays`": {"start_delays": sim.ColdStarts("1s"), "columns": {"label:function": "one"}},
+    "`actions.move` of a replica": {"controllers": [Once("move", move)]},
+    "`actions.move` of a job": {"controllers": [Once("move-job", move_job)]},
     "`actions.resize` of a job": {"controllers": [Once("resize-job", resize_job)]},
     "`actions.resize` of a deployment": {"controllers": [Once("resize-deployment", resize_deployment)]},
     "dependencies": {"columns": {"depends_on": [None, "first", None, None]}},
@@ -106,8 +115,8 @@ def jobs(columns: dict[str, Any] | None = None, arrays: dict[str, Any] | None = 
     return k8slab.Workload.from_frame(JOBS | (columns or {})).with_arrays(**(arrays or {}))
 
 
-def simulate(*features: dict[str, Any]) -> k8slab.Run:
-    """Run four jobs and a Deployment for a minute, with the arguments of all these features."""
+def simulation(*features: dict[str, Any]) -> k8slab.Simulation:
+    """Return four jobs and a Deployment, with the arguments of all these features."""
     arguments: dict[str, Any] = {}
     for feature in features:
         for key, value in feature.items():
@@ -118,7 +127,11 @@ def simulate(*features: dict[str, Any]) -> k8slab.Run:
             else:
                 arguments[key] = value
     workload = jobs(arguments.pop("columns", None), arguments.pop("arrays", None))
-    return k8slab.Simulation(arguments.pop("cluster", NODES), [workload, WEB], **arguments).run("1m", progress=False)
+    return k8slab.Simulation(arguments.pop("cluster", NODES), [workload, WEB], **arguments)
+
+
+def simulate(*features: dict[str, Any]) -> k8slab.Run:
+    return simulation(*features).run("1m", progress=False)
 
 
 def tables(page: str) -> list[list[list[str]]]:
@@ -134,6 +147,7 @@ PAGE = read("docs/reference/combinations.md").lower()
 (_, *COLUMNS), *GRID = tables(PAGE)[0]
 _, *REFUSED_PAIRS = tables(PAGE)[1]
 _, *REFUSED_SETTINGS = tables(PAGE)[2]
+_, *INEFFECTIVE_ROWS = tables(PAGE)[3]
 OTHERS = re.split(r",\s", re.findall(r"with each other: (.*?)\.\n", PAGE, re.DOTALL)[0])
 LISTED = [*(row[0] for row in GRID), *COLUMNS, *OTHERS]
 REFUSED = {frozenset(row[:2]) for row in REFUSED_PAIRS} | {
@@ -169,7 +183,7 @@ def test_allowed_pair_finishes_its_jobs_and_actions(pair):
 def test_refused_pair_raises(pair):
     acts = any(name.startswith("`actions.") for name in pair)
     with pytest.raises(PluginError if acts else InputError) as caught:
-        simulate(*(FEATURES[name] for name in pair))
+        (simulate if acts else simulation)(*(FEATURES[name] for name in pair))
     assert isinstance(caught.value.__cause__ if acts else caught.value, InputError)
 
 
@@ -223,3 +237,53 @@ def test_refused_setting_raises(setting):
     call, message = SETTINGS[setting]
     with pytest.raises(InputError, match=message):
         call()
+
+
+TENANTS = jobs({"tenant": ["team", "team", "other", "other"], "arrival_s": [0, 1, 2, 3]})
+# A value of each setting, the arguments with which it has no effect, and those with which it can have one.
+INEFFECTIVE: dict[str, tuple[Any, dict[str, Any], dict[str, Any]]] = {
+    "queue": ("easy", {"workload": WEB}, {}),
+    "kueue": (kueue(), {"workload": WEB}, {}),
+    "speed": (sim.CpuContention(), {"workload": WEB}, {}),
+    "checkpoints": (k8slab.Checkpoints("10s"), {"workload": WEB}, {"workload": sim.Job("once", {"cpu": 1})}),
+    "tenant_weights": ({"team": 2}, {"queue": "easy"}, {"queue": "drf"}),
+    "load_factor": (2, {"workload": WEB}, {}),
+    "start_ready": (False, {}, {"workload": WEB}),
+    "priority_classes": ({"high": 9}, {}, {"namespaces": [sim.Namespace(name="default")]}),
+}
+
+
+def test_page_lists_the_settings_without_effect():
+    assert [name for row in INEFFECTIVE_ROWS for name in re.findall(r"\w+", row[0])] == list(INEFFECTIVE)
+
+
+@pytest.mark.parametrize("name", INEFFECTIVE)
+def test_setting_is_refused_only_if_it_can_have_no_effect(name):
+    value, without, with_effect = INEFFECTIVE[name]
+    common = {"cluster": NODES, "workload": TENANTS}
+    with pytest.raises(InputError, match=f"{name} has no effect"):
+        k8slab.Simulation(**common | without | {name: value})
+    with pytest.raises(InputError, match=f"{name} has no effect"):
+        k8slab.Simulation(**common | without).replaced(**{name: value})
+    assert name not in idle_settings([k8slab.Simulation(**common | with_effect | {name: value}).run("10s")])
+
+
+@pytest.mark.parametrize("own", [{"queue": lambda job: job.tenant_share}, {"speed": lambda job: 1 - job.tenant_share}])
+def test_own_function_may_read_the_weights(own):
+    assert k8slab.Simulation(NODES, TENANTS, tenant_weights={"team": 2}, **own).tenant_weights == {"team": 2}
+
+
+def test_replay_shares_weights_only_with_a_queue_that_reads_them():
+    with pytest.raises(InputError, match="tenant_weights has no effect"):
+        k8slab.replay(TENANTS, NODES, tenant_weights={"team": 2})
+    runs = k8slab.replay(TENANTS, NODES, ["easy", "drf"], tenant_weights={"team": 2}).runs
+    assert "tenant weights" in runs["drf"].methods()
+    assert "tenant weights" not in runs["easy"].methods()
+
+
+def test_variants_share_a_setting():
+    def run(queue, seed):
+        return k8slab.Simulation(NODES, TENANTS, queue=queue, tenant_weights={"team": 2}, seed=seed).run("completion")
+
+    assert len(k8slab.sweep(run, {"queue": ["easy", "drf"]}, seeds=1, workers=1).means()) == 2
+    assert "tenant weights" not in run("drf", 0).simulation.replaced(queue="easy").run("1m").methods()

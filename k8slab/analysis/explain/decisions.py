@@ -31,6 +31,11 @@ class PastDecisions:
     def _attempts(self, pod: int) -> Ints:
         return np.arange(self._pod.searchsorted(pod), self._pod.searchsorted(pod, side="right"))
 
+    def is_deciding(self, pod: int, now_ns: int) -> bool:
+        """Return whether a scheduler had the pod at a time."""
+        attempts = self._attempts(pod)
+        return bool(((self._start_ns[attempts] <= now_ns) & (now_ns < self._end_ns[attempts])).any())
+
     def find(self, pod: int, now_ns: int, *, unless_failed: bool = False) -> Finding | None:
         """Return a finding if a scheduler had the pod, or if none was idle.
 

@@ -32,6 +32,7 @@ from k8slab.simulation.health.detection import all_detectors
 from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs
 from k8slab.simulation.health.specs import Health, adopted_probes
 from k8slab.simulation.jobs.load_factor import has_arrival_times
+from k8slab.simulation.runtime.ineffective import ineffective_settings
 from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.simulation.workloads.overrides import with_overrides
 from k8slab.simulation.workloads.random_usage import RandomUsage
@@ -112,9 +113,11 @@ def run_clauses(run: RunRecord) -> list[Clause]:
     else:
         clauses += policy_clauses(simulation.policy.arguments(), is_named=False)
     clauses += _default_queue_clauses(run)
-    clauses += statements([*_queue_sentences(run), WORKFLOW_METHODS if run.world.jobs.workflows.exist else ""])
+    ineffective = ineffective_settings(simulation)
+    clauses += statements([] if "queue" in ineffective else _queue_sentences(run))
+    clauses += statements([WORKFLOW_METHODS if run.world.jobs.workflows.exist else ""])
     for setting in SETTINGS:
-        if setting.name not in _STATED_ELSEWHERE:
+        if setting.name not in _STATED_ELSEWHERE and setting.name not in ineffective:
             rows = setting.other_rows(simulation)
             clauses += statements(f"For the {row.kind}, we used {row.text.replace(': ', ' = ')}." for row in rows)
             clauses += object_clauses(setting.objects_in(simulation))
@@ -176,7 +179,7 @@ def _usage_sentences(simulation: RunInputs) -> list[str]:
 
 def _default_queue_clauses(run: RunRecord) -> list[Clause]:
     """Describe kube-scheduler's queue, if the run has it. A paragraph states it if pods waited in any of its runs."""
-    if isinstance(run.world.scheduler, JobScheduler | BatchScheduler):
+    if isinstance(run.world.scheduler, JobScheduler | BatchScheduler) or run.world.queue_order is not None:
         return []
     backoff = f"{length_text(Backoff.initial_ns)} to {length_text(Backoff.max_ns)}"
     text = f"kube-scheduler's queue, where a failed attempt starts a backoff of {backoff} that lets later pods go first"
@@ -185,9 +188,9 @@ def _default_queue_clauses(run: RunRecord) -> list[Clause]:
 
 
 def _queue_sentences(run: RunRecord) -> list[str]:
-    if not isinstance(scheduler := run.world.scheduler, JobScheduler):
+    if not isinstance(run.world.scheduler, JobScheduler) and run.world.queue_order is None:
         return []
-    table = scheduler.parts.table
+    table = run.built_frames.job_outcomes.table
     queue = run.simulation.queue
     kueue = run.simulation.kueue
     jobs = {"estimate_s": table.estimate_ns[: table.count], "duration_s": table.duration_ns[: table.count]}

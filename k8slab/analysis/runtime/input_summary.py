@@ -13,6 +13,7 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Workload
 from k8slab.domain.columns import NEVER
 from k8slab.policies import FILTERS
+from k8slab.simulation.runtime.ineffective import ineffective_settings
 from k8slab.simulation.runtime.setting_text import Row, value_row
 from k8slab.simulation.runtime.settings import SETTINGS, Setting
 from k8slab.units import counted
@@ -69,7 +70,7 @@ def summarize_inputs(simulation: RunInputs, *, is_policy_idle: bool = False) -> 
     pods = [getattr(part, "pods", part) for part in simulation.parts]
     sources = [simulation.cluster.source, *(item.source for item in pods if isinstance(item, Workload))]
     idle = [setting.name for setting in SETTINGS if setting.has_effect and not setting.has_effect(simulation)]
-    idle += ["policy"] if is_policy_idle else []
+    idle += [*ineffective_settings(simulation), *(["policy"] if is_policy_idle else [])]
     rows = [row | {IDLE: "yes"} if row["setting"] in idle else row for row in input_rows([simulation])]
     return InputSummary(rows, [source for source in dict.fromkeys(sources) if source])
 

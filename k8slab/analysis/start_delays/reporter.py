@@ -73,7 +73,7 @@ def start_delay_metrics(run: RunRecord, warmup_ns: int) -> Metrics:
     starts = [start for start in delays.starts if start.bound_ns >= warmup_ns and start.items]
     lengths_ns = [start.start_ns - start.bound_ns for start in starts if start.end_ns == start.start_ns]
     # Without any start, no pod was delayed. If all were aborted, their length is unknown.
-    delay_s = np.array(lengths_ns or [np.nan if starts else 0]) / SECOND_NS
+    delay_s = (np.array(lengths_ns) if lengths_ns else np.array([np.nan if starts else 0])) / SECOND_NS
     metrics = {
         START_DELAY: (float(delay_s.mean()), "s"),
         "start_delay_p95": (float(np.percentile(delay_s, 95)), "s"),

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, overload
 
 from k8slab.analysis.trials.question import Better, MetricNames, Question
-from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queues
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue, as_queues
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
 from k8slab.datasets.traces.loading import warn_without_run_times
 from k8slab.domain.api_parsing import expect_list
@@ -88,7 +88,8 @@ def replay(
         sequence, different policies with the same name are numbered.
     kueue : Kueue or path, or a sequence or mapping of these, default ()
         Kueue configurations, each of which is one more queue of the comparison. They replace the default `queues`.
-        Without a `cluster`, the pool is as large as their quotas, so that only quota limits.
+        The jobs that they admit start in the order of `queue`, as in `Simulation`. Without a `cluster`, the pool is as
+        large as their quotas, so that only quota limits.
     warmup : str or float, default 0
         Leave the jobs that were submitted before this time out of the metrics and distributions. For a
         `Trace.window`, 0 stands for the window's warm-up.
@@ -168,13 +169,12 @@ def replay(
     trace, cluster = _trace_and_cluster(trace, cluster)
     check_workers(workers)
     duration_ns(warmup, "warmup")
-    if "queue" in settings:  # `Simulation` accepts it, but each run replaces it.
-        queues = _queues_or_queue(queues, settings["queue"])
+    queue = settings.get("queue")  # `Simulation` accepts it, but each run replaces it.
     settings = _run_settings(settings, trace)
     source = _read_jobs(trace)
     blocks = blocks_of(source, resample, block)
     configurations = kueue_inputs.configurations(kueue or (), has_cluster=cluster is not None)
-    policies, kueue_of = _queues_with_kueue(queues, configurations)
+    policies, kueue_of = _queues_with_kueue(queues, queue, configurations)
     question.check_baseline([policy.name for policy in policies])
 
     # Without a cluster, Kueue runs on a pool of the size of its quotas.
@@ -260,12 +260,15 @@ def _node_groups(autoscalers: Iterable[object]) -> list[NodeGroup]:
 
 
 def _queues_with_kueue(
-    queues: Queues | None, configurations: Sequence[Kueue]
+    queues: Queues | None, queue: QueueLike | None, configurations: Sequence[Kueue]
 ) -> tuple[list[QueuePolicy], dict[str, Kueue]]:
     """Return all queues to compare, and the Kueue configuration of each queue that has one, by the queue's name."""
+    if queue is not None and not configurations:
+        queues = _queues_or_queue(queues, queue)
     defaults = () if configurations else DEFAULT_QUEUES
     listed = as_queues(defaults if queues is None else queues)
-    policies = _named_queues(listed, [kueue.name for kueue in configurations])
+    under_kueue = as_queue(queue) if queue is not None and configurations else KUBERNETES
+    policies = _named_queues(listed, [replace(under_kueue, name=kueue.name) for kueue in configurations])
     with_kueue = policies[len(listed) :]
     return policies, {policy.name: kueue for policy, kueue in zip(with_kueue, configurations, strict=True)}
 
@@ -290,9 +293,9 @@ def _trace_and_cluster(
     )
 
 
-def _named_queues(given: Sequence[QueuePolicy], kueue_names: Sequence[str]) -> list[QueuePolicy]:
-    """Return the policies, followed by kube-scheduler's queue policy under the name of each Kueue configuration."""
-    policies = [*given, *(replace(KUBERNETES, name=name) for name in kueue_names)]
+def _named_queues(given: Sequence[QueuePolicy], under_kueue: Sequence[QueuePolicy]) -> list[QueuePolicy]:
+    """Return the policies, followed by those that have the names of Kueue configurations."""
+    policies = [*given, *under_kueue]
     names = [policy.name for policy in policies]
     if not policies or any(given.count(policy) > 1 for policy in given):
         raise InputError(f"the queues are named {names}; expected at least one queue, and each name once")

@@ -24,7 +24,6 @@ from k8slab.domain.resources import GPU, PODS, is_gpu
 from k8slab.domain.topology.columns import REQUEST_LABELS, request_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.incremental.service import PlacementService
-from k8slab.simulation.jobs.elastic import has_size_ranges
 from k8slab.simulation.jobs.sources import BarePods
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.runtime.world import World
@@ -62,8 +61,6 @@ def _check_workloads(world: World) -> None:
             raise InputError(
                 f"{name} has the label {QUEUE_LABEL}, but only the jobs of a trace or stream can be queued"
             )
-    if any(map(has_size_ranges, world.workload_parts)):
-        raise InputError("elastic jobs are not modeled under Kueue. Remove their size ranges")
 
 
 def _queues_of_jobs(
