@@ -17,14 +17,14 @@ _RAFT: Final = "k8slab.raft"
 _ENVS: Final = "k8slab.envs"
 # The classes of other public modules that the guides construct. A test compares this list with the guides.
 _CLASSES_OF_GUIDES: Final = (
-    "ClientModel", "ClusterAutoscaler", "Crash", "Deployment", "Diurnal", "Drain", "Elasticity", "ElectionSetup",
-    "Energy", "Exponential", "FixedTimeout", "Health", "HorizontalAutoscaler", "InstanceCatalogue", "InstanceType",
-    "Isolate", "Karpenter", "LeaseMonitor", "ListedFailures", "Load", "LocalNetwork", "LocalitySpeed", "LogNormal",
-    "LostHeartbeats", "Metric", "NetworkModel", "NodeFailures", "NodeGroup", "NodePool", "PhiAccrual", "PodHangs",
-    "PodScheduler", "PodStream", "Poisson", "PrometheusExporter", "PrometheusSource", "RecordedLoad", "RedisConsensus",
-    "ReportedHealth", "Request", "ResponseTime", "SpotInterruptions", "SqlStorage", "SqliteLogStore", "StatefulSet",
-    "Store", "ThresholdAutoscaler", "Traffic", "Transfer", "UnavailableOfferings", "Usage", "VerticalAutoscaler",
-    "VirtualClock", "WorkloadUpdate", "ZmqNetwork",
+    "ClientModel", "ClusterAutoscaler", "ColdStarts", "Crash", "Deployment", "Diurnal", "Drain", "Elasticity",
+    "ElectionSetup", "Energy", "Exponential", "FileTransfers", "FixedTimeout", "Health", "HorizontalAutoscaler",
+    "ImagePulls", "InstanceCatalogue", "InstanceType", "Isolate", "Karpenter", "LeaseMonitor", "ListedFailures", "Load",
+    "LocalNetwork", "LocalitySpeed", "LogNormal", "LostHeartbeats", "Metric", "NetworkModel", "NodeFailures",
+    "NodeGroup", "NodePool", "PhiAccrual", "PodHangs", "PodScheduler", "PodStream", "Poisson", "PrometheusExporter",
+    "PrometheusSource", "RecordedLoad", "RedisConsensus", "ReportedHealth", "Request", "ResponseTime", "Schedulers",
+    "SpotInterruptions", "SqlStorage", "SqliteLogStore", "StatefulSet", "Store", "ThresholdAutoscaler", "Traffic",
+    "Transfer", "UnavailableOfferings", "Usage", "VerticalAutoscaler", "VirtualClock", "WorkloadUpdate", "ZmqNetwork",
 )  # fmt: skip
 
 

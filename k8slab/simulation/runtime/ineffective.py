@@ -21,7 +21,7 @@ _SHARED: Final = ContextVar("shared", default=False)
 
 @contextmanager
 def shared_settings() -> Iterator[None]:
-    """Accept all settings, for a simulation from which variants are derived."""
+    """Accept all settings, for a simulation from which variants are derived, or whose settings a dump gives."""
     token = _SHARED.set(True)
     try:
         yield
