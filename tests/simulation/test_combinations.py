@@ -243,12 +243,11 @@ TENANTS = jobs({"tenant": ["team", "team", "other", "other"], "arrival_s": [0, 1
 # A value of each setting, the arguments with which it has no effect, and those with which it can have one.
 INEFFECTIVE: dict[str, tuple[Any, dict[str, Any], dict[str, Any]]] = {
     "queue": ("easy", {"workload": WEB}, {}),
-    "kueue": (kueue(), {"workload": WEB}, {}),
+    "kueue": (kueue(), {"workload": WEB}, {"workload": jobs()}),
     "speed": (sim.CpuContention(), {"workload": WEB}, {}),
     "checkpoints": (k8slab.Checkpoints("10s"), {"workload": WEB}, {"workload": sim.Job("once", {"cpu": 1})}),
     "tenant_weights": ({"team": 2}, {"queue": "easy"}, {"queue": "drf"}),
     "load_factor": (2, {"workload": WEB}, {}),
-    "start_ready": (False, {}, {"workload": WEB}),
     "priority_classes": ({"high": 9}, {}, {"namespaces": [sim.Namespace(name="default")]}),
 }
 

@@ -9,12 +9,10 @@ from dataclasses import replace
 from typing import Final
 
 from k8slab.application.jobs.queue_policy import KUBERNETES, QUEUES
-from k8slab.datasets import Workload
 from k8slab.domain.streams import SWEEP_DRAWS
 from k8slab.errors import InputError
 from k8slab.simulation.jobs.load_factor import has_arrival_times
 from k8slab.simulation.runtime.settings import RunInputs, has_jobs
-from k8slab.simulation.workloads.specs import PodStream
 
 _SHARED: Final = ContextVar("shared", default=False)
 
@@ -32,7 +30,6 @@ def shared_settings() -> Iterator[None]:
 def ineffective_settings(inputs: RunInputs) -> dict[str, str]:
     """Return the reason for each given setting that can have no effect, by its name."""
     no_jobs = "" if has_jobs(inputs) else "the run has no jobs"
-    has_only_pods = all(isinstance(part, Workload | PodStream) for part in inputs.parts)
     reasons = {
         "queue": inputs.queue != KUBERNETES and no_jobs,
         "kueue": inputs.kueue is not None and no_jobs,
@@ -44,7 +41,6 @@ def ineffective_settings(inputs: RunInputs) -> dict[str, str]:
         "load_factor": inputs.load_factor != 1
         and not any(map(has_arrival_times, inputs.parts))
         and "no pod has an arrival time",
-        "start_ready": not inputs.start_ready and has_only_pods and "the run has no replicas",
         "priority_classes": inputs.priority_classes and not inputs.namespaces and "only quotas of namespaces read them",
     }
     return {name: reason for name, reason in reasons.items() if isinstance(reason, str) and reason}

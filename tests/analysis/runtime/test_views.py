@@ -16,7 +16,8 @@ from k8slab.units import format_duration
 def test_simulation_view_lists_inputs_and_escapes_names():
     cluster, web = k8slab.Cluster.synthetic(3), Deployment("web", {"cpu": 1})
     queue = QueuePolicy(lambda job: job.submit_s, name="<b>")
-    view = Simulation(cluster, web, autoscalers=[HorizontalAutoscaler("web")], queue=queue, seed=7)._repr_html_()
+    parts = [web, k8slab.Workload.synthetic(2)]
+    view = Simulation(cluster, parts, autoscalers=[HorizontalAutoscaler("web")], queue=queue, seed=7)._repr_html_()
     for text in ("3 nodes", "Deployment", "HorizontalAutoscaler", "kube-default", "name: &lt;b&gt;<", ">7<"):
         assert text in view
     assert "load factor" not in view

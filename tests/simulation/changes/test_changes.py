@@ -25,6 +25,7 @@ NODES = {
     "array:watts": [100, 200],
 }
 WEB = sim.Deployment("web", {"cpu": 1})
+JOB = sim.Job("once", {"cpu": 1})
 MACHINE = sim.InstanceType(name="m", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, limit=5)
 
 
@@ -118,7 +119,7 @@ def test_packing_keeps_filters_and_preemption():
 
 def test_queue_order_keeps_the_topology():
     topology = k8slab.Topology(["zone"])
-    queue = changes.queue_order(simulation_of(queue=k8slab.QueuePolicy(topology=topology)), "easy")["queue"]
+    queue = changes.queue_order(simulation_of(JOB, queue=k8slab.QueuePolicy(topology=topology)), "easy")["queue"]
     assert (queue.name, queue.when_blocked, queue.topology) == ("easy", "backfill", topology)
 
 
@@ -127,7 +128,7 @@ def with_kueue():
     limited = group(limits={"borrowingLimit": 1, "lendingLimit": 2}, std=4)
     objects = [*team("a", limited, queueingStrategy="StrictFIFO"), *team("b", group(std=6))]
     cohort = kueue_object("Cohort", "all", resourceGroups=[group(std=10)])
-    return simulation_of(kueue=k8slab.Kueue([kueue_object("ResourceFlavor", "std"), cohort, *objects]))
+    return simulation_of(JOB, kueue=k8slab.Kueue([kueue_object("ResourceFlavor", "std"), cohort, *objects]))
 
 
 def amounts(kueue):

@@ -53,7 +53,7 @@ PERIODIC = {
 def test_too_many_periods_are_refused_with_the_setting(setting):
     message = f"{setting} of 1ms, in a run of 1d: 86,400,000 periods exceed the limit of 20,000,000. Use a longer"
     with pytest.raises(InputError, match=message):
-        k8slab.Simulation(CLUSTER, WEB, **PERIODIC[setting]).run("1d")
+        k8slab.Simulation(CLUSTER, [WEB, sim.Job("once", {"cpu": 1})], **PERIODIC[setting]).run("1d")
 
 
 @pytest.mark.parametrize("method", ["run", "start"])

@@ -104,7 +104,7 @@ def test_one_scheduler_without_time_changes_nothing(decision_time):
     assert timed.run("1h").frames.pods.equals(simulation.run("1h").frames.pods)
 
 
-@pytest.mark.parametrize("setting", [{"queue": "fcfs"}, {"checkpoints": k8slab.Checkpoints()}, {"store": sim.Store()}])
+@pytest.mark.parametrize("setting", [{"queue": "easy"}, {"store": sim.Store()}])
 def test_features_that_need_instant_decisions_are_refused(setting):
     with pytest.raises(InputError, match="decision time cannot run with"):
         _simulation(**_inputs(0)).replaced(**setting).check()
