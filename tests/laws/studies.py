@@ -78,7 +78,20 @@ def draw(seed):
         study["schedulers"] = {"count": rng.pick(1, 2, 4), "decision_time": time}
     if seed % 11 in (3, 6, 8):
         draw_start_delays(rng, study)
+    if seed % 2 and not has_job_queue and (study["pods"] or study["job"] or study["stream"]):
+        draw_job_settings(rng, study)
     return {key: value for key, value in study.items() if value != []}
+
+
+def draw_job_settings(rng, study):
+    """Add the settings of jobs that work beside schedulers, moves and resizes."""
+    has_partitions = any(
+        event["effect"] == "partition" for fault in study["fault"] for event in fault.get("events", ())
+    )
+    if ("schedulers" in study or "actions" in study) and not has_partitions:
+        study |= rng.maybe(0.7, checkpoints={"interval": 60, "restart_cost": rng.pick(0, 10)})
+    if "schedulers" in study and "actions" not in study:
+        study |= rng.maybe(0.7, queue=rng.pick("fcfs", "sjf"))
 
 
 def draw_start_delays(rng, study):

@@ -70,7 +70,7 @@ def _stage(world: World, setting: StartDelay, templates: Sequence[ListedPod]) ->
         remedy = f"Give pods the label {needs.label!r}, which is the column 'label:{needs.label}' in a table of pods"
         raise InputError(f"{type(setting).__name__}: no pod needs any {setting.kind}. {remedy}")
     rng = world.streams.generator(f"start delays/{setting.kind}")
-    return Stage(needs, NodeCaches(setting, world.kubelets.is_reachable, rng))
+    return needs, NodeCaches(setting, world.kubelets.is_reachable, rng)
 
 
 def _image_lists(world: World, stages: Sequence[Stage]) -> ImageLists | None:

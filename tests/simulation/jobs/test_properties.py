@@ -47,7 +47,8 @@ def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
     monkeypatch.setattr(fast_forward, "MAX_EVENTS", 50)
     monkeypatch.setattr(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
     inputs = nodes(8, 6, 8, 4), trace(*random_jobs(np.random.default_rng(seed)))
-    settings = {"queue": queue, "tenant_weights": {"t1": 2}, "until": 700 if seed % 2 else "completion"}
+    weights = {"t1": 2} if queue == "drf" else None
+    settings = {"queue": queue, "tenant_weights": weights, "until": 700 if seed % 2 else "completion"}
     compiled = run(*inputs, **settings)
     assert_equal_runs(compiled, run_stepwise(*inputs, **settings))
     assert_no_partial_gang_or_overcommit(compiled)
