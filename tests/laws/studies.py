@@ -85,10 +85,7 @@ def draw(seed):
 
 def draw_job_settings(rng, study):
     """Add the settings of jobs that work beside schedulers, moves and resizes."""
-    has_partitions = any(
-        event["effect"] == "partition" for fault in study["fault"] for event in fault.get("events", ())
-    )
-    if ("schedulers" in study or "actions" in study) and not has_partitions:
+    if ("schedulers" in study or "actions" in study) and not has_partition(study):
         study |= rng.maybe(0.7, checkpoints={"interval": 60, "restart_cost": rng.pick(0, 10)})
     if "schedulers" in study and "actions" not in study:
         study |= rng.maybe(0.7, queue=rng.pick("fcfs", "sjf"))
