@@ -78,7 +78,7 @@ def draw(seed):
         study["schedulers"] = {"count": rng.pick(1, 2, 4), "decision_time": time}
     if seed % 11 in (3, 6, 8):
         draw_start_delays(rng, study)
-    if seed % 2 and not has_job_queue and (study["pods"] or study["job"] or study["stream"]):
+    if not has_job_queue and (study["pods"] or study["job"] or study["stream"]):
         draw_job_settings(rng, study)
     return {key: value for key, value in study.items() if value != []}
 
@@ -86,9 +86,9 @@ def draw(seed):
 def draw_job_settings(rng, study):
     """Add the settings of jobs that work beside schedulers, moves and resizes."""
     if ("schedulers" in study or "actions" in study) and not has_partition(study):
-        study |= rng.maybe(0.7, checkpoints={"interval": 60, "restart_cost": rng.pick(0, 10)})
+        study |= rng.maybe(0.4, checkpoints={"interval": 60, "restart_cost": rng.pick(0, 10)})
     if "schedulers" in study and "actions" not in study:
-        study |= rng.maybe(0.7, queue=rng.pick("fcfs", "sjf"))
+        study |= rng.maybe(0.4, queue=rng.pick("fcfs", "sjf"))
 
 
 def draw_start_delays(rng, study):

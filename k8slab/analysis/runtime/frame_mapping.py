@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from k8slab._results import separate_copy
+from k8slab._suggestions import SuggestsKeys
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime.reporter import Frames
 from k8slab.analysis.runtime.result_names import (
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.jobs.share_curves import ShareCurves
 
 
-class RunFrames(Mapping[str, "pd.DataFrame"]):
+class RunFrames(SuggestsKeys["pd.DataFrame"]):
     """The frames of a run, accessible by key or as attributes. Each is built on first access.
 
     `k8slab.analysis.describe("run_" + name)` documents the columns of a built-in frame. Custom reporters add more.

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab._html import plain_table
+from k8slab._suggestions import SuggestsKeys
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.tables.files import parse_table, read_table, save_table
 from k8slab.datasets.tables.headings import INSTANCE_TYPES, SPOT_PRICE
@@ -42,7 +43,7 @@ _TOML_FIELDS: Final = ("name", "family", "resources", "price_per_hour", "boot", 
                        "taints", ZONES, BURSTABLE, SPOT_PRICE, *RATIO_NAMES.values())  # fmt: skip
 
 
-class InstanceCatalogue(Mapping[str, InstanceType]):
+class InstanceCatalogue(SuggestsKeys[InstanceType]):
     """An ordered, read-only mapping from names to instance types.
 
     Parameters

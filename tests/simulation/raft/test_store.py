@@ -185,6 +185,8 @@ def test_run_without_store_has_no_store_frames_or_metrics():
     assert list(run.frames) == list(again.frames)
     with pytest.raises(UnknownName, match="unknown frame 'commits'"):
         _ = run.frames["commits"]
+    assert run.frames.get("commits", "none") == plain.start("1m").frames.get("commits", "none") == "none"
+    assert run.frames.get("pods").equals(run.frames.pods)
     with pytest.raises(AttributeError, match="has no frame 'leaderless'"):
         _ = run.frames.leaderless
     with pytest.raises(InputError, match="the run has no store"):
