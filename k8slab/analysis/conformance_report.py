@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from dataclasses import replace
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
 
 from k8slab.analysis.count_plot import counts_figure
-from k8slab.analysis.page import template
+from k8slab.analysis.page import Cell, Image, Section, inputs_section, report_page, section
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
-    from k8slab.conformance.runner import Conformance, Difference
+    from k8slab.conformance.runner import Conformance
 
 _MAX_DIFFERENCES: Final = 50
 _MAX_VALUE_LENGTH: Final = 600  # maximum length of a value in the table of differences
@@ -22,35 +22,32 @@ _MAX_VALUE_LENGTH: Final = 600  # maximum length of a value in the table of diff
 
 def render(result: Conformance) -> str:
     """Return the report as self-contained HTML. The output is deterministic."""
+    suite = result.suite
     manifest = result.manifest()
-    shown = [(case, _clip_difference(difference)) for case, difference in result.differences(_MAX_DIFFERENCES)]
-    kinds = _column_kinds(result)
-    return template("conformance.html").render(
-        title=_title(result),
-        answer=result.text,
-        scope=_answer(result),
+    sections = [
+        section("Pass criteria", f"{suite.rule} Recorded from {suite.source}."),
+        _categories(result),
+        *_agreement_sections(result),
+        _differences(result),
+        _inputs(result, manifest),
+    ]
+    return report_page(
+        "conformance",
+        f"{suite.name}: {result.passed:,} of {len(result.results):,} {suite.noun}s pass",
+        result.text,
+        sections,
         lead=_lead(result),
-        facts=list(dict.fromkeys([(f"{result.suite.noun}s", f"{len(result.results):,}"), *_facts(result)])),
-        suite=result.suite,
-        categories=_categories(result),
-        matrix={"kinds": kinds, "rows": _matrix(result, kinds)},
-        others=_other_rows(result, kinds),
-        differences=shown,
-        differences_caption=_differences_caption(len(shown), len(result.differences())),
+        facts=dict.fromkeys([(f"{suite.noun}s", f"{len(result.results):,}"), *_facts(result)]),
         manifest=manifest,
+        scope=_answer(result),
     )
 
 
-def _lead(result: Conformance) -> dict[str, str]:
+def _lead(result: Conformance) -> Image:
     rows = {category: (count - passed, passed) for category, (passed, count) in result.categories().items()}
     counts = pd.DataFrame.from_dict(rows, orient="index", columns=["failed", "passed"])
     unit = f"{result.suite.noun.capitalize()}s"
     return counts_figure(counts, f"{unit} by category", unit, ["failed"])
-
-
-def _title(result: Conformance) -> str:
-    cases = f"{len(result.results):,} {result.suite.noun}s"
-    return f"{result.suite.name}: {result.passed:,} of {cases} pass"
 
 
 def _answer(result: Conformance) -> str:
@@ -76,65 +73,45 @@ def _facts(result: Conformance) -> list[tuple[str, str]]:
     return [(label, f"{count:,}") for label, count in sums.items() if count]
 
 
-def _categories(result: Conformance) -> list[dict[str, str]]:
+def _categories(result: Conformance) -> Section:
     differences: Counter[str] = Counter()
     for case in result.results:
         differences[case.category] += len(case.differences)
-    return [
-        {
-            "category": category,
-            "cases": f"{count:,}",
-            "passed": f"{passed:,}",
-            "failed": f"{count - passed:,}",
-            "differences": f"{differences[category]:,}",
-        }
-        for category, (passed, count) in result.categories().items()
-    ]
+    rows = []
+    for category, (passed, count) in result.categories().items():
+        failed = Cell(f"{count - passed:,}", tag="b" if passed < count else "")
+        rows.append([category, f"{count:,}", f"{passed:,}", failed, f"{differences[category]:,}"])
+    columns = ["category", f"{result.suite.noun}s", "passed", "failed", "differences"]
+    return section("By category", table=pd.DataFrame(rows, columns=columns))
 
 
-def _column_kinds(result: Conformance) -> list[str]:
-    """Return the kinds of value that several plugins share, in first-seen order.
-
-    These are the columns of the plugin table. Every other kind gets its own row in a second table.
-    """
+def _agreement_sections(result: Conformance) -> list[Section]:
+    """Return a table of the kinds of value that several plugins share, and one with a row for every other kind."""
     plugin_counts = Counter(kind for name, kind in result.compared if name)
-    return [kind for kind in dict.fromkeys(kind for _, kind in result.compared) if plugin_counts[kind] > 1]
-
-
-def _matrix(result: Conformance, kinds: list[str]) -> list[dict[str, Any]]:
-    """Return one row per plugin, with the count of each kind of value and the overall agreement."""
-    names = sorted({name for name, kind in result.compared if kind in kinds})
-    return [
-        {
-            "name": name,
-            "cells": [_cell(result, (name, kind)) for kind in kinds],
-            "agreement": _agreement(result, [(name, kind) for kind in kinds]),
-        }
-        for name in names
-    ]
-
-
-def _cell(result: Conformance, key: tuple[str, str]) -> dict[str, Any]:
-    compared = result.compared.get(key)
-    equal = result.equal.get(key, 0)
-    if compared is None:
-        return {"text": "", "differs": False}
-    text = f"{compared:,}" if equal == compared else f"{equal:,} of {compared:,}"
-    return {"text": text, "differs": equal != compared}
-
-
-def _other_rows(result: Conformance, kinds: list[str]) -> list[dict[str, str]]:
-    """Return the rows for the kinds of value that are not columns of the plugin table, sorted by kind."""
-    return [
-        {
-            "what": f"{kind}, {name}" if name else kind,
-            "compared": f"{count:,}",
-            "equal": f"{result.equal.get((name, kind), 0):,}",
-            "agreement": _agreement(result, [(name, kind)]),
-        }
-        for (name, kind), count in sorted(result.compared.items(), key=lambda item: item[0][1])
+    kinds = [kind for kind in dict.fromkeys(kind for _, kind in result.compared) if plugin_counts[kind] > 1]
+    rows = []
+    for name in sorted({name for name, kind in result.compared if kind in kinds}):
+        keys = [(name, kind) for kind in kinds]
+        rows.append([name, *(_cell(result, key) for key in keys), _agreement(result, keys)])
+    others = [
+        [f"{kind}, {name}" if name else kind, _cell(result, (name, kind)), _agreement(result, [(name, kind)])]
+        for name, kind in sorted(result.compared, key=lambda key: key[1])
         if kind not in kinds
     ]
+    noun = "plugin" if result.suite.name == "kube-scheduler" else "rule"
+    text = "Each cell shows the number of values compared. If any differ, it shows how many match. "
+    text += result.suite.counting
+    sections = [section(f"By {noun}", text, table=pd.DataFrame(rows, columns=[noun, *kinds, "agreement"]))]
+    if others:
+        sections.append(section("Other values", table=pd.DataFrame(others, columns=["value", "compared", "agreement"])))
+    return sections
+
+
+def _cell(result: Conformance, key: tuple[str, str]) -> Cell:
+    if key not in result.compared:
+        return Cell("")
+    compared, equal = result.compared[key], result.equal.get(key, 0)
+    return Cell(f"{compared:,}") if equal == compared else Cell(f"{equal:,} of {compared:,}", tag="b")
 
 
 def _agreement(result: Conformance, keys: list[tuple[str, str]]) -> str:
@@ -144,13 +121,28 @@ def _agreement(result: Conformance, keys: list[tuple[str, str]]) -> str:
     return f"{math.floor(10_000 * equal / compared) / 100:g} %"
 
 
-def _clip_difference(difference: Difference) -> Difference:
-    return replace(difference, expected=_clip(difference.expected), got=_clip(difference.got))
+def _differences(result: Conformance) -> Section:
+    rows = [
+        [Cell(case, one.where), Cell(one.node, one.plugin), _value(one.expected), _value(one.got)]
+        for case, one in result.differences(_MAX_DIFFERENCES)
+    ]
+    count = len(result.differences())
+    text = f"{counted(count, 'difference')}:" if len(rows) == count else f"The first {len(rows)} of {count:,}:"
+    table = pd.DataFrame(rows, columns=[result.suite.noun, "node, plugin", "expected", "actual"])
+    return section("Differences", text if count else "None.", table=table, plain=True)
 
 
-def _clip(text: str) -> str:
-    return text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]} ..."
+def _value(text: str) -> Cell:
+    return Cell(text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]} ...", tag="code")
 
 
-def _differences_caption(shown: int, count: int) -> str:
-    return f"{counted(count, 'difference')}:" if shown == count else f"The first {shown} of {count:,}:"
+def _inputs(result: Conformance, manifest: Mapping[str, Any]) -> Section:
+    suite = result.suite
+    rows = [
+        ("suite", suite.name),
+        *((name, f"sha256 {sha256}") for name, sha256 in manifest["files"].items()),
+        ("result", f"{result.passed} passed, {result.failed} failed, sha256 {manifest['result']['sha256']}"),
+    ]
+    text = f"The command below repeats this run and writes the computed values, one JSON line per {suite.noun}."
+    command = f"k8slab conform {suite.name} {' '.join(manifest['files'])} --actual actual.jsonl"
+    return inputs_section(rows, manifest["versions"], text, script=command)

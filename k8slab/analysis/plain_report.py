@@ -2,52 +2,26 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any, ClassVar, Final
 
-import k8slab
-from k8slab.files.output import write_text
+from k8slab._results import Reported
 
 _PLOT_INCHES: Final = 3.5
 
 
-class PlainReport:
+class PlainReport(Reported):
     # This class has no docstring, which a subclass without its own would show in help().
 
     _report_title: ClassVar[str]
 
-    def caveats(self) -> list[str]:
-        """Return the warnings that affect the numbers."""
-        return []
-
-    def to_html(self, path: str | Path) -> Path:
-        """Write the report as one self-contained HTML file.
-
-        Parameters
-        ----------
-        path : str or Path
-            The file to write.
-
-        Returns
-        -------
-        Path
-            The file written.
-        """
-        return write_text(path, _page(self, self._report_title))
+    def __k8slab_report__(self) -> str:
+        return _page(self, self._report_title)
 
 
 def _page(result: Any, title: str) -> str:
-    from k8slab.analysis.page import embed_plot, section, template
+    from k8slab.analysis.page import embed_plot, report_page, section
 
-    has_plot = hasattr(type(result), "plot")
+    lead = embed_plot(lambda ax: result.plot(ax=ax), _PLOT_INCHES, title) if hasattr(type(result), "plot") else None
     rows = result.to_frame()
-    return template("plain.html").render(
-        kind="result",
-        title=title,
-        answer=result.text,
-        lead=embed_plot(lambda ax: result.plot(ax=ax), _PLOT_INCHES, title) if has_plot else None,
-        facts=(),
-        notices=result.caveats(),
-        sections=[section("Rows", table=rows.round(3).astype(object).where(rows.notna(), ""), plain=True)],
-        version=k8slab.__version__,
-    )
+    table = section("Rows", table=rows.round(3).astype(object).where(rows.notna(), ""), plain=True)
+    return report_page("result", title, result.text, [table], lead=lead, notices=result.caveats())

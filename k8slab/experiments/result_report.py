@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pandas as pd
 
 from k8slab.analysis.methods.paragraphs import paragraph
-from k8slab.analysis.page import embed_figure, embed_plot, folded, grouped_block, section, template
+from k8slab.analysis.page import Image, Section, embed_figure, embed_plot, folded, grouped_block, report_page, section
 from k8slab.analysis.style import PaperFigure
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.figure import draw_question
@@ -24,9 +24,6 @@ from k8slab.units import joined
 if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
 
-Section = dict[str, Any]
-Figure = dict[str, str]
-
 _TESTS: Final = (
     "Runs are paired by seed, and parentheses give 95 % confidence intervals, without a correction. A difference is "
     "significant if its interval excludes 0, and a sign-flip test gives p <= 0.05 after Holm's correction within the "
@@ -37,7 +34,7 @@ _TESTS: Final = (
 def page(
     result: TrialResult,
     title: str,
-    overview: Figure | None,
+    overview: Image | None,
     facts: Iterable[Sequence[str]],
     sections: list[Section],
     notices: Sequence[object] = (),
@@ -60,27 +57,27 @@ def page(
             first = [_question_section(result, _differences_figure(result, contrasts[0]))]
     if others := other_outcomes_text(study_of(result)):
         first.append(section("Other outcomes", others))
-    return template("sections.html").render(
-        kind=manifest["kind"],
-        title=title,
-        answer=result.text,
+    return report_page(
+        manifest["kind"],
+        title,
+        result.text,
+        [*first, *sections],
         lead=lead,
         facts=facts,
         notices=notices,
-        sections=[*first, *sections],
         methods=methods or result.methods(),
         manifest=manifest,
         plot_call="plot()",
     )
 
 
-def _question_section(result: TrialResult, *figures: Figure) -> Section:
+def _question_section(result: TrialResult, *figures: Image) -> Section:
     title = f"Against {study_of(result).contrast().short_baseline}"
     tables, note = result._question_tables()
-    return section(title, note, figures=figures) | {"blocks": list(map(grouped_block, tables))}
+    return section(title, note, figures=figures, blocks=list(map(grouped_block, tables)))
 
 
-def _question_figure(contrasts: Sequence[Contrast]) -> Figure:
+def _question_figure(contrasts: Sequence[Contrast]) -> Image:
     def make() -> PaperFigure:
         figure = PaperFigure(layout="constrained")
         draw_question(figure, contrasts, is_wide=True)
@@ -90,13 +87,13 @@ def _question_figure(contrasts: Sequence[Contrast]) -> Figure:
     return embed_figure(make, f"Means of {metrics}, and their paired differences from {contrasts[0].baseline}")
 
 
-def _differences_figure(result: TrialResult, contrast: Contrast) -> Figure:
+def _differences_figure(result: TrialResult, contrast: Contrast) -> Image:
     description = f"Paired differences in {contrast.heading} from {contrast.baseline}"
     height = differences_height(len(contrast.others))
     return embed_plot(partial(result.plot.differences, contrast.metric), height, description)
 
 
-def means_figure(result: TrialResult, metric: str) -> Figure:
+def means_figure(result: TrialResult, metric: str) -> Image:
     """Return the plot of one metric's means."""
     height = 1.4 + 0.3 * len(result.trials.built_keys)
     return embed_plot(partial(result.plot.means, metric), height, result.heading(metric))

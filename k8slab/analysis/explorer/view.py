@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from functools import cache, cached_property
 from html import escape
 from importlib.resources import files
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from k8slab._results import WritesHtml
 from k8slab._suggestions import SuggestsNames
 from k8slab.analysis.explorer.document import Window, build_document
 from k8slab.analysis.explorer.placement_timeline import placement_timeline
@@ -23,7 +23,6 @@ from k8slab.analysis.runtime.record import RunRecord
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.extras import require
-from k8slab.files.output import write_text
 from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
@@ -39,7 +38,7 @@ _MIN_PANEL_PIXELS: Final = 400
 _MIN_PIXELS: Final = 800
 
 
-class Explorer(SuggestsNames):
+class Explorer(WritesHtml, SuggestsNames):
     """An interactive view of nodes over time, in which each pod is a bar whose height is its request.
 
     The method `explore` of a run, replay, counterfactual or placement creates it. A notebook shows it as the result of
@@ -81,27 +80,10 @@ class Explorer(SuggestsNames):
             data=_packed(json.dumps(self._data, separators=(",", ":"), allow_nan=False)),
         )
 
-    def to_html(self, path: str | Path) -> Path:
-        """Write the view as one self-contained HTML file.
+    def __k8slab_report__(self) -> str:
+        return self.html
 
-        Parameters
-        ----------
-        path : str or Path
-            The file to write, such as "run.html".
-
-        Returns
-        -------
-        Path
-            The file that was written.
-
-        Raises
-        ------
-        OutputError
-            If the file cannot be written.
-        """
-        return write_text(path, self.html)
-
-    save = to_html  # The manual lists both names.
+    save = WritesHtml.to_html  # The manual lists both names.
 
     def __repr__(self) -> str:
         return f"<Explorer of {self.title}. Show it in a trusted notebook, or call .to_html('explorer.html')>"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.analysis.page import embed_plot, template
-from k8slab.analysis.what_if.report import page_content
+from k8slab.analysis.page import embed_plot, list_sections, notice_sections, report_page, section, template
+from k8slab.analysis.what_if.report import assumptions_section, page_content, table_macros
 
 if TYPE_CHECKING:
     from k8slab.operations.plans.answers import Plan
@@ -22,17 +22,28 @@ def render(plan: Plan) -> str:
         embed_plot(partial(plan.plot, resource=resource), HEIGHT, f"Requested {resource} by node")
         for resource in ("cpu", "memory")
     ]
-    return template("plan.html").render(
-        title=plan.question,
-        answer=plan.text,
-        lead=lead,
-        facts=[],
-        figures=[memory],
-        inputs=plan.inputs,
-        is_replayed=plan.built_replay is not None,
-        **_overview(plan),
-        **page_content(plan),
-    )
+    content = page_content(plan) | _overview(plan)
+    tables = [(part, size) for part, size in content["sections"] if not part.is_detail]
+    details = [(part, size) for part, size in content["sections"] if part.is_detail]
+    usage = "Save them as a script for bash. k8slab does not run them."
+    assumptions = "The plan counts requests, not usage. Autoscalers do not act, and Jobs do not finish."
+    if plan.built_replay is not None:
+        assumptions += " Only the replay of the new requests has usage and HPAs."
+    settings = {name: plan.inputs[name] for name in ("catalogue", "policy", "seed", "effort") if name in plan.inputs}
+    sections = [
+        *list_sections("Why the plan fails", content["failures"]),
+        *list_sections("Complete lists", content["complete_lists"]),
+        *(section(part.title, html=table_macros().section_table(part, size)) for part, size in tables),
+        *([section("Commands", usage, script="\n".join(plan.commands))] if plan.commands else []),
+        section("Memory", figures=[memory], note="Each node is as wide as its capacity."),
+        *list_sections("Checks, bounds and alternatives", content["notes"]),
+        *list_sections("Notices that could change the plan", content["caveats"]),
+        *([section("Details", html=table_macros().folded_sections(details))] if details else []),
+        *notice_sections(content["notices"]),
+        assumptions_section(plan, assumptions, settings),
+    ]
+    version = plan.inputs["versions"]["k8slab"]
+    return report_page("plan", plan.question, plan.text, sections, lead=lead, version=version, points=content["points"])
 
 
 def notebook_view(plan: Plan) -> str:

@@ -1,4 +1,4 @@
-"""Render the sections of reporters for the template sections.html."""
+"""Render the sections of reporters for a report."""
 
 from __future__ import annotations
 

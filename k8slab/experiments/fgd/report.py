@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import pandas as pd
 
 from k8slab.analysis.fgd.reproduction import CURVE_LABELS, NAMES, ORDER, figures, policy_positions
 from k8slab.analysis.methods.paragraphs import paragraph, seeds_text, software
-from k8slab.analysis.page import embed_plot, template
+from k8slab.analysis.page import Cell, Section, embed_plot, inputs_section, report_page, section
 from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.experiments.fgd.reproduction import Reproduction
+
+_NUMBERING: Final = (
+    "Figures are numbered as in the paper. As in its experiments, pods never depart and unschedulable pods are dropped."
+)
+_CREDIT: Final = (
+    "Study: Weng, Yang, Yu, Wang, Tang, Yang, Zhang: Beware of Fragmentation: Scheduling GPU-Sharing Workloads with "
+    "Fragmentation Gradient Descent. USENIX ATC 2023. Traces: Alibaba's cluster-trace-gpu-v2023, for research and "
+    "study."
+)
 
 
 def render(result: Reproduction) -> str:
@@ -25,17 +33,24 @@ def render(result: Reproduction) -> str:
     # The lead figure shows unallocated GPUs. Figure 9(a) needs the default trace; without it, the first figure leads.
     lead = images.pop("fig9a" if "fig9a" in images else next(iter(images), ""), None)
     manifest = result.manifest()
-    policies = list(policy_positions(results))
-    return template("reproduction.html").render(
-        title=f"{'Approximate reproduction' if result.embedded else 'Reproduction'} of “Beware of Fragmentation”",
-        answer=result.answer(),
-        facts=_facts(result),
-        policies=[NAMES.get(policy, policy) for policy in policies],
-        rows=[_row(results, trace, policies) for trace in results["trace"].unique()],
+    inputs = [
+        *manifest["traces"].items(),
+        ("seeds", ", ".join(map(str, manifest["seeds"]))),
+        ("result", f"{counted(len(results), 'run')}, sha256 {manifest['result']['sha256']}"),
+    ]
+    sections = [
+        _unallocated(results),
+        *([section("Other figures", _NUMBERING, figures=list(images.values()))] if images else []),
+        *([_differences(result)] if len(result.built_differences) else []),
+        inputs_section(inputs, manifest["versions"], _CREDIT),
+    ]
+    return report_page(
+        "reproduction",
+        f"{'Approximate reproduction' if result.embedded else 'Reproduction'} of “Beware of Fragmentation”",
+        result.answer(),
+        sections,
         lead=lead,
-        figures=list(images.values()),
-        differences=_differences(result.built_differences),
-        verdict=result.verdict(),
+        facts=_facts(result),
         methods=_methods(manifest),
         manifest=manifest,
     )
@@ -65,40 +80,44 @@ def _facts(result: Reproduction) -> list[tuple[str, str]]:
     return [(name, f"{value:,}") for name, value in facts]
 
 
-def _row(results: pd.DataFrame, trace: str, policies: Sequence[str]) -> dict[str, Any]:
-    runs = results[results["trace"] == trace]
-    unallocated_percent = {policy: 100.0 - runs.loc[runs["policy"] == policy, "alloc_100"] for policy in policies}
-    means = {policy: float(values.mean()) for policy, values in unallocated_percent.items()}
-    best = min(means.values())
-    cells = [
-        {
-            "mean": _two_decimals(means[policy]),
-            "range": f"± {values.std(ddof=1):.2f}" if len(values) > 1 else "",
-            "best": means[policy] == best,
-        }
-        for policy, values in unallocated_percent.items()
-    ]
-    return {"trace": trace, "cells": cells}
+def _unallocated(results: pd.DataFrame) -> Section:
+    policies = list(policy_positions(results))
+    rows = []
+    for trace, runs in results.groupby("trace", sort=False):
+        percent = (100.0 - runs["alloc_100"]).groupby(runs["policy"]).agg(["mean", "std"]).reindex(policies)
+        cells = [
+            Cell(_number(mean, "{:.2f}"), _number(deviation, "± {:.2f}"), "b" if mean == percent["mean"].min() else "")
+            for mean, deviation in percent.to_numpy()
+        ]
+        rows.append([trace, *cells])
+    text = (
+        "Percent of GPU capacity, averaged over loads from 99.5 to 100.5 %. Load is arrived GPU demand relative to "
+        "capacity, so at this load any unallocated capacity is lost to fragmentation. Values are means over the seeds "
+        "with one standard deviation; the best is in bold."
+    )
+    table = pd.DataFrame(rows, columns=["trace", *(NAMES.get(policy, policy) for policy in policies)])
+    return section("Unallocated GPUs", text, table=table)
 
 
-def _two_decimals(value: float) -> str:
-    return "" if np.isnan(value) else f"{value:.2f}"
+def _number(value: float, form: str) -> str:
+    return "" if np.isnan(value) else form.format(value)
 
 
-def _differences(frame: pd.DataFrame) -> list[dict[str, str]]:
-    shown: list[tuple[str, Callable[[Any], str]]] = [
-        ("runs", "{:,}".format),
-        ("compared", "{:,}".format),
-        ("equal", "{:,}".format),
-        ("largest", "{:.4g}".format),
-        ("gap", "{:+.3f}".format),
-        ("spread", "{:.3f}".format),
-    ]
-    return [
-        {
-            "policy": NAMES[row["policy"]],
-            "curve": CURVE_LABELS[row["curve"]],
-            **{name: text(row[name]) for name, text in shown},
-        }
-        for row in frame.to_dict("records")
-    ]
+def _differences(result: Reproduction) -> Section:
+    frame = result.built_differences
+    columns = {
+        "policy": frame["policy"].map(NAMES),
+        "curve": frame["curve"].map(CURVE_LABELS),
+        "runs": frame["runs"].map("{:,}".format),
+        "values compared": frame["compared"].map("{:,}".format),
+        "matching": frame["equal"].map("{:,}".format),
+        "largest difference": frame["largest"].map("{:.4g}".format),
+        "difference of means at 100 %": frame["gap"].map("{:+.3f}".format),
+        "standard error": frame["spread"].map("{:.3f}".format),
+    }
+    text = (
+        "Values match if they agree to the last printed digit. For the random policy, compare the means: it has the "
+        "same distribution but different draws, which in the authors' simulator depend on the timing of parallel "
+        "workers."
+    )
+    return section("Comparison with the published values", text, table=pd.DataFrame(columns))

@@ -30,9 +30,7 @@ def ablation_report(result: Ablation) -> str:
     varied = ("loss", "pre_vote", "check_quorum", *(["clock_rate"] if result.condition == "clock drift" else []))
     settings = {name: text for name, text in setup_fields(result.setup).items() if name not in varied}
     facts = {"members": str(result.setup.members), "trials per point": f"{trials:,}"}
-    return lab_page(
-        result, "PreVote and CheckQuorum", result.text, lead, facts, sections, methods=methods, settings=settings
-    )
+    return lab_page(result, "PreVote and CheckQuorum", lead, facts, sections, methods=methods, settings=settings)
 
 
 def soak_report(result: Soak) -> str:
@@ -45,4 +43,4 @@ def soak_report(result: Soak) -> str:
     )
     settings = {"schedules": str(result.schedules), "first seed": str(result.first_seed)}
     title = f"{result.protocol} soak test"
-    return lab_page(result, title, result.text, None, facts, sections, methods=methods, settings=settings)
+    return lab_page(result, title, None, facts, sections, methods=methods, settings=settings)

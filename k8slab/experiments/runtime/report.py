@@ -10,7 +10,7 @@ import pandas as pd
 
 from k8slab._collector import infrequent_gc
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
-from k8slab.analysis.page import embed_plot, folded, section, template
+from k8slab.analysis.page import embed_plot, folded, report_page, section, versions_text
 from k8slab.analysis.runtime.headline import bad_outcomes
 from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
@@ -52,16 +52,16 @@ def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequ
     else:
         lead = _take_figure(leading_picture(run, RunPlots(run)), [pods, *sections, *details])
         details = [pods, *details] if pods["figures"] else details
-    return template("sections.html").render(
-        kind="simulation",
-        title=f"{run.simulation.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
-        answer=run.text if against is None else against.text,
+    return report_page(
+        "simulation",
+        f"{run.simulation.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
+        run.text if against is None else against.text,
+        [*sections, *folded([*details, _inputs(run, manifest)])],
         scope="" if against is None else _own_summary(run, len(against.pairs)),
         methods=run_methods(run, against),
         lead=lead,
         facts=_facts(run),
         notices=run.notices if against is None else [*against.notices, *against.caveats()],
-        sections=[*sections, *folded([*details, _inputs(run, manifest)])],
         manifest=manifest,
         plot_call="plot()",
     )
@@ -167,8 +167,7 @@ def _inputs(run: RunRecord, manifest: dict[str, Any]) -> dict[str, Any]:
     for row in rows:
         if row["kind"] in controllers:
             row["text"] += f". Events: {_event_counts(run, controllers[row['kind']])}."
-    versions = ", ".join(f"{name}\u00a0{version}" for name, version in manifest["versions"].items())
-    rows.append({"kind": "versions", "text": versions})
+    rows.append({"kind": "versions", "text": versions_text(manifest["versions"])})
     text = "The same inputs and seed reproduce this run exactly."
     return section("Inputs and settings", text, table=inputs_table(rows), plain=True)
 

@@ -40,7 +40,7 @@ def render(
             figures=[leads],
             table=text.input_table(result, subject),
         ),
-        section("Repeat the worst input", "This call runs only that input.") | {"code": result.worst_call()},
+        section("Repeat the worst input", "This call runs only that input.", code=result.worst_call()),
     ]
     facts = [
         ("Suite", f"{suite['name']}:{suite['selection']}"),

@@ -17,6 +17,7 @@ import numpy.typing as npt
 
 from k8slab._html import plain_table
 from k8slab._interrupts import call_in_thread
+from k8slab._results import Reported
 from k8slab._suggestions import SuggestsNames
 from k8slab._versions import versions_field
 from k8slab.domain.arrays import Floats
@@ -26,7 +27,6 @@ from k8slab.kernels.raft import elections as kernels
 from k8slab.limits import TRIALS
 from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations, is_duration
-from k8slab.simulation.raft.reported import Reported
 from k8slab.units import counted
 
 if TYPE_CHECKING:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab._html import plain_table
+from k8slab._results import Reported
 from k8slab._suggestions import SuggestsNames
 from k8slab._versions import versions_field
 from k8slab.domain.arrays import Floats
@@ -21,7 +22,6 @@ from k8slab.errors import InputError
 from k8slab.kernels.raft import replication as kernels
 from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
-from k8slab.simulation.raft.reported import Reported
 from k8slab.units import counted
 
 if TYPE_CHECKING:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import pandas as pd
 
 from k8slab.analysis import style
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.page import embed_plot, section, template
+from k8slab.analysis.page import Image, Section, embed_plot, report_page, section
 from k8slab.domain.job_columns import ignored_job_columns
 from k8slab.experiments.methods import placement_methods
 from k8slab.experiments.scheduling.output.packing_plots import packing
@@ -33,31 +33,37 @@ def render(placement: Placement) -> str:
     """Return the report as HTML with embedded plots."""
     manifest, name = placement.manifest(), placement.policy.name
     settings = {key: value for key, value in manifest.items() if key not in ("order", "departures")}  # one per pod
-    return template("sections.html").render(
-        kind="placement",
-        title=f"{name} on {counted(len(placement.cluster), 'node')}",
-        answer=placement.text,
+    return report_page(
+        "placement",
+        f"{name} on {counted(len(placement.cluster), 'node')}",
+        placement.text,
+        [*unschedulable_sections(placement, _UNSCHEDULABLE_GROUPS), *_nodes(placement)],
         lead=_packing(placement),
         facts=list(table(placement).itertuples(index=False, name=None)),
         notices=(
             *dict.fromkeys([*placement.cluster.notices, *placement.workload.notices]),
             *ignored_job_columns(placement.workload.labels),
         ),
-        sections=[*_unschedulable(placement), *_nodes(placement)],
         methods=placement_methods(placement),
         plot_call="plot.packing()",
         manifest=settings,
     )
 
 
-def _unschedulable(placement: Placement) -> list[dict[str, Any]]:
-    groups = placement.unschedulable(limit=_UNSCHEDULABLE_GROUPS)
+def unschedulable_sections(placement: Placement, limit: int) -> list[Section]:
+    """Return the table of the largest groups of unschedulable pods, unless all pods have a node."""
+    groups = placement.unschedulable(limit=limit)
     listed = pd.DataFrame({"first pod": groups["first_pod"], "pods": groups["unplaced"], "reason": groups["message"]})
     text = "The largest groups of identical pods that have no node."
+    if not placement.is_given:
+        text = (
+            f"The largest groups of identical pods that {placement.policy.name} could not place with seed "
+            f"{placement.seed}. Each pod is attempted once."
+        )
     return [section("Unschedulable pods", text, table=listed, plain=True)] if len(groups) else []
 
 
-def _packing(placement: Placement) -> dict[str, str] | None:
+def _packing(placement: Placement) -> Image | None:
     allocated = placement.allocated_percent()
     if not allocated:
         return None
@@ -65,7 +71,7 @@ def _packing(placement: Placement) -> dict[str, str] | None:
     return embed_plot(partial(packing, placement, 60, fullest), 3.9, "Allocation per node")
 
 
-def _nodes(placement: Placement) -> list[dict[str, Any]]:
+def _nodes(placement: Placement) -> list[Section]:
     if not placement.allocated_percent():
         return []
     figures = [

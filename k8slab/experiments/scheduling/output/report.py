@@ -12,11 +12,11 @@ from k8slab._collector import infrequent_gc
 from k8slab.analysis import style
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.methods.paragraphs import paragraph
-from k8slab.analysis.page import folded, section
+from k8slab.analysis.page import Section, folded, inputs_section, section
 from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.analysis.trials.guardrails import with_guardrails
 from k8slab.analysis.trials.question import study_of
-from k8slab.experiments.result_report import Section, differences_sections, page
+from k8slab.experiments.result_report import differences_sections, page
 from k8slab.experiments.scheduling.output.comparison_notes import (
     bound_note,
     gpu_model_note,
@@ -25,6 +25,7 @@ from k8slab.experiments.scheduling.output.comparison_notes import (
     ranking_table,
 )
 from k8slab.experiments.scheduling.output.metric_text import label_of, number
+from k8slab.experiments.scheduling.output.placement_report import unschedulable_sections
 from k8slab.experiments.scheduling.output.report_code import example_code
 from k8slab.experiments.scheduling.output.report_figures import figure_sections, lead_figure
 from k8slab.policies.batch import batch_of
@@ -33,7 +34,6 @@ from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
-    from k8slab.experiments.scheduling.placement import Placement
 
 _UNSCHEDULABLE_GROUPS: Final = 5
 
@@ -50,14 +50,16 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
     notes = [note(comparison) for note in (bound_note, node_count_note, gpu_model_note, node_order_note)]
     text = paragraph(_method(comparison), f"{style.sentence(manifest['order_rule'])}.", *notes)
     sections = [section("Policies, best first", text, table=ranking_table(comparison, metrics))]
-    sections += _unschedulable(examples[comparison.ranked()[0]])
+    sections += unschedulable_sections(examples[comparison.ranked()[0]], _UNSCHEDULABLE_GROUPS)
     sections += figure_sections(comparison, examples)
     for reference in [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]:
         sections += differences_sections(comparison, comparison.leading_metrics or metrics[:2], reference)
-    code = "This code repeats the comparison, inspects one run and compares a custom policy with the best built-in one."
+    intro = (
+        "This code repeats the comparison, inspects one run and compares a custom policy with the best built-in one."
+    )
     details = [
         _node_orders(comparison),
-        section("Continue in Python", code) | {"code": example_code(comparison, recipe)},
+        section("Continue in Python", intro, code=example_code(comparison, recipe)),
         _inputs(comparison, manifest),
         section("Definitions of the metrics", table=_glossary(metrics), plain=True),
     ]
@@ -92,18 +94,6 @@ def _method(comparison: Comparison) -> str:
     if comparison.paired_seeds < 2:
         return "One seed was run, so there are no confidence intervals."
     return f"Means over {comparison.paired_seeds:,} seeds, with 95 % confidence intervals where the seeds differ."
-
-
-def _unschedulable(best: Placement) -> list[Section]:
-    groups = best.unschedulable(limit=_UNSCHEDULABLE_GROUPS)
-    if groups.empty:
-        return []
-    text = (
-        f"The largest groups of identical pods that {best.policy.name} could not place with seed {best.seed}. "
-        "Each pod is attempted once."
-    )
-    table = groups[["first_pod", "unplaced", "message"]].set_axis(["first pod", "pods", "reason"], axis="columns")
-    return [section("Unschedulable pods", text, table=table.astype(str), plain=True)]
 
 
 def _node_orders(comparison: Comparison) -> Section:
@@ -170,7 +160,6 @@ def _inputs(comparison: Comparison, manifest: dict[str, Any]) -> Section:
         ("node order", manifest["node_order"]),
         ("GPU model", manifest["gpu_model"]),
         ("result", f"{counted(manifest['result']['runs'], 'run')}, sha256 {manifest['result']['sha256']}"),
-        ("versions", ", ".join(f"{name}\u00a0{version}" for name, version in manifest["versions"].items())),
     ]
     text = 'To reproduce the result exactly, call k8slab.rerun("manifest.json", cluster, workload).'
-    return section("Inputs and settings", text, table=pd.DataFrame(rows, columns=["input", "value"]), plain=True)
+    return inputs_section(rows, manifest["versions"], text)

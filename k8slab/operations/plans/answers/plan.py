@@ -11,7 +11,6 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
-from pathlib import Path
 from textwrap import shorten
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -19,7 +18,6 @@ import pandas as pd
 
 from k8slab._results import built, users_copies, users_copy
 from k8slab.domain.notices import Notice
-from k8slab.files.output import write_text
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.answers.overview import Fact, Overview, overview, paragraph
 from k8slab.operations.plans.answers.replayed import Replayed
@@ -312,22 +310,10 @@ class Plan(Answer):
             document["with_current_requests"] = self.with_current_requests.summary
         return document
 
-    def to_html(self, path: str | Path) -> Path:
-        """Write the report as a self-contained HTML file.
-
-        Parameters
-        ----------
-        path : str or Path
-            The output file.
-
-        Returns
-        -------
-        Path
-            The file that was written.
-        """
+    def __k8slab_report__(self) -> str:
         from k8slab.analysis.plans.report import render
 
-        return write_text(Path(path), render(self))
+        return render(self)
 
     def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:
         """Plot the nodes before and after the commands, each as wide as its capacity and filled by its requests.
