@@ -34,29 +34,11 @@ def plot_counts(counts: pd.DataFrame, title: str, unit: str, bad: Collection[str
     bad_totals = counts.loc[:, is_bad].sum(axis="columns")
     order = np.lexsort((-totals, -bad_totals))
     shown = counts.iloc[order[:_MAX_BARS]]
-    positions = np.arange(len(shown))
-    left = np.zeros(len(shown))
-    for in_group, colors in ((is_bad, _BAD_COLORS), (~is_bad, _OTHER_COLORS)):
-        group = shown.loc[:, in_group]
-        nonzero = group.loc[:, group.any()]
-        for (name, values), color in zip(nonzero.items(), cycle(colors)):
-            ax.barh(positions, values, 0.66, left=left, color=color, label=str(name))
-            left += values.to_numpy()
-    for position, total in zip(positions, left, strict=True):
-        ax.annotate(
-            f"{total:,.0f}",
-            (total, position),
-            (4, 0),
-            textcoords="offset points",
-            va="center",
-            fontsize=style.points(9),
-        )
-    ax.set_yticks(positions, [_shortened(str(name)) for name in shown.index])
-    ax.set(xlim=(0, 1.08 * max(left.max(initial=0), 1)), ylim=(max(len(shown), 1) - 0.4, -0.6))
-    style.whole_ticks(ax.xaxis)
+    colors = dict(zip(counts.columns[is_bad & shown.any()], cycle(_BAD_COLORS)))
+    colors |= zip(counts.columns[~is_bad & shown.any()], cycle(_OTHER_COLORS))
+    style.bars(ax, shown[list(colors)], colors, totals=True)
     note = f"The first {len(shown)} of {len(counts):,}." if len(shown) < len(counts) else ""
-    style.finish(ax, title, unit, "", note=style.caveat(ax, note), grid="x")
-    style.names_on_y(ax)
+    style.finish_rows(ax, [_shortened(str(name)) for name in shown.index], title, unit, note=style.caveat(ax, note))
     if ax.containers:
         style.legend(ax)
     return ax

@@ -69,17 +69,15 @@ class TrialPlots(PlotNamespace):
                 values.ravel(), rows.repeat(values.shape[1]) + 0.28, s=9, color=style.theme().faint, linewidths=0
             )
         style.intervals(ax, rows, intervals)
-        ax.set_yticks(rows, self._variant_names())
-        ax.set_ylim(len(rows) - 0.5, -0.5)
         style.thousands(ax.xaxis)
         heading = style.sentence(result.heading(metric))
         note = seeds_note(intervals["seeds"].to_numpy(), "sample" if trials.blocks else "seed")
         note += ", with 95 % confidence intervals. Gray points are runs." if values.shape[1] > 1 else "."
         note = self._annotate(ax, metric) or note
         note += style.caveat(ax, unfinished_note(int(trials.omissions(metric).left_out.sum())))
-        labels = zip(ax.get_yticklabels(), omission_marks(trials, metric), strict=True)
-        ax.set_yticks(rows, [label.get_text() + (f" ({mark})" if mark else "") for label, mark in labels])
-        return style.finish(ax, heading, heading, "", note=note, grid="x")
+        labels = zip(self._variant_names(metric), omission_marks(trials, metric), strict=True)
+        names = [f"{name} ({mark})" if mark else name for name, mark in labels]
+        return style.finish_rows(ax, names, heading, heading, note=note)
 
     def differences(self, metric: str | None = None, ax: Axes | None = None, *, baseline: Any = None) -> Axes:
         """Plot each variant's paired difference from the baseline, with its 95 % confidence interval.
@@ -113,8 +111,6 @@ class TrialPlots(PlotNamespace):
         for row, variant in enumerate(shown):
             mark = _MARKS.get(contrast.tests[variant].verdict, "") if contrast.verdict(variant) != NOT_RANKED else ""
             style.label_row(ax, row, change_label(contrast, variant) + mark)
-        ax.set_yticks(rows, list(map(contrast.describe, shown)))
-        ax.set_ylim(len(rows) - 0.5, -0.5)
         style.thousands(ax.xaxis)
         note = "Paired by seed" + (", with 95 % confidence intervals." if contrast.gaps["low"].count() else ".")
         if contrast.direction in (HIGHER, LOWER):
@@ -129,7 +125,7 @@ class TrialPlots(PlotNamespace):
         if contrast.record.is_share:
             heading = heading.removesuffix(f" ({contrast.record.symbol})") + " (percentage points)"
         label = f"Difference from {contrast.short_baseline} in {heading}"
-        return style.finish(ax, title, label, "", note=note, grid="x")
+        return style.finish_rows(ax, map(contrast.describe, shown), title, label, note=note)
 
     def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
         """Draw the figure of a stated question, and return its first axes. Otherwise, or for a metric, draw `means`.
@@ -146,12 +142,9 @@ class TrialPlots(PlotNamespace):
         contrasts = study_of(self._result).contrasts
         return draw_question(plt.figure(layout="constrained", FigureClass=style.PaperFigure), contrasts)
 
-    def _variant_names(self) -> list[str]:
+    def _variant_names(self, metric: str) -> list[str]:
         return [", ".join(cells) for cells in key_cells(self._result.trials.built_keys)]
 
     def _annotate(self, ax: Axes, metric: str) -> str:
         """Draw what one kind of experiment adds to `means`, and return a note to replace the usual note, if any."""
         return ""
-
-    def __repr__(self) -> str:
-        return f"<plots: {' '.join(f'.{name}()' for name in dir(self) if name[0] != '_')}>"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-import numpy as np
 import pandas as pd
 
 from k8slab.analysis import style
@@ -58,14 +57,9 @@ def plot_power(frame: pd.DataFrame, ax: Axes) -> None:
 
 def plot_largest(amounts: pd.DataFrame, title: str, label: str, ax: Axes) -> None:
     """Draw the rows with the largest sums as stacked bars, named by the index."""
-    shown = amounts.loc[amounts.sum(axis="columns").nlargest(_BARS).index[::-1]]
-    left = np.zeros(len(shown))
-    for position, (name, values) in enumerate(shown.items()):
-        ax.barh(np.arange(len(shown)), values, left=left, color=style.color(position), label=name)
-        left += values.to_numpy()
-    ax.set_yticks(np.arange(len(shown)), shown.index)
-    style.names_on_y(ax)
+    shown = amounts.loc[amounts.sum(axis="columns").nlargest(_BARS).index]
+    style.bars(ax, shown)
     note = f"The largest {_BARS} of {len(amounts):,}." if len(amounts) > _BARS else ""
-    style.finish(ax, title, label, "", note=style.caveat(ax, note), grid="x")
+    style.finish_rows(ax, shown.index, title, label, note=style.caveat(ax, note))
     if len(shown.columns) > 1:
         style.legend(ax)

@@ -62,12 +62,13 @@ class ReplayPlots(TrialPlots):
         trace_summary = self._result.summary_of_trace(metric)
         rows = np.arange(len(trace_summary))
         ax.scatter(trace_summary[metric], rows - 0.28, s=22, marker="D", color=style.color(1), linewidths=0)
-        doubts = self._result.doubts(metric)
-        labels = [f"{queue} {typeset(DOUBT_MARK)}" if queue in doubts else queue for queue in trace_summary["queue"]]
-        ax.set_yticks(rows, labels)
         samples = counted(len(self._result.trials.seeds), "sample")
-        doubt = style.caveat(ax, f" {DOUBT_MARK} Unreliable." if doubts else "")
+        doubt = style.caveat(ax, f" {DOUBT_MARK} Unreliable." if self._result.doubts(metric) else "")
         return f"95 % intervals from {samples} (gray). Diamonds: {OWN}.{doubt}"
+
+    def _variant_names(self, metric: str) -> list[str]:
+        doubts = self._result.doubts(metric)
+        return [f"{queue} {typeset(DOUBT_MARK)}" if queue in doubts else queue for queue in self._result.runs]
 
 
 @infrequent_gc()

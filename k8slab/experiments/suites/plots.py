@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -29,6 +29,7 @@ class SuitePlots(TrialPlots):
     """
 
     _result: SuiteComparison
+    _default_plot = "profile"
 
     @shares_axes
     def profile(self, ax: Axes | None = None) -> Axes:
@@ -65,10 +66,10 @@ class SuitePlots(TrialPlots):
         return ax
 
     def __call__(self, ax: Axes | None = None, *, label: str | None = None, color: Any = None) -> Axes:  # type: ignore[override]
-        """Draw `profile`, or after `focus`, and without a label or color, the figure of the question."""
+        """Draw the default plot, or after `focus`, and without a label or color, the figure of the question."""
         if label is None and color is None and study_of(self._result).compares_variants:
             return TrialPlots.__call__(self, ax=ax)
-        return self.profile(ax, label=label, color=color)
+        return cast(Axes, getattr(self, self._default_plot)(ax, label=label, color=color))
 
     def leads(self, policy: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot a policy's lead over the best other policy on each input, with its 95 % confidence interval.
@@ -95,10 +96,9 @@ class SuitePlots(TrialPlots):
             shown = rows[has_lead & (rows["outcome"] == outcome)]
             if len(shown):
                 style.intervals(ax, shown.index, shown.assign(mean=shown["lead"]), position, outcome)
-        ax.set_yticks(rows.index, rows["input"].where(has_lead, rows["input"] + " (failed runs)"))
-        ax.set_ylim(len(rows) - 0.5, -0.5)
+        names = rows["input"].where(has_lead, rows["input"] + " (failed runs)")
         note = "Over the best other policy; positive is better."
-        style.finish(ax, f"Lead of {policy}", f"Lead in {result.heading(result.metric)}", "", note=note, grid="x")
+        style.finish_rows(ax, names, f"Lead of {policy}", f"Lead in {result.heading(result.metric)}", note=note)
         if has_lead.any():
             style.legend(ax)
         return ax
@@ -121,11 +121,10 @@ class SuitePlots(TrialPlots):
         ax = style.new_axes(ax, 7.6, 1.5 + 0.35 * len(rows))
         is_finite = np.isfinite(rows["iqm"])
         style.intervals(ax, rows.index, rows.assign(mean=rows["iqm"]).replace([np.inf, -np.inf], np.nan))
-        ax.set_yticks(rows.index, rows["policy"].where(is_finite, rows["policy"] + " (failed runs)"))
-        ax.set_ylim(len(rows) - 0.5, -0.5)
+        names = rows["policy"].where(is_finite, rows["policy"] + " (failed runs)")
         note = f"Over {counted(len(result.inputs), 'input')} and {counted(len(result.seeds), 'seed')}."
         heading = style.sentence(result.heading(result.metric))
-        return style.finish(ax, "Interquartile mean", heading, "", note=note, grid="x")
+        return style.finish_rows(ax, names, "Interquartile mean", heading, note=note)
 
     def _annotate(self, ax: Axes, metric: str) -> str:
         return "Means over all inputs, with 95 % confidence intervals. Gray points are seeds."

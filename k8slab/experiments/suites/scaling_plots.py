@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
-from k8slab.analysis.trials.question import study_of
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.suites.plots import SuitePlots
 from k8slab.experiments.suites.text import worst_row
 from k8slab.units import counted
@@ -25,6 +21,8 @@ class SuiteBacktestPlots(SuitePlots):
     result : SuiteBacktest
         The result to plot.
     """
+
+    _default_plot = "pareto"
 
     @shares_axes
     def pareto(self, ax: Axes | None = None) -> Axes:
@@ -57,12 +55,6 @@ class SuiteBacktestPlots(SuitePlots):
         style.finish(ax, "Replica-hours and unserved load", labels[0], labels[1], note=note)
         style.legend(ax, "Autoscaler (score)")
         return ax
-
-    def __call__(self, ax: Axes | None = None, *, label: str | None = None, color: Any = None) -> Axes:  # type: ignore[override]
-        """Draw `pareto`, or after `focus`, and without a label or color, the figure of the question."""
-        if label is None and color is None and study_of(self._result).compares_variants:
-            return TrialPlots.__call__(self, ax=ax)
-        return self.pareto(ax, label=label, color=color)
 
     def replicas(self, load: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot one load, and the serving replicas of the result's `subject` and of the best other autoscaler.

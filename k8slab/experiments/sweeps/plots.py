@@ -51,12 +51,11 @@ class SweepPlots(TrialPlots):
 
     Parameters
     ----------
-    sweep : Sweep
+    result : Sweep
         The sweep to plot.
     """
 
-    def __init__(self, sweep: Sweep) -> None:
-        self._result = self._sweep = sweep
+    _result: Sweep
 
     @shares_axes
     def line(
@@ -89,7 +88,7 @@ class SweepPlots(TrialPlots):
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        grid = self._sweep.grid
+        grid = self._result.grid
         free = self._free_parameters(where, x, by)
         if x is None and not free:
             raise InputError("nothing to plot: no parameter is left for the x axis. Use summary() instead")
@@ -97,7 +96,7 @@ class SweepPlots(TrialPlots):
             x = max(free, key=lambda name: (len(grid[name]) > 1, _is_numeric(grid[name]), len(grid[name])))
         if by is None:
             by = next((name for name in free if name != x and 1 < len(grid[name]) <= _MAX_LINES), None)
-        return _draw_lines(_Section.of(self._sweep, metric, x, by, where), ax)
+        return _draw_lines(_Section.of(self._result, metric, x, by, where), ax)
 
     def heatmap(
         self,
@@ -126,12 +125,12 @@ class SweepPlots(TrialPlots):
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        free = iter(sorted(self._free_parameters(where, x, y), key=lambda name: -len(self._sweep.grid[name])))
+        free = iter(sorted(self._free_parameters(where, x, y), key=lambda name: -len(self._result.grid[name])))
         x = x or next(free, None)
         y = y or next(free, None)
         if x is None or y is None:
             raise InputError("a heatmap needs two parameters that `where` does not fix. Use plot.line() for one")
-        return _draw_heatmap(_Section.of(self._sweep, metric, x, y, where), ax)
+        return _draw_heatmap(_Section.of(self._result, metric, x, y, where), ax)
 
     def tradeoff(self, x: str | None = None, y: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot the means of two metrics against each other, with a point per combination and 95 % intervals.
@@ -151,9 +150,7 @@ class SweepPlots(TrialPlots):
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        sweep = self._sweep
-        if not sweep.metrics:
-            raise InputError(f"nothing to plot: {sweep.failure_summary()}")
+        sweep = _with_metrics(self._result)
         defaults = list(question_of(sweep).metrics)
         if len(defaults) < 2:
             has_detector = set(_DETECTOR_METRICS) <= set(sweep.metrics)
@@ -183,20 +180,16 @@ class SweepPlots(TrialPlots):
         matplotlib.axes.Axes
             The axes of the plot. A curve ends below 100 % if some runs have no finite value.
         """
-        sweep = self._sweep
-        if not sweep.metrics:
-            raise InputError(f"nothing to plot: {sweep.failure_summary()}")
+        sweep = _with_metrics(self._result)
         self._free_parameters(where)
-        numbers = np.arange(len(sweep.trials.built_keys)).reshape([len(labels) for labels in sweep.grid.values()])
-        fixed = {name: sweep.position(name, value) for name, value in (where or {}).items()}
-        chosen = np.ravel(numbers[tuple(fixed.get(name, slice(None)) for name in sweep.grid)]).tolist()
+        chosen = _combinations(sweep, where or {}).ravel().tolist()
         if len(chosen) > _MAX_LINES:
             raise InputError(f"{len(chosen):,} curves are too many; choose at most {_MAX_LINES} with `where`")
         return _draw_cdf(sweep, metric or sweep._plot_metrics()[0], chosen, ax)
 
     def __call__(self, metric: str | None = None, ax: Axes | None = None) -> Axes:
         """Draw the picture with which the report opens, or `means` of a given metric."""
-        sweep = self._sweep
+        sweep = self._result
         if metric or not sweep.grid or not sweep.metrics or study_of(sweep).compares_variants:
             return super().__call__(metric, ax)
         if leads_with_tradeoff(sweep.leading_metrics):
@@ -205,7 +198,7 @@ class SweepPlots(TrialPlots):
 
     def _largest_effects(self, metric: str, ax: Axes | None) -> Axes:
         """Draw `line` for the two parameters that matter most. The others have the values that show them best."""
-        sweep = self._sweep
+        sweep = self._result
         effects = sweep._parameter_effects(metric)
         if not effects:
             return self.line(metric, ax=ax)
@@ -225,18 +218,18 @@ class SweepPlots(TrialPlots):
             x, by = by, x
         return self.line(metric, x, by if len(sweep.grid[by]) <= _MAX_LINES else None, where=where, ax=ax)
 
-    def _variant_names(self) -> list[str]:
-        return [self._sweep.describe(number) for number in range(len(self._sweep.trials.built_keys))]
+    def _variant_names(self, metric: str) -> list[str]:
+        return [self._result.describe(number) for number in range(len(self._result.trials.built_keys))]
 
     def _free_parameters(self, where: Where, *chosen: str | None) -> list[str]:
         """Check the named parameters, and return the others."""
         named = [name for name in (*chosen, *(where or ())) if name is not None]
         for name in named:
-            if name not in self._sweep.grid:
-                raise UnknownName("parameter", name, self._sweep.grid)
+            if name not in self._result.grid:
+                raise UnknownName("parameter", name, self._result.grid)
             if named.count(name) > 1:
                 raise InputError(f"the parameter {name!r} is named twice; use it for one axis or in `where`")
-        return [name for name in self._sweep.grid if name not in named]
+        return [name for name in self._result.grid if name not in named]
 
 
 @dataclass(frozen=True, eq=False)
@@ -248,7 +241,6 @@ class _Section:
     mean, low, high  : float64[rows, x values]  the means and their confidence intervals
     heading          : the display name of the metric
     number           : the format of the metric's values
-    seeds            : the words on the number of seeds, for the subtitle
     fixed            : the words on the values of the other parameters, for the subtitle
     unfinished       : int64[rows, x values]  the recoveries without an elapsed time, in a result of an earlier release
     runs             : int64[rows, x values]  the number of runs behind each mean
@@ -264,7 +256,6 @@ class _Section:
     high: Floats
     heading: str
     number: NumberFormat
-    seeds: str
     fixed: str
     unfinished: Ints
     runs: Ints
@@ -272,15 +263,15 @@ class _Section:
 
     @classmethod
     def of(cls, sweep: Sweep, metric: str | None, x: str, rows: str | None, where: Where) -> _Section:
-        if not sweep.metrics:
-            raise InputError(f"nothing to plot: {sweep.failure_summary()}")
+        grid = _with_metrics(sweep).grid
         metric = metric or sweep._plot_metrics()[0]
-        grid = sweep.grid
-        # For each parameter that is not on an axis, the position of its value: that in `where`, or else the first.
-        fixed = {name: 0 for name in grid if name not in (x, rows)}
-        fixed |= {name: sweep.position(name, value) for name, value in (where or {}).items()}
+        # Each parameter that is not on an axis has its value in `where`, or else its first value.
+        fixed = {name: grid[name][0] for name in grid if name not in (x, rows)}
+        fixed |= {name: grid[name][sweep.position(name, value)] for name, value in (where or {}).items()}
         intervals = sweep.intervals(metric)
-        numbers = _row_numbers(grid, len(intervals), fixed, x, rows)
+        numbers = np.atleast_2d(_combinations(sweep, fixed))
+        if rows is not None and list(grid).index(x) < list(grid).index(rows):
+            numbers = numbers.T
         mean, low, high, seeds = (intervals[name].to_numpy()[numbers] for name in ("mean", "low", "high", "seeds"))
         return cls(
             x=x,
@@ -292,10 +283,7 @@ class _Section:
             high=high,
             heading=style.sentence(sweep.heading(metric)),
             number=NumberFormat(intervals),
-            seeds=seeds_note(seeds),
-            fixed=describe_combination(
-                {name: grid[name][index] for name, index in fixed.items() if len(grid[name]) > 1}
-            ),
+            fixed=describe_combination({name: label for name, label in fixed.items() if len(grid[name]) > 1}),
             unfinished=sweep.trials.omissions(metric).left_out.sum(axis=1)[numbers],
             runs=seeds,
             planned_runs=len(sweep.seeds),
@@ -308,21 +296,20 @@ class _Section:
 
     def note(self, ax: Axes, detail: str = "") -> str:
         fixed = f"; {style.caveat(ax, f'{self.fixed}.')}" if self.fixed else "."
-        return f"{self.seeds}{detail}{fixed}{style.caveat(ax, unfinished_note(int(self.unfinished.sum())))}"
+        return f"{seeds_note(self.runs)}{detail}{fixed}{style.caveat(ax, unfinished_note(int(self.unfinished.sum())))}"
 
 
-def _row_numbers(
-    grid: Mapping[str, Sequence[Label]], count: int, fixed: Mapping[str, int], x: str, rows: str | None
-) -> Ints:
-    """Return int64[rows, x values]: which of the `count` combinations of a sweep each point of a plot shows."""
-    # The combinations form an array with one axis per parameter, in the order of the grid.
-    by_parameter = np.arange(count).reshape([len(labels) for labels in grid.values()])
-    # Indexing with the position of each fixed parameter leaves only the axes of `x` and `rows`.
-    selection = tuple(fixed.get(name, slice(None)) for name in grid)
-    numbers: Ints = np.atleast_2d(by_parameter[selection])
-    names = list(grid)
-    is_x_first = rows is not None and names.index(x) < names.index(rows)
-    return numbers.T if is_x_first else numbers
+def _with_metrics(sweep: Sweep) -> Sweep:
+    if not sweep.metrics:
+        raise InputError(f"nothing to plot: {sweep.failure_summary()}")
+    return sweep
+
+
+def _combinations(sweep: Sweep, fixed: Mapping[str, Label]) -> Ints:
+    """Return the numbers of the combinations that have these values, with an axis for each other parameter."""
+    numbers = np.arange(len(sweep.trials.built_keys)).reshape([len(labels) for labels in sweep.grid.values()])
+    selection = tuple(sweep.position(name, fixed[name]) if name in fixed else slice(None) for name in sweep.grid)
+    return np.asarray(numbers[selection])
 
 
 def _draw_lines(section: _Section, ax: Axes | None) -> Axes:

@@ -19,6 +19,7 @@ from k8slab.errors import UnknownName
 from k8slab.experiments.scheduling.output.metric_text import number
 
 if TYPE_CHECKING:
+    from k8slab.experiments.bin_packing.placement_bounds import Bound
     from k8slab.experiments.scheduling.comparison import Comparison
 
 _ALLOCATED: Final = "_allocated_percent"
@@ -168,8 +169,9 @@ def policy_comparison(comparison: Comparison, metric: str | None = None, ax: Axe
     y = np.arange(len(rows))
     ax = style.new_axes(ax, 7.2, 1.5 + 0.36 * len(rows))
     style.intervals(ax, y, rows, label=style.NO_LEGEND)
-    ax.set_ylim(len(rows) - 0.4, -0.6)
-    _mark_bound(ax, comparison, metric)
+    has_bound = metric == comparison.headline and np.isfinite(comparison.bound.value)
+    if has_bound:
+        _mark_bound(ax, comparison.bound)
     _mark_baseline(ax, comparison.baseline, rows)
     if comparison.current and metric in comparison.current:
         line = ax.axvline(comparison.current[metric], color=style.color(1), linestyle="--", label=comparison.CURRENT)
@@ -183,15 +185,15 @@ def policy_comparison(comparison: Comparison, metric: str | None = None, ax: Axe
         )
     for height, mean in enumerate(rows["mean"]):
         style.label_row(ax, height, number(metric, mean))
-    ax.set_yticks(y, [f"{name} (impossible)" if name in impossible else name for name in rows["policy"]])
+    names = [f"{name} (impossible)" if name in impossible else name for name in rows["policy"]]
     ax.margins(x=0.06)
     seeds = int(rows["seeds"].max())
     method = f"Mean of {seeds} seeds with 95 % confidence interval" if seeds > 1 else "One seed"
     better = "if all pods are placed, lower" if lower and metric in NODE_COUNTS else record.direction
     note = f"{method}; {better} is better." if better else f"{method}."
     title = f"Policies by {metric_name(metric, unit=False)}"
-    style.finish(ax, title, style.sentence(metric_name(metric)), "", note=note, grid="x")
-    style.names_on_y(ax)
+    style.finish_rows(ax, names, title, style.sentence(metric_name(metric)), note=note)
+    ax.set_ylim(top=-1.3 if has_bound else None)
     style.thousands(ax.xaxis)
     return ax
 
@@ -214,16 +216,12 @@ def _mark_baseline(ax: Axes, baseline: str, rows: pd.DataFrame) -> None:
     style.annotate(ax, "baseline", (x, row), (shift, 0), ha=side, color=faint)
 
 
-def _mark_bound(ax: Axes, comparison: Comparison, metric: str) -> None:
+def _mark_bound(ax: Axes, bound: Bound) -> None:
     """Draw the bound of the headline metric, with its label above the first row."""
-    if metric != comparison.headline or not np.isfinite(comparison.bound.value):
-        return
-    bound = comparison.bound
     ax.axvline(bound.value, color=style.theme().ink, linewidth=1.2, label=style.NO_LEGEND)
-    ax.set_ylim(top=-1.3)
     # The label is on the side of the policies, where the axes have room.
     side, shift = ("right", -4) if bound.sense == "upper" else ("left", 4)
-    label = f"{bound.sense} bound {number(metric, bound.value)}"
+    label = f"{bound.sense} bound {number(bound.metric, bound.value)}"
     style.annotate(ax, label, (bound.value, -0.8), (shift, 0), ha=side)
 
 
@@ -252,16 +250,12 @@ def stranding_comparison(comparison: Comparison, ax: Axes | None = None) -> Axes
         y = np.arange(len(policies)) + 0.22 * (position - (len(metrics) - 1) / 2)
         label = style.resource_name(metric.removeprefix("stranded_").removesuffix("_percent"))
         style.intervals(ax, y, rows, position, label)
-    ax.set_yticks(range(len(policies)), policies)
     # With one seed, the interval bounds are NaN, which max() would propagate.
     top = np.nanmax([stranded["high"].max(), stranded["mean"].max(), 0.1])
-    ax.set(ylim=(len(policies) - 0.4, -0.6), xlim=(-0.02 * top, 1.04 * top))
+    ax.set_xlim(-0.02 * top, 1.04 * top)
     style.legend(ax, "resource")
-    x = "Stranded capacity (% of allocatable)"
     note = "Mean over the seeds with 95 % confidence interval; lower is better."
-    style.finish(ax, "Stranded capacity", x, "", note=note, grid="both")
-    style.names_on_y(ax)
-    return ax
+    return style.finish_rows(ax, policies, "Stranded capacity", "Stranded capacity (% of allocatable)", note=note)
 
 
 def metric_name(metric: str, unit: bool = True) -> str:

@@ -6,6 +6,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
+import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
@@ -58,21 +59,13 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     ax.axvline(0.0, color=style.theme().spine, linewidth=0.8, label=style.NO_LEGEND)
     if plugins:
         ax.axhline(len(plugins) - 0.5, color=style.theme().spine, linewidth=0.8, label=style.NO_LEGEND)
-    ax.set_yticks(range(len(plugins) + 1), [*plugins, "total"])
     margin = 0.28 if len(nodes) == 2 else 0.12
-    ax.set(ylim=(len(plugins) + 0.55, -0.55), xlim=(low - 0.02 * (high - low), high + margin * (high - low)))
+    ax.set_xlim(low - 0.02 * (high - low), high + margin * (high - low))
     style.legend(ax)
-    style.finish(
-        ax,
-        f"Node scores for {explanation.pod}",
-        "Weighted score (points)",
-        "",
-        note=_outcome(explanation, totals, len(plugins)),
-        grid="x",
-    )
-    style.names_on_y(ax)
     style.thousands(ax.xaxis)
-    return ax
+    title = f"Node scores for {explanation.pod}"
+    note = _outcome(explanation, totals, len(plugins))
+    return style.finish_rows(ax, [*plugins, "total"], title, "Weighted score (points)", note=note)
 
 
 def _draw_bars(ax: Axes, rank: int, parts: Floats, total: float, label: str, nodes: int) -> None:
@@ -132,29 +125,10 @@ def _plot_rejections(explanation: Explanation, ax: Axes | None) -> Axes:
     reasons = counts.most_common(8)
     selection = f" The {len(reasons)} most frequent of {len(counts):,} reasons." if len(reasons) < len(counts) else ""
     ax = style.new_axes(ax, 7.2, 1.6 + 0.4 * len(reasons))
-    y = np.arange(len(reasons))
-    bars = ax.barh(y, [count for _, count in reasons], 0.6, color=style.color(0))
-    ax.bar_label(
-        bars,
-        [f"{count:,}" for _, count in reasons],
-        padding=4,
-        fontsize=style.text_size(ax, 9),
-        color=style.theme().ink,
-    )
-    ax.set_yticks(y, [reason for reason, _ in reasons])
-    ax.set_ylim(len(reasons) - 0.4, -0.6)
-    ax.margins(x=0.1)
+    style.bars(ax, pd.DataFrame({style.NO_LEGEND: [count for _, count in reasons]}), totals=True)
     outcome = "is unschedulable" if explanation.chosen is None else f"needs preemption on {explanation.chosen}"
     if explanation.by_batch:
         outcome = f"was assigned to {explanation.chosen or 'no node'}"
-    style.finish(
-        ax,
-        f"{explanation.pod} {outcome}",
-        f"{'Nodes' if explanation.by_batch else 'Rejected nodes'} (of {len(explanation.built_frame):,})",
-        "",
-        note="A node can be rejected for several reasons." + style.caveat(ax, selection),
-        grid="x",
-    )
-    style.names_on_y(ax)
-    style.whole_ticks(ax.xaxis)
-    return ax
+    x = f"{'Nodes' if explanation.by_batch else 'Rejected nodes'} (of {len(explanation.built_frame):,})"
+    note = "A node can be rejected for several reasons." + style.caveat(ax, selection)
+    return style.finish_rows(ax, dict(reasons), f"{explanation.pod} {outcome}", x, note=note)

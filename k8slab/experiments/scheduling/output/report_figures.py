@@ -15,7 +15,7 @@ from k8slab.experiments.scheduling.output.comparison_plots import (
     stranding_comparison,
     unscheduled_demand,
 )
-from k8slab.experiments.scheduling.output.distribution_plots import stranding_distribution, utilization_distribution
+from k8slab.experiments.scheduling.output.distribution_plots import by_placement
 from k8slab.experiments.scheduling.output.metric_text import label_of
 from k8slab.experiments.scheduling.output.packing_plots import packing
 from k8slab.units import joined
@@ -82,11 +82,8 @@ def _nodes(examples: Mapping[str, Placement], resource: str) -> dict[str, Any]:
     ]
     seed = next(iter(examples.values())).seed
     distributions = [
-        embed_plot(partial(draw, examples, resource), 3.6, f"Distribution of {subject} over the nodes")
-        for draw, subject in (
-            (utilization_distribution, f"{name} utilization"),
-            (stranding_distribution, f"stranded {name}"),
-        )
+        embed_plot(partial(by_placement, examples, measure, resource), 3.6, f"Distribution of {subject} over the nodes")
+        for measure, subject in {"utilization": f"{name} utilization", "stranded": f"stranded {name}"}.items()
     ]
     text = f"Shown: {joined(list(examples))}, for seed {seed}. Each bar is a node, and each block is a pod."
     return section("Allocation per node", text, figures=[*packings, *distributions])
