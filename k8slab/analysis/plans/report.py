@@ -29,7 +29,7 @@ def render(plan: Plan) -> str:
     assumptions = "The plan counts requests, not usage. Autoscalers do not act, and Jobs do not finish."
     if plan.built_replay is not None:
         assumptions += " Only the replay of the new requests has usage and HPAs."
-    settings = {name: plan.inputs[name] for name in ("catalogue", "policy", "seed", "effort") if name in plan.inputs}
+    settings = {name: value for name, value in plan.inputs.items() if name in ("catalogue", "policy", "seed", "effort")}
     sections = [
         *list_sections("Why the plan fails", content["failures"]),
         *list_sections("Complete lists", content["complete_lists"]),

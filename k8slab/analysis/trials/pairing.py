@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.directions import HIGHER, LOWER, as_cost
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import QuantityError
 from k8slab.units import duration_ns
@@ -91,21 +90,3 @@ class Pairing(NamedTuple):
     def favoring(self, variants: Iterable[int]) -> list[Favored]:
         """Return these variants as those that a text favors."""
         return [Favored(self, int(variant)) for variant in variants]
-
-    def best(self, metrics: Iterable[str]) -> list[Favored]:
-        """Return the best names in each metric that differs, on average and in the condition in which it differs most.
-
-        Of a tie, it has the first and the last. Without a direction, both ends count.
-        """
-        numbers = self.by_condition()
-        rows = []
-        for metric in metrics:
-            means = np.ma.masked_invalid(self.trials.rankable_means(metric)[numbers])
-            direction = self.trials.record(metric).direction
-            for by_name in means.mean(axis=1), means[:, means.ptp(axis=0).argmax()]:
-                if by_name.count() < 2 or not by_name.ptp():
-                    continue
-                for end in [direction] if direction else [LOWER, HIGHER]:
-                    costs = as_cost(by_name.filled(np.nan), end)
-                    rows += np.flatnonzero(costs == np.nanmin(costs))[[0, -1]].tolist()
-        return self.favoring(numbers[rows, 0])

@@ -18,8 +18,7 @@ from k8slab.analysis.trials.findings import Finding
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.run_metrics import STRANDED, WORKFLOW_JCT
 from k8slab.experiments.jobs.doubts import Doubt
-from k8slab.experiments.jobs.ranking import OrderDoubt, Rank
-from k8slab.experiments.jobs.ranking_table import format_ratio
+from k8slab.experiments.jobs.ranking import OrderDoubt, Rank, format_ratio
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:

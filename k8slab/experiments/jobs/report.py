@@ -25,7 +25,7 @@ from k8slab.analysis.trials.pairing import DOUBT_MARK, OWN
 from k8slab.analysis.trials.question import question_of, study_of
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.run_metrics import WORKFLOW_JCT
-from k8slab.experiments.jobs.ranking_table import ranking_table
+from k8slab.experiments.jobs.ranking import format_ratio
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.result_report import differences_sections, page
 from k8slab.units import counted, format_duration
@@ -142,11 +142,20 @@ def _ranking(comparison: QueueComparison) -> dict[str, Any]:
         f"Each queue against {baseline}. An order can stand although the size of the difference is "
         "uncertain, because a busy sample lengthens the waits of both queues."
     )
-    return section(
-        "Ranking",
-        text,
-        table=ranking_table(comparison, question_of(comparison).metrics or _with_lead(comparison, _RANKED)),
-    )
+    rows = [
+        [
+            rank.queue,
+            comparison.heading(metric),
+            f"{rank.lower:,} of {rank.samples:,}",
+            format_ratio(rank.ratio),
+            format_ratio(rank.own_ratio),
+            f"in doubt ({rank.doubt})" if rank.doubt else "stands",
+        ]
+        for metric in question_of(comparison).metrics or _with_lead(comparison, _RANKED)
+        for rank in comparison.ranking(metric=metric).itertuples()
+    ]
+    columns = ["queue", "metric", "lower in samples", "ratio", f"ratio, {OWN}", "order"]
+    return section("Ranking", text, table=pd.DataFrame(rows, columns=columns))
 
 
 def _with_lead(comparison: QueueComparison, metrics: Iterable[str]) -> list[str]:

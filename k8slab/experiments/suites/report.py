@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from k8slab.analysis.methods.paragraphs import seeds_text
-from k8slab.analysis.page import Draw, embed_plot, section
+from k8slab.analysis.page import Section, embed_plot, section
 from k8slab.experiments.result_report import page
 from k8slab.experiments.suites import text
+from k8slab.experiments.suites.scaling_plots import SuiteBacktestPlots
 
 if TYPE_CHECKING:
     from k8slab.experiments.suites.result import SuiteComparison
 
 
-def render(
-    result: SuiteComparison,
-    contestants: str,
-    methods: str,
-    lead: tuple[Draw, str],
-    details: Sequence[dict[str, Any]] = (),
-) -> str:
-    """Return the report as self-contained HTML. `lead` is its first plot, with a description.
-
-    `methods` omits the caveats, which the answer and the notices give. `details` are sections that follow the results.
-    """
+def render(result: SuiteComparison, methods: str, has_replicas: bool) -> str:
+    """Return the report as self-contained HTML. `methods` omits the caveats, which the answer and the notices give."""
     subject, plots, suite = result.subject, result.plot, result.manifest()["suite"]
     means = embed_plot(plots.iqm, 1.4 + 0.3 * len(result.policies), "The interquartile mean of each policy")
     leads = embed_plot(partial(plots.leads, subject), 1.8 + 0.22 * len(result.inputs), "The lead on each input")
@@ -33,7 +24,7 @@ def render(
     tie = "zero" if result._exact.all() else "zero or not significant"
     sections = [
         section("Results", note, figures=[means], table=table),
-        *details,
+        *([_replicas(result)] if has_replicas else []),
         section(
             f"{subject} on each input",
             f"A tie is a difference that is {tie}. The worst input is first in the table.",
@@ -47,6 +38,18 @@ def render(
         ("Metric", result.heading(result.metric)),
         ("Seeds", seeds_text(result.seeds)),
     ]
-    draw, description = lead
-    title = f"{contestants} on the suite {suite['name']}"
-    return page(result, title, embed_plot(draw, 4.2, description), facts, sections, result.notices, methods=methods)
+    if isinstance(plots, SuiteBacktestPlots):
+        title = f"Autoscalers on the suite {suite['name']}"
+        lead = embed_plot(plots.pareto, 4.2, "The replica-hours and the unserved load of each autoscaler")
+    else:
+        title = f"Policies on the suite {suite['name']}"
+        lead = embed_plot(plots.profile, 4.2, "The performance profile of each policy")
+    return page(result, title, lead, facts, sections, result.notices, methods=methods)
+
+
+def _replicas(result: Any) -> Section:
+    worst_first = text.worst_first(result, result.subject)["input"]
+    shown = {worst_first[len(worst_first) // 2]: "Typical load", worst_first[0]: "Worst load"}
+    figures = [embed_plot(partial(result.plot.replicas, name), 3.4, kind, kind) for name, kind in shown.items()]
+    note = f"The median and the worst load, by the factor by which {result.subject} is behind the best autoscaler."
+    return section("Replicas and load", note, figures=figures)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods.input_sentences import checksum_sentence
-from k8slab.analysis.methods.paragraphs import paragraph, seeds_text, software
+from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.experiments.suites import text
 from k8slab.units import joined
 
@@ -53,28 +53,17 @@ def _label(result: SuiteBacktest, name: str) -> str:
 
 def summary_table(result: SuiteBacktest) -> TextTable:
     """Return one row of text per autoscaler."""
-    rows = [
-        [
-            row.policy,
-            text.with_interval(row.iqm, row),
-            *map(text.number, (row.geomean, row.replica_hours_ratio, row.unserved_percent)),
-            *map(str, (row.wins, row.ties, row.losses)),
-            row.worst_input,
-        ]
-        for row in result.summary().itertuples()
-    ]
-    columns = [
-        "autoscaler",
-        "score",
-        "geomean",
-        "replica-hours / bound",
-        "unserved (%)",
-        "wins",
-        "ties",
-        "losses",
-        "worst input",
-    ]
-    return TextTable(rows, columns=columns)
+    rows = result.summary()
+    columns = {
+        "autoscaler": rows["policy"],
+        "score": [text.with_interval(row.iqm, row) for row in rows.itertuples()],
+        "geomean": rows["geomean"].map(text.number),
+        "replica-hours / bound": rows["replica_hours_ratio"].map(text.number),
+        "unserved (%)": rows["unserved_percent"].map(text.number),
+        **text.outcome_columns(rows),
+        "worst input": rows["worst_input"],
+    }
+    return TextTable(columns)
 
 
 def _score_sentence(result: SuiteBacktest) -> str:
@@ -94,18 +83,6 @@ def table_note(result: SuiteBacktest) -> str:
     )
 
 
-def worst_call(result: SuiteBacktest, name: str) -> str:
-    """Return the Python call that repeats an autoscaler's worst input. Its variables are the original arguments."""
-    manifest = result.manifest()
-    worst = text.worst_row(result, name).input
-    suite = repr(f"{manifest['suite']['name']}:{worst}")
-    if manifest["suite"].get("in_memory"):
-        suite = f"suite.select({worst!r})"
-    autoscalers = ", autoscalers=autoscalers" if result.policies != manifest["built_in"] else ""
-    seeds = "" if result.seeds == [0] else f", seeds={result.seeds}"
-    return f"k8slab.backtest(suite={suite}{autoscalers}{seeds})"
-
-
 def methods(result: SuiteBacktest) -> str:
     """Describe the experiment for a paper."""
     manifest = result.manifest()
@@ -122,8 +99,7 @@ def methods(result: SuiteBacktest) -> str:
         "over the seeds (p <= 0.05, for a loss after Bonferroni's correction)."
     )
     return paragraph(
-        f"We ran {joined(result.policies)} on {text.suite_text(result)} ({text.inputs_text(result)}) with "
-        f"{software(manifest['versions'])} and {seeds_text(result.seeds)}.",
+        text.design_sentence(result),
         "Each input was the CPU load of one Deployment, whose replicas served one core each after their startup time. "
         "Each run began with ready replicas for a utilization of 80 %, which is the target of the default HPA.",
         shifted if manifest["scaling"].get("shifts_calls") else "",

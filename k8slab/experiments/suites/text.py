@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.latex import TextTable
@@ -18,6 +18,8 @@ from k8slab.domain.study_metrics import SUITE_SOURCES, direction_of
 from k8slab.units import comment, counted, joined
 
 if TYPE_CHECKING:
+    import pandas as pd
+
     from k8slab.experiments.suites.result import SuiteComparison
 
 _FAILED_RUNS: Final = (
@@ -102,12 +104,12 @@ def metric_arguments(result: SuiteComparison) -> dict[str, str]:
 
 def worst_row(result: SuiteComparison, policy: str) -> Any:
     """Return the row of `by_input` for a policy's worst input."""
-    return worst_first(result, policy)[0]
+    return next(worst_first(result, policy).itertuples())
 
 
-def worst_first(result: SuiteComparison, policy: str) -> list[Any]:
+def worst_first(result: SuiteComparison, policy: str) -> pd.DataFrame:
     """Return a policy's rows of `by_input`, by the factor by which it is behind, and then by its lead."""
-    return sorted(result.by_input(policy).itertuples(), key=lambda row: (-row.ratio, row.lead))
+    return result.by_input(policy).sort_values(["ratio", "lead"], ascending=[False, True], ignore_index=True)
 
 
 def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) -> str:
@@ -197,14 +199,17 @@ def worst_call(result: SuiteComparison, policy: str) -> str:
     manifest = result.manifest()
     worst = worst_row(result, policy)
     seeds = result.seeds
-    names = {"policy": policy, "other": worst.best_other}
-    # A custom policy cannot be passed by name, so the call uses a variable, which a comment explains.
-    custom = {variable: name for variable, name in names.items() if name not in manifest["built_in"]}
-    listed = ", ".join(variable if variable in custom else repr(name) for variable, name in names.items())
     command = manifest["suite"]["command"]
     suite = repr(f"{manifest['suite']['name']}:{worst.input}")
     if manifest["suite"].get("in_memory"):
         suite = f"suite.select({worst.input!r})"
+    if command == "backtest":  # Its variable is the original argument.
+        autoscalers = ", autoscalers=autoscalers" if result.policies != manifest["built_in"] else ""
+        return f"k8slab.backtest(suite={suite}{autoscalers}{'' if seeds == [0] else f', seeds={seeds}'})"
+    names = {"policy": policy, "other": worst.best_other}
+    # A custom policy cannot be passed by name, so the call uses a variable, which a comment explains.
+    custom = {variable: name for variable, name in names.items() if name not in manifest["built_in"]}
+    listed = ", ".join(variable if variable in custom else repr(name) for variable, name in names.items())
     argument = "policies" if command == "compare" else "queues"
     seed_text = len(seeds) if seeds == list(range(len(seeds))) else seeds
     legend = ", ".join(f"{variable} is {name}" for variable, name in custom.items())
@@ -216,24 +221,24 @@ def worst_call(result: SuiteComparison, policy: str) -> str:
 
 def summary_table(result: SuiteComparison) -> TextTable:
     """Return one row of text per policy."""
-    rows = [
-        [
-            row.policy,
-            with_interval(row.iqm, row),
-            *map(str, (row.wins, row.ties, row.losses)),
-            number(row.worst_lead, signed=True),
-            row.worst_input,
-            ratio_text(row.geomean_ratio),
-        ]
-        for row in result.summary().itertuples()
-    ]
-    columns = ["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input", "geomean ratio"]
-    table = TextTable(rows, columns=columns)
+    rows = result.summary()
+    columns = {
+        "policy": rows["policy"],
+        "IQM": [with_interval(row.iqm, row) for row in rows.itertuples()],
+        **outcome_columns(rows),
+        "worst lead": [number(lead, signed=True) for lead in rows["worst_lead"]],
+        "worst input": rows["worst_input"],
+        "geomean ratio": rows["geomean_ratio"].map(ratio_text),
+    }
     for metric in with_guardrails(result.trials, [result.metric])[1:]:
         means = result.built_frame.groupby("policy")[metric].mean()
-        heading = result.trials.record(metric).heading
-        table[heading] = [number(means[name]) for name in result.ranked()]
-    return table
+        columns[result.trials.record(metric).heading] = rows["policy"].map(means).map(number)
+    return TextTable(columns)
+
+
+def outcome_columns(summary: pd.DataFrame) -> dict[str, pd.Series]:
+    """Return the wins, ties and losses of a `summary` as text."""
+    return {name: summary[name].map(str) for name in ("wins", "ties", "losses")}
 
 
 def table_note(result: SuiteComparison) -> str:
@@ -251,26 +256,30 @@ def table_note(result: SuiteComparison) -> str:
 
 def input_table(result: SuiteComparison, policy: str) -> TextTable:
     """Return one row of text per input, worst first."""
-    rows = [
-        [
-            row.input,
-            number(row.mean),
-            row.best_other,
-            number(row.best_other_mean),
-            with_interval(row.lead, row, signed=True),
-            row.outcome,
-        ]
-        for row in worst_first(result, policy)
-    ]
-    table = TextTable(rows, columns=["input", "mean", "best other policy", "its mean", "lead (95 % CI)", "outcome"])
-    if "busy_percent" in result.by_input():
-        table["utilization (%)"] = [f"{row.busy_percent:.0f}" for row in worst_first(result, policy)]
-    return table
+    rows = worst_first(result, policy)
+    columns = {
+        "input": rows["input"],
+        "mean": rows["mean"].map(number),
+        "best other policy": rows["best_other"],
+        "its mean": rows["best_other_mean"].map(number),
+        "lead (95 % CI)": [with_interval(row.lead, row, signed=True) for row in rows.itertuples()],
+        "outcome": rows["outcome"],
+    }
+    if "busy_percent" in rows:
+        columns["utilization (%)"] = rows["busy_percent"].map("{:.0f}".format)
+    return TextTable(columns)
+
+
+def design_sentence(result: SuiteComparison) -> str:
+    """Return the first sentence of a methods paragraph."""
+    setup = f"{software(result.manifest()['versions'])} and {seeds_text(result.seeds)}"
+    return f"We ran {joined(result.policies)} on {suite_text(result)} ({inputs_text(result)}) with {setup}."
 
 
 def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Sequence[str] = ()) -> str:
     """Describe the experiment for a paper."""
     manifest = result.manifest()
+    queues = manifest["policies"] if manifest["suite"]["command"] == "replay" else []
     has_intervals = result.summary()["low"].notna().any()
     has_zero = (result.by_input()["mean"] == 0).any()
     interval = (
@@ -278,10 +287,9 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
         "2,000 resamples. It holds for these inputs, and not for others."
     )
     return paragraph(
-        f"We ran {joined(result.policies)} on {suite_text(result)} ({inputs_text(result)}) with "
-        f"{software(manifest['versions'])} and {seeds_text(result.seeds)}.",
+        design_sentence(result),
         *input_sentences,
-        *_papers(manifest),
+        *(paper_sentences(queue, manifest["versions"]["k8slab"]) for queue in queues),
         "Each seed drew a new workload for each input, the same for all policies."
         if manifest["suite"]["generated"]
         else "For each seed, all policies had the same input in the same order.",
@@ -301,8 +309,3 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
         checksum_sentence(manifest),
         data_sentences(sources),
     )
-
-
-def _papers(manifest: dict[str, Any]) -> Iterable[str]:
-    queues = manifest["policies"] if manifest["suite"]["command"] == "replay" else []
-    return [paper_sentences(queue, manifest["versions"]["k8slab"]) for queue in queues]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
 # By measure: the function that gives its frame, the title, and the label of the axis.
-_MEASURES: Final = {
+_MEASURES: Final[dict[str, tuple[Callable[..., pd.DataFrame], str, str]]] = {
     "utilization": (utilization, "Node utilization", "Requested (% of the node's allocatable)"),
     "stranded": (stranded, "Stranded capacity per node", "Stranded (% of the node's allocatable)"),
 }
