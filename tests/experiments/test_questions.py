@@ -201,3 +201,25 @@ def test_one_direction_warns_if_it_reaches_a_later_metric():
     assert len(warned) == 1
     for focused in (result.focus(better={"cost": "lower"}), result.focus(["cost", "placed"], better="lower")):
         assert focused.trials.record("cost").direction == "lower"
+
+
+def test_variant_with_a_value_is_not_called_unranked_beside_a_baseline_without_one():
+    def without(missing):
+        def run(design, seed):
+            return {"speed": float("nan") if design == missing else {"a": 10, "b": 11, "c": 12}[design]}
+
+        return k8slab.sweep(run, GRID, metric="speed", baseline="c", **QUIET).text
+
+    assert "speed is 10 with design=a, and has no value with design=c. It is 11 with design=b." in without("c")
+    assert "It is not ranked with design=b." in without("b")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("parameter", "is_choice"), [("pods", False), ("batch", True)])
+def test_a_load_is_no_favored_variant(parameter, is_choice):
+    def place(seed, **size):
+        return k8slab.schedule(k8slab.Cluster.synthetic(10), k8slab.Workload.synthetic(size[parameter], seed=seed))
+
+    text = k8slab.sweep(place, {parameter: [50, 100, 200]}, seeds=8, **QUIET).text
+    assert "the CPU allocation rises" in text
+    assert (f"Trade-off: against {parameter}=50, {parameter}=200" in text) == is_choice

@@ -1,4 +1,4 @@
-"""The metric that says what the variants of an experiment paid for their capacity."""
+"""What the variants of an experiment paid for their capacity, and the parameters that set capacity or load."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ _CAPACITY: Final = re.compile(
     r"(.*[_. ])?(nodes|replicas|machines|capacity|(node|replica)_count|(min|max|cluster|pool|group)_size)",
     re.IGNORECASE,
 )
+# The name of a parameter that sets the amount of work.
+_LOAD: Final = re.compile(r"(n_|num_)?(pods|jobs)|load(_factor)?|demand|arrival_rate", re.IGNORECASE)
 
 
 def price_column(trials: Trials) -> str:
@@ -41,11 +43,21 @@ def asks_for_capacity(trials: Trials, column: str, variant: int, reference: int)
 
     Either the name of the parameter says so, or the price in `column` is proportional to its value.
     """
+    name, own, other = _changed_number(trials, variant, reference)
+    prices = trials.used_means(column)
+    is_proportional = math.isclose(prices[variant] * other, prices[reference] * own, rel_tol=1e-6)
+    return bool(own > other > 0 and is_proportional) or bool(own > other and _CAPACITY.fullmatch(name))
+
+
+def differs_in_load(trials: Trials, variant: int, reference: int) -> bool:
+    """Return whether a variant differs from another only in a parameter whose name says that it sets the load."""
+    return bool(_LOAD.fullmatch(_changed_number(trials, variant, reference)[0]))
+
+
+def _changed_number(trials: Trials, variant: int, reference: int) -> tuple[str, float, float]:
+    """Return the only parameter in which two variants differ and both values, if they are numbers; else "" and 0s."""
     keys = trials.built_keys.iloc[[variant, reference]]
     changed = [name for name in keys if keys[name].astype(str).nunique(dropna=False) > 1]
     if len(changed) != 1 or not all(isinstance(value, Real) for value in keys[changed[0]]):
-        return False
-    own, other = keys[changed[0]]
-    prices = trials.used_means(column)
-    is_proportional = math.isclose(prices[variant] * other, prices[reference] * own, rel_tol=1e-6)
-    return bool(own > other > 0 and is_proportional) or bool(own > other and _CAPACITY.fullmatch(changed[0]))
+        return "", 0, 0
+    return changed[0], *keys[changed[0]]
