@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.runtime.counterfactual import Counterfactual
     from k8slab.experiments.scheduling.comparison import Comparison
     from k8slab.experiments.scheduling.placement import Placement
+    from k8slab.policies import Policy
 
 # `_model_sentence` lists the settings except those of these two groups, which have sentences of their own.
 _MAIN_SETTINGS: Final = ("policy", "queue", "load_factor")
@@ -67,16 +68,13 @@ _GPU_MODELS: Final = {
 
 def comparison_methods(comparison: Comparison) -> str:
     """Describe a comparison."""
-    cluster, workload = comparison.cluster, comparison.workload
     names = [policy.name for policy in comparison.policies]
     order = _POD_ORDERS[comparison.order]
     planned = len(names) * len(comparison.seeds)
-    manifest = comparison.manifest()
-    text = paragraph(
-        f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')} with "
-        f"{software(manifest['versions'])}, using {joined(names)} with {seeds_text(comparison.seeds)}.",
-        *placement_sentences(cluster, workload, comparison.policies),
-        earlier_score_sentence(comparison.policies),
+    return _placing_methods(
+        comparison,
+        comparison.policies,
+        f", using {joined(names)} with {seeds_text(comparison.seeds)}",
         f"Only {len(comparison.built_frame):,} of the {planned:,} runs finished."
         if len(comparison.built_frame) < planned
         else "",
@@ -87,31 +85,31 @@ def comparison_methods(comparison: Comparison) -> str:
         "" if comparison.daemons_first else "The pods of DaemonSets did not arrive before the others.",
         _lifecycle(comparison.departures),
         _NODE_ORDERS[comparison.node_order],
-        _GPU_MODELS[comparison.gpu_model] if _has_gpus(cluster.schema.names) else "",
+        _GPU_MODELS[comparison.gpu_model] if _has_gpus(comparison.cluster.schema.names) else "",
         *timing_sentences(comparison),
         analysis_sentences(comparison.trials, "policies"),
         f"The baseline was {comparison.baseline}." if len(names) > 1 else "",
-        checksum_sentence(manifest),
-        data_sentences([cluster.source, workload.source]),
     )
-    return with_cautions(text, comparison.caveats())
 
 
 def placement_methods(placement: Placement) -> str:
     """Describe a placement."""
-    cluster, workload = placement.cluster, placement.workload
-    manifest = placement.manifest()
     using = "" if placement.is_given else f", using {placement.policy.name} with seed {placement.seed}"
+    return _placing_methods(placement, [placement.policy], using, *procedure_sentences(placement))
+
+
+def _placing_methods(result: Comparison | Placement, policies: Sequence[Policy], using: str, *procedure: str) -> str:
+    cluster, workload, manifest = result.cluster, result.workload, result.manifest()
     text = paragraph(
         f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')} with "
         f"{software(manifest['versions'])}{using}.",
-        *placement_sentences(cluster, workload, [placement.policy]),
-        earlier_score_sentence([placement.policy]),
-        *procedure_sentences(placement),
+        *placement_sentences(cluster, workload, policies),
+        earlier_score_sentence(policies),
+        *procedure,
         checksum_sentence(manifest),
         data_sentences([cluster.source, workload.source]),
     )
-    return with_cautions(text, placement.caveats())
+    return with_cautions(text, result.caveats())
 
 
 def procedure_sentences(placement: Placement) -> list[str]:

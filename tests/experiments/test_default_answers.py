@@ -144,3 +144,15 @@ def test_best_policies_that_place_all_pods_are_given_with_their_nodes(packers):
     result = k8slab.compare(cluster_of(8), pods, ["least-allocated", *packers], 1, order="given", **QUIET)
     assert result.frame["placed"].tolist()[:2] == [8, 11]
     assert re.search("places all pods, on 4 of the nodes", result.text)
+
+
+@pytest.mark.long
+def test_replay_leads_with_the_completion_time_unless_it_hardly_moved():
+    cluster, jobs = k8slab.datasets.example_trace(jobs=200, seed=2).pool()
+    restarting = k8slab.QueuePolicy(lambda job: job.estimate_s, "skip", preemption="restart", name="restarting")
+
+    def lead(*queues):
+        return k8slab.replay(jobs, cluster, queues, load_factor=1.5, workers=1, progress=False).text.splitlines()[1]
+
+    assert lead("fcfs", "srtf").startswith("The mean JCT is ")
+    assert lead("sjf", restarting).startswith("The useful work is ")

@@ -105,11 +105,8 @@ class Trials:
     def select(self, metrics: str | Iterable[str] | None) -> list[str]:
         """Return the named metrics, or all for None. Raises UnknownName for any other name."""
         if metrics is None:
-            names = list(self.metrics)
-        elif isinstance(metrics, str):
-            names = [metrics]
-        else:
-            names = list(metrics)
+            return list(self.metrics)
+        names = [metrics] if isinstance(metrics, str) else list(metrics)
         for name in names:
             if name not in self.metrics and name not in self.added:
                 raise UnknownName("metric", name, [*self.metrics, *self.added])
@@ -171,12 +168,7 @@ class Trials:
     @cached_property
     def impossible(self) -> Mask:
         """bool[variants]: whether the policy put more requests on a node than its capacity, in any run."""
-        column = self.column(OVERFILLED)
-        return (
-            np.asarray((self._raw_values(column) > 0).any(axis=1))
-            if column
-            else np.zeros(len(self.built_keys), np.bool_)
-        )
+        return np.asarray(self._counts(OVERFILLED).any(axis=1))
 
     @cached_property
     def excluded(self) -> Mask:
@@ -417,8 +409,7 @@ class Trials:
         return {}
 
     def _run_tests(self, metric: str, baselines: Ints) -> dict[int, tuple[statistics.Difference, int]]:
-        seeds = self._paired_seeds()
-        values = np.ma.masked_invalid(self._counted_values(metric)).filled(np.nan)[:, seeds]
+        values = np.ma.masked_invalid(self._counted_values(metric)).filled(np.nan)[:, self._paired_seeds()]
         # By variant, the number of seeds for which both it and its baseline have a value.
         pairs = np.isfinite(values - values[baselines]).sum(axis=1)
         has_other_baseline = baselines != np.arange(len(baselines))

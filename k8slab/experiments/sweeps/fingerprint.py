@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import hashlib
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ import k8slab
 from k8slab._user_code import fingerprint
 from k8slab.datasets import Cluster, Workload
 from k8slab.experiments.runtime.run import Run
+from k8slab.experiments.saved.ownership import checksum
 
 
 class Fingerprinter(fingerprint.Fingerprinter):
@@ -49,5 +49,4 @@ def file_digest(path: str | Path) -> str:
 
 @functools.lru_cache(maxsize=4096)
 def _file_digest(path: Path, *_version: int) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()[:32]
+    return checksum(path)[:32]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,6 +22,7 @@ from k8slab.analysis.trials.labels import Label, describe_combination, label_tex
 from k8slab.analysis.trials.question import question_of, study_of
 from k8slab.analysis.trials.text import NumberFormat, seeds_note, unfinished_note
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.run_metrics import DETECTOR_TRADEOFF
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.units import counted
@@ -40,7 +40,6 @@ _MAX_ANNOTATED_CELLS: Final = 100
 # A trade-off with more points labels only the ends of each curve.
 _MAX_LABELED_POINTS: Final = 24
 _NEARBY_SHARE: Final = 0.06
-_DETECTOR_METRICS: Final = ("detection_delay_mean", "false_alarms")
 
 
 class SweepPlots(TrialPlots):
@@ -96,7 +95,7 @@ class SweepPlots(TrialPlots):
             x = max(free, key=lambda name: (len(grid[name]) > 1, _is_numeric(grid[name]), len(grid[name])))
         if by is None:
             by = next((name for name in free if name != x and 1 < len(grid[name]) <= _MAX_LINES), None)
-        return _draw_lines(_Section.of(self._result, metric, x, by, where), ax)
+        return _draw_lines(_Section(self._result, metric, x, by, where), ax)
 
     def heatmap(
         self,
@@ -130,7 +129,7 @@ class SweepPlots(TrialPlots):
         y = y or next(free, None)
         if x is None or y is None:
             raise InputError("a heatmap needs two parameters that `where` does not fix. Use plot.line() for one")
-        return _draw_heatmap(_Section.of(self._result, metric, x, y, where), ax)
+        return _draw_heatmap(_Section(self._result, metric, x, y, where), ax)
 
     def tradeoff(self, x: str | None = None, y: str | None = None, ax: Axes | None = None) -> Axes:
         """Plot the means of two metrics against each other, with a point per combination and 95 % intervals.
@@ -153,9 +152,9 @@ class SweepPlots(TrialPlots):
         sweep = _with_metrics(self._result)
         defaults = list(question_of(sweep).metrics)
         if len(defaults) < 2:
-            has_detector = set(_DETECTOR_METRICS) <= set(sweep.metrics)
+            has_detector = set(DETECTOR_TRADEOFF) <= set(sweep.metrics)
             own = [*sweep.leading_metrics, *sweep.main_metrics, *sweep.metrics]
-            defaults = list(_DETECTOR_METRICS) if has_detector else own
+            defaults = list(DETECTOR_TRADEOFF) if has_detector else own
         x = x or next((name for name in defaults if name != y), None)
         y = y or next((name for name in (*defaults[1:], *defaults[:1]) if name != x), None)
         if x is None or y is None:
@@ -193,7 +192,7 @@ class SweepPlots(TrialPlots):
         if metric or not sweep.grid or not sweep.metrics or study_of(sweep).compares_variants:
             return super().__call__(metric, ax)
         if leads_with_tradeoff(sweep.leading_metrics):
-            return self.tradeoff(*_DETECTOR_METRICS, ax=ax)
+            return self.tradeoff(*DETECTOR_TRADEOFF, ax=ax)
         return self._largest_effects(sweep._plot_metrics()[0], ax)
 
     def _largest_effects(self, metric: str, ax: Axes | None) -> Axes:
@@ -232,37 +231,14 @@ class SweepPlots(TrialPlots):
         return [name for name in self._result.grid if name not in named]
 
 
-@dataclass(frozen=True, eq=False)
 class _Section:
-    """One metric over the values of one or two parameters.
+    """One metric over the values of the parameter `x` and, unless it is None, of the parameter `rows`.
 
-    x, x_labels      : the parameter on the x axis, and its values
-    rows, row_labels : the second parameter and its values, or None and one empty label
-    mean, low, high  : float64[rows, x values]  the means and their confidence intervals
-    heading          : the display name of the metric
-    number           : the format of the metric's values
-    fixed            : the words on the values of the other parameters, for the subtitle
-    unfinished       : int64[rows, x values]  the recoveries without an elapsed time, in a result of an earlier release
-    runs             : int64[rows, x values]  the number of runs behind each mean
-    planned_runs     : the number of runs behind a complete mean
+    mean, low, high : float64[rows, x values]  the means and their confidence intervals
+    runs            : int64[rows, x values]  the number of runs behind each mean
     """
 
-    x: str
-    x_labels: tuple[Label, ...]
-    rows: str | None
-    row_labels: tuple[Label, ...]
-    mean: Floats
-    low: Floats
-    high: Floats
-    heading: str
-    number: NumberFormat
-    fixed: str
-    unfinished: Ints
-    runs: Ints
-    planned_runs: int
-
-    @classmethod
-    def of(cls, sweep: Sweep, metric: str | None, x: str, rows: str | None, where: Where) -> _Section:
+    def __init__(self, sweep: Sweep, metric: str | None, x: str, rows: str | None, where: Where) -> None:
         grid = _with_metrics(sweep).grid
         metric = metric or sweep._plot_metrics()[0]
         # Each parameter that is not on an axis has its value in `where`, or else its first value.
@@ -272,31 +248,25 @@ class _Section:
         numbers = np.atleast_2d(_combinations(sweep, fixed))
         if rows is not None and list(grid).index(x) < list(grid).index(rows):
             numbers = numbers.T
-        mean, low, high, seeds = (intervals[name].to_numpy()[numbers] for name in ("mean", "low", "high", "seeds"))
-        return cls(
-            x=x,
-            x_labels=grid[x],
-            rows=rows,
-            row_labels=("",) if rows is None else grid[rows],
-            mean=mean,
-            low=low,
-            high=high,
-            heading=style.sentence(sweep.heading(metric)),
-            number=NumberFormat(intervals),
-            fixed=describe_combination({name: label for name, label in fixed.items() if len(grid[name]) > 1}),
-            unfinished=sweep.trials.omissions(metric).left_out.sum(axis=1)[numbers],
-            runs=seeds,
-            planned_runs=len(sweep.seeds),
-        )
+        self.x, self.x_labels = x, grid[x]
+        self.rows, self.row_labels = rows, ("",) if rows is None else grid[rows]
+        self.mean, self.low, self.high = (intervals[name].to_numpy()[numbers] for name in ("mean", "low", "high"))
+        self.runs = intervals["seeds"].to_numpy()[numbers]
+        self.heading = style.sentence(sweep.heading(metric))
+        self.number = NumberFormat(intervals)
+        self._fixed = describe_combination({name: label for name, label in fixed.items() if len(grid[name]) > 1})
+        # The recoveries without an elapsed time, in a result of an earlier release.
+        self._unfinished = int(sweep.trials.omissions(metric).left_out[numbers].sum())
+        self._planned_runs = len(sweep.seeds)
 
     def runs_text(self, row: int, column: int) -> str:
         """Return the number of runs behind a mean, if some are missing."""
         runs = self.runs[row, column]
-        return f"{runs:,} of {self.planned_runs:,} runs" if 0 < runs < self.planned_runs else ""
+        return f"{runs:,} of {self._planned_runs:,} runs" if 0 < runs < self._planned_runs else ""
 
     def note(self, ax: Axes, detail: str = "") -> str:
-        fixed = f"; {style.caveat(ax, f'{self.fixed}.')}" if self.fixed else "."
-        return f"{seeds_note(self.runs)}{detail}{fixed}{style.caveat(ax, unfinished_note(int(self.unfinished.sum())))}"
+        fixed = f"; {style.caveat(ax, f'{self._fixed}.')}" if self._fixed else "."
+        return f"{seeds_note(self.runs)}{detail}{fixed}{style.caveat(ax, unfinished_note(self._unfinished))}"
 
 
 def _with_metrics(sweep: Sweep) -> Sweep:

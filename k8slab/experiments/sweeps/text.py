@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -69,29 +68,23 @@ def _still_recovering(sweep: Sweep, metrics: Sequence[str]) -> str:
 
 
 def _unfinished(sweep: Sweep) -> str:
-    planned = len(sweep.seeds) * math.prod(map(len, sweep.grid.values()))
-    return (
-        f"Only {len(sweep.built_frame):,} of the {planned:,} runs were made."
-        if len(sweep.built_frame) < planned
-        else ""
-    )
+    made, planned = len(sweep.built_frame), len(sweep.seeds) * len(sweep.trials.built_keys)
+    return f"Only {made:,} of the {planned:,} runs were made." if made < planned else ""
 
 
 def methods(sweep: Sweep) -> str:
     """Describe the design of a sweep and its analysis."""
-    combinations = math.prod(map(len, sweep.grid.values()))
+    combinations = len(sweep.trials.built_keys)
     parameters = [f"{name} ({values_text(labels)})" for name, labels in sweep.grid.items()]
     count = counted(combinations, "combination" if len(parameters) > 1 else "value")
     design = f"{count} of {joined(parameters)}" if parameters else "one setting"
     is_grid = len(sweep._grid_effects.grid) > 1
     has_curve = bool(sweep.trials.metrics) and any(has_scale(sweep._pairing("", None), name) for name in sweep.grid)
-    failed = (
-        f"The statistics omit {counted(len(sweep.built_failures), 'failed run')}." if len(sweep.built_failures) else ""
-    )
+    failed = len(sweep.built_failures)
     text = paragraph(
         f"We used {software(sweep.versions)} to run {design}, with {seeds_text(sweep.seeds)} each.",
         _unfinished(sweep),
-        failed,
+        f"The statistics omit {counted(failed, 'failed run')}." if failed else "",
         *sweep.input_sentences,
         *sweep.assumptions,
         outage_sentence(sweep.trials, question_of(sweep).metrics),

@@ -19,6 +19,7 @@ from k8slab.experiments.fgd import reproduce
 from k8slab.experiments.fgd.reproduce import JOURNAL, reproduce_fgd
 from k8slab.experiments.fgd.reproduction import CURVES
 from k8slab.experiments.fgd.run import POLICIES
+from k8slab.experiments.saved.replacing import ResultFolder
 
 COLUMNS = [
     "trace", "policy", "seed", "alloc_100", "alloc_130", "frag_amount_50", "frag_amount_100", "frag_amount_130",
@@ -270,7 +271,8 @@ def test_figures_are_saved_for_the_available_traces(folder, tmp_path):
     result = small(folder, tmp_path / "out", policies=list(POLICIES))
     drawn = pictures.figures(result.results, result.curves, result.failures)
     assert [figure.name for figure in drawn] == ["fig7a", "fig7b", "fig9a", "fig9c", "fig11"]
-    paths = result.save_figures(tmp_path / "figures")
+    with ResultFolder(tmp_path / "figures") as output:
+        paths = result.write_figures(output)
     assert [path.name for path in paths] == [f"{figure.name}.svg" for figure in drawn]
     assert all("<svg" in path.read_text() for path in paths)
 
