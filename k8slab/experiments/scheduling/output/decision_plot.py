@@ -125,7 +125,7 @@ def _plot_rejections(explanation: Explanation, ax: Axes | None) -> Axes:
     reasons = counts.most_common(8)
     selection = f" The {len(reasons)} most frequent of {len(counts):,} reasons." if len(reasons) < len(counts) else ""
     ax = style.new_axes(ax, 7.2, 1.6 + 0.4 * len(reasons))
-    style.bars(ax, pd.DataFrame({style.NO_LEGEND: [count for _, count in reasons]}), totals=True)
+    style.bars(ax, pd.DataFrame({"nodes": [count for _, count in reasons]}), totals=True)
     outcome = "is unschedulable" if explanation.chosen is None else f"needs preemption on {explanation.chosen}"
     if explanation.by_batch:
         outcome = f"was assigned to {explanation.chosen or 'no node'}"
