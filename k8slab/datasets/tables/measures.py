@@ -14,9 +14,8 @@ import numpy as np
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.files import read_table
-from k8slab.datasets.tables.headings import HeadingPattern, Layout
+from k8slab.datasets.tables.headings import TIME_FIELD, Layout
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.times import TIME_HEADINGS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
@@ -34,46 +33,41 @@ GPU_COLUMNS: Final = ("gpu_idle_watts", "gpu_max_watts")
 EMPTY_COLUMN: Final = "empty_watts"
 # Further headings for the two ends of a power curve, as alternatives of a regular expression.
 _OTHER_ENDS: Final = {0: f"|(?:idle|min){_WATTS}|instanceidle", 100: f"|(?:max|peak){_WATTS}"}
-# k8slab never saves these tables, so ("saved",) is only a placeholder for the `saved_columns` of each layout.
 _POWER: Final = Layout(
     "node type",
     "node_type",
-    ("instancetype", "machinetype", "nodegroup", "nodepool", "type", "node", "name"),
     {
+        "node_type": ("nodetype", "instancetype", "machinetype", "nodegroup", "nodepool", "type", "node", "name"),
         **{
             column: f"{_WATTS}(?:at)?{at}%?|(?:instance)?{at}%{_OTHER_ENDS.get(at, '')}"
             for at, column in CURVE_COLUMNS.items()
         },
         GPU_COLUMNS[0]: f"gpu(?:idle|min){_WATTS}",
         GPU_COLUMNS[1]: f"gpu(?:max|peak){_WATTS}",
+        EMPTY_COLUMN: f"empty{_WATTS}",
     },
-    ("saved",),
-    patterns=(HeadingPattern(EMPTY_COLUMN, f"empty{_WATTS}"),),
 )
 _INTENSITY: Final = "(?:(?:carbon|co2e?)?intensity)?(?:g(?:co[2₂](?:eq?)?)?(?:per)?kwh)?"
 _CARBON: Final = Layout(
     "carbon intensity",
     "time",
-    (),
     {
-        "time": TIME_HEADINGS,
+        "time": TIME_FIELD,
         "carbon_intensity": f"{_INTENSITY}(?:lca|lifecycle)?",
         "direct_intensity": f"{_INTENSITY}direct",
         "zone": "availabilityzone|az",
     },
-    ("saved",),
 )
 _TRAFFIC: Final = Layout(
     "flow",
     "source",
-    ("sourceworkload", "src", "from"),
     {
+        "source": ("source", "sourceworkload", "src", "from"),
         "destination": "destinationworkload|dst|to|target",
         "source_namespace": "sourceworkloadnamespace",
         "destination_namespace": "destinationworkloadnamespace",
         "bytes_per_second": "bytes(?:per)?s(?:ec|econd)?",
     },
-    ("saved",),
 )
 # A rate such as "5 kB/s" or "40 Mibit/s". Every part after the number is optional.
 _RATE: Final = re.compile(
@@ -136,8 +130,8 @@ def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> Ch
     table = _open(source, _CARBON, "the carbon intensity", ("time",))
     column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
     table.require("time", column)
-    if column == "carbon_intensity" and "direct_intensity" in table.headings:
-        table.unknown.append(table.headings["direct_intensity"])
+    if column == "carbon_intensity":
+        table.use("direct_intensity", "", "")
     zones = _names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
     table.mapping = replace(table.mapping, has_start=has_start)
     (time_s,), are_dates, _, _ = table.sample_times(pd.factorize(np.array(zones))[0])
@@ -184,8 +178,7 @@ def _open(source: TableSource, layout: Layout, what: str, required: tuple[str, .
 
 
 def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
-    known = table.layout.key, *table.layout.fields, *(further.name for further in table.layout.patterns)
-    table.report_unused(known, remedy)
+    table.report_unused(table.layout.fields, remedy)
     emit_warnings(table.notices)
     return CheckedTable(frame, tuple(table.notices))
 

@@ -200,9 +200,9 @@ def _format_span(seconds: float) -> str:
 
 def day_heading(cells: Cells, headings: Sequence[str]) -> str:
     """Return the heading of the dates beside times of day, such as "Date", or "end_date" for "end_time", or ""."""
-    if cells.values.dtype.kind != "O" or not _STARTS_AS_CLOCK.match(
-        str(cells.values.get(cells.values.first_valid_index()))
-    ):
+    if cells.values.dtype.kind != "O" or not len(cells.values):
+        return ""
+    if not _STARTS_AS_CLOCK.match(str(cells.values.iloc[int(cells.values.notna().argmax())])):
         return ""
     by_word = {re.sub(r"[\W_]", "", heading.lower()): heading for heading in headings if heading != cells.heading}
     own = re.sub(r"[\W_]|time", "", cells.heading.lower()) + "date"

@@ -65,7 +65,7 @@ def is_stats_log(table: Table, key: str) -> bool:
     name = squash(table.headings[key])
     if "pod" in name or MACHINE.fullmatch(name):
         return False
-    memory = [table.written_cells(text).values for text in table.written if "mem" in text.lower()]
+    memory = [cells for text, cells in table.written_frame.items() if "mem" in str(text).lower()]
     has_limits = any(cells.head(20).astype(str).str.contains(r"B ?/ ?\d").any() for cells in memory)
     return has_limits or any(map(_STATS_HEADING.fullmatch, words)) or ("cpu%" in words and "container" in name)
 
@@ -297,7 +297,7 @@ class _Choice:
                 sized = table.head(len(table.frame))
                 sized.use(self.resource, size, self._found[size].unit)
                 percent = percent * read_amounts(sized, self.resource)
-                table.unknown = [text for text in table.unknown if text != size]
+                table.used.add(size)
             column = self.resource
             table.use(column, heading, "bytes" if column == MEMORY else "1")
             table.frame[column] = percent

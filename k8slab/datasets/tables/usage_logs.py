@@ -9,9 +9,8 @@ from typing import Final, NamedTuple
 
 from k8slab.datasets.tables.cells import units_of
 from k8slab.datasets.tables.column_units import PERCENT, known_unit
-from k8slab.datasets.tables.headings import PODS, Column, Layout, field_of, squash
-from k8slab.datasets.tables.times import TIME_HEADINGS
-from k8slab.domain.resources import CPU, GPU, MEMORY
+from k8slab.datasets.tables.headings import PODS, TIME_FIELD, Column, Layout, field_of, resource_column, squash
+from k8slab.domain.resources import CPU, GPU, MEMORY, resource_of
 
 # The unit of a measurement that cannot be converted, such as MHz.
 OTHER_UNIT: Final = "other"
@@ -108,11 +107,12 @@ def measure_of(heading: str) -> Measure | None:
 
 
 def _measured_column(heading: str) -> Column | None:
+    if resource_of(heading):
+        return resource_column(heading)
     measure = measure_of(heading)
     if measure is None or measure.role is Role.LIMIT:
         return None
-    suffixes = units_of(measure.resource) | {PERCENT: PERCENT, "1n": "n"}
-    return Column(measure.resource, suffixes.get(measure.unit))
+    return Column(measure.resource, unit="" if measure.unit == OTHER_UNIT else measure.unit)
 
 
 def name_fields(stated: Collection[str]) -> list[str]:
@@ -120,18 +120,18 @@ def name_fields(stated: Collection[str]) -> list[str]:
     return sorted(NAME_FIELDS, key=lambda field: field not in stated)
 
 
-def _add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated: Collection[str]) -> None:
+def _add_log_columns(columns: dict[str, int], headings: Sequence[str], stated: Collection[str]) -> None:
     """Add the position of each missing column that a log has. `stated` are the fields that the user has mapped."""
-    found = {field_of(column.name): column for column in columns}
+    found = {field_of(column): column for column in columns}
     words = [squash(heading) for heading in headings]
     key = next((columns[found[field]] for field in NAME_FIELDS if field in found), None)
     if key is None and "pod" not in stated:
         named = [at for pattern in _NAMES for at, word in enumerate(words) if re.fullmatch(pattern, word)]
-        named = [at for at in named if at != columns.get(Column("namespace"))]
-        if (key := next(iter(named), columns.get(Column("container")))) is not None:
-            if columns.get(Column("container")) == key:
-                del columns[Column("container")]
-            columns[Column("pod")] = key
+        named = [at for at in named if at != columns.get("namespace")]
+        if (key := next(iter(named), columns.get("container"))) is not None:
+            if columns.get("container") == key:
+                del columns["container"]
+            columns["pod"] = key
 
     # The elapsed time is the age of a job, but the time of the run for pods.
     is_by_job = next((field for field in name_fields(stated) if field in found), "") == "job"
@@ -141,24 +141,25 @@ def _add_log_columns(columns: dict[Column, int], headings: Sequence[str], stated
     # "epoch" comes last, because it can also count the epochs of a training.
     timed = [at for form in (_TIME, ELAPSED, "epoch") for at, word in enumerate(words) if re.fullmatch(form, word)]
     if timed and not {"age", "time"} & {*found, *stated}:
-        columns[Column("time")] = timed[0]
+        columns["time"] = timed[0]
 
 
 USAGE: Final = Layout(
     "pod",
     "pod",
-    ("podname",),
     {
+        "pod": ("pod", "podname"),
         "workload": "workloadname|deployment",
         "namespace": "ns",
         "container": "containername",
         "job": "jobid|jobname",
-        "time": TIME_HEADINGS,
+        "time": TIME_FIELD,
         "age": "(?:age|elapsed)(?:s|seconds)?",
         **dict.fromkeys(("name", "cpu_fraction", "memory_fraction", "gpu_fraction"), ""),
     },
+    _measured_column,
     PODS.saved_columns,
-    measured=_measured_column,
+    holds_usage=True,
     flag="--usage-column",
     complete=_add_log_columns,
 )

@@ -13,7 +13,7 @@ from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.column_units import PERCENT, known_unit
 from k8slab.datasets.tables.files import frame_table, read_table
-from k8slab.datasets.tables.headings import Column, field_of, squash
+from k8slab.datasets.tables.headings import field_of, squash
 from k8slab.datasets.tables.series_labels import refuse_several_series, separating
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, TIME_UNITS
@@ -116,7 +116,8 @@ def read_usage_table(
     # Of several columns that can name the rows or give their times, a mapped one is preferred.
     key = table.first(prefer, *name_fields(mapping.columns))
     timed = "time" if mapping.columns.get("time", "") != "" else table.first("age", "time")
-    is_log = key not in table.stated and USAGE.match(table.headings.get(key, "")) != Column(key)
+    usual = USAGE.match(table.headings.get(key, ""))
+    is_log = key not in table.stated and not (usual and usual.name == key)
     has_names = bool(key or timed == "time")
     if not key:
         key = "pod"

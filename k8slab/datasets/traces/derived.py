@@ -38,13 +38,13 @@ def dlrm_instances(table: TraceTable) -> Derived:
     """Return the times of instances that may outlast the trace at either end, and their limit per node."""
     rows = table.rows
     created, scheduled, deleted = table.seconds("creation_time", "scheduled_time", "deletion_time")
-    table.cells("deletion_time").reject(deleted < created, "no earlier than creation_time")
+    table.column("deletion_time").reject(deleted < created, "no earlier than creation_time")
     submit = np.nan_to_num(created)
     start = np.where(np.isnan(scheduled), submit, scheduled)
     rows.impute(np.isnan(created), "assumed a submit time of 0 for {} created before the trace")
     rows.impute(np.isnan(deleted), "assumed no end for {} deleted after the trace")
     rows.impute(deleted < start, "assumed a run time of 0 for {} deleted before being scheduled")
-    density = table.cells("max_instance_per_node").numbers()
+    density = table.column("max_instance_per_node").numbers()
     return {
         "submit": submit,
         "start": start,
@@ -55,24 +55,24 @@ def dlrm_instances(table: TraceTable) -> Derived:
 
 def wta_tasks(table: TraceTable) -> Derived:
     """Return the run times and the starts, which are in milliseconds. -1 is unknown."""
-    runtime_ms = table.cells("runtime").numbers()
-    amount = table.cells("resource_amount_requested").numbers()
+    runtime_ms = table.column("runtime").numbers()
+    amount = table.column("resource_amount_requested").numbers()
     if table.find("resource_type"):
-        is_core = table.texts("resource_type").str.lower().isin(_WTA_CORES).to_numpy()
+        is_core = table.strings("resource_type").str.lower().isin(_WTA_CORES).to_numpy()
         table.rows.impute(~is_core & (amount > 0), "read the request of {} as cores, although resource_type differs")
     table.empty_cells("resource_amount_requested", amount <= 0)
     fields = {"duration": np.where(runtime_ms == -1, np.nan, runtime_ms / 1000)}
     if table.find("wait_time"):
         with suppress(InputError):  # Only the default size of a pool needs the starts.
-            submit_ms, wait_ms = (table.cells(heading, keep=True).numbers() for heading in ("ts_submit", "wait_time"))
+            submit_ms, wait_ms = (table.column(heading, keep=True).numbers() for heading in ("ts_submit", "wait_time"))
             fields["start"] = np.where(wait_ms >= 0, submit_ms + wait_ms, np.nan) / 1000
     return fields
 
 
 def spot_priorities(table: TraceTable) -> Derived:
     """Return priority 1 for HP jobs and 0 for Spot jobs."""
-    priority = table.texts("job_type").str.lower().map(_SPOT_PRIORITIES).to_numpy(dtype=np.float64, na_value=np.nan)
-    table.cells("job_type").reject(np.isnan(priority), "HP or Spot")
+    priority = table.strings("job_type").str.lower().map(_SPOT_PRIORITIES).to_numpy(dtype=np.float64, na_value=np.nan)
+    table.column("job_type").reject(np.isnan(priority), "HP or Spot")
     return {"priority": priority}
 
 
@@ -81,9 +81,9 @@ def chronus_deadlines(table: TraceTable) -> Derived:
 
     Best-effort jobs have no deadline.
     """
-    flags = table.cells("best_effort")
+    flags = table.column("best_effort")
     # Column 0 has the first deadline, and column 2 has the further deadlines.
-    lists = table.texts("expect_time_list").str.partition("-")
+    lists = table.strings("expect_time_list").str.partition("-")
     flags.reject(~np.isin(flags.numbers(), (0, 1)), "0 or 1")
     has_deadline = flags.numbers() == 0
     first = table.as_cells(lists[0].replace("", "-"), "expect_time_list")
@@ -93,19 +93,19 @@ def chronus_deadlines(table: TraceTable) -> Derived:
 
 def evalys_jobs(table: TraceTable) -> Derived:
     """Return the run times and the limits, for which -1 is none. A job that Batsim rejected has no run time."""
-    duration = table.cells("execution_time").numbers()
+    duration = table.column("execution_time").numbers()
     if table.find("final_state"):
-        is_rejected = table.texts("final_state", keep=True).isin(["REJECTED"]).to_numpy()
+        is_rejected = table.strings("final_state", keep=True).isin(["REJECTED"]).to_numpy()
         table.rows.drop(is_rejected, "that the scheduler rejected")
     fields = {"duration": np.where(duration == -1, np.nan, duration)}
     if table.find("requested_time"):
-        fields["estimate"] = table.cells("requested_time").numbers()
+        fields["estimate"] = table.column("requested_time").numbers()
     return fields
 
 
 def shockwave_jobs(table: TraceTable) -> Derived:
     """Report the jobs that change their batch size while they run."""
-    is_dynamic = (table.texts("mode", keep=True) != "static").to_numpy(dtype=np.bool_, na_value=False)
+    is_dynamic = (table.strings("mode", keep=True) != "static").to_numpy(dtype=np.bool_, na_value=False)
     table.rows.note(is_dynamic, "the changes of batch size in {} are not modeled, so they run for the stated duration")
     return {}
 
@@ -117,16 +117,16 @@ def pai_tasks(table: TraceTable) -> Derived:
     rows = table.rows
     start, end = table.seconds("start_time", "end_time")
     # Here and below, a negated comparison also matches missing values, which are NaN.
-    rows.drop(~(start > 0) | np.isnan(table.cells("plan_cpu").numbers()), "that never started", "task")
-    is_running = np.isnan(end) & (table.texts("status", keep=True) == "Running").to_numpy(dtype=np.bool_)
+    rows.drop(~(start > 0) | np.isnan(table.column("plan_cpu").numbers()), "that never started", "task")
+    is_running = np.isnan(end) & (table.strings("status", keep=True) == "Running").to_numpy(dtype=np.bool_)
     rows.drop(~(end >= start) & ~is_running, "that stopped without a valid end time", "task")
-    rows.drop(~(table.cells("inst_num").numbers() > 0), "without instances", "task")
+    rows.drop(~(table.column("inst_num").numbers() > 0), "without instances", "task")
     rows.impute(is_running, "assumed no end for {} still running when the trace ended", "task")
     rows.note(rows.kept, "the task table has no submit times, so each job arrives at its first start", "assumed-times")
 
     tasks = pd.DataFrame({"row": np.arange(len(rows)), "start": start, "end": np.where(is_running, np.inf, end)})
     kept_tasks = tasks.where(pd.Series(rows.kept), axis=0)  # Dropped tasks become NaN, which min and max ignore.
-    job_of_task, _ = table.cells("job_name").distinct()
+    job_of_task, _ = table.column("job_name").distinct()
     jobs = kept_tasks.groupby(job_of_task)
     # Each task gets the times of its job, and the row of the job's first task.
     first = jobs[["row", "start"]].transform("min")
@@ -145,10 +145,10 @@ def batch_tasks(table: TraceTable) -> Derived:
     # The negated comparisons also match missing values, which are NaN.
     rows.drop(~(start > 0), "that did not start within the trace", "task")
     rows.drop(~(end >= start), "that did not end within the trace", "task")
-    rows.drop(np.isnan(table.cells("plan_cpu").numbers()), "without a CPU request", "task")
+    rows.drop(np.isnan(table.column("plan_cpu").numbers()), "without a CPU request", "task")
 
-    names = table.texts("task_name", keep=True)
-    groups = table.texts("job_name", keep=True)
+    names = table.strings("task_name", keep=True)
+    groups = table.strings("job_name", keep=True)
     job = groups + "/" + names
     parents = _batch_parents(names, groups, job)
     times = {"submit": start, "start": start, "duration": end - start}
@@ -176,11 +176,11 @@ def _batch_parents(names: Any, groups: Any, jobs: Any) -> Any:
 def azure_vms(table: TraceTable) -> Derived:
     """Return the lifetimes and sizes of VMs. The trace of 2019 gives sizes as buckets, of which the last is open."""
     created, deleted = table.seconds("vmcreated", "vmdeleted")
-    table.cells("vmdeleted").reject(deleted < created, "no earlier than vmcreated")
+    table.column("vmdeleted").reject(deleted < created, "no earlier than vmcreated")
     sizes = {}
     is_open = np.zeros(len(created), dtype=np.bool_)
     for resource, heading, unit in ("cpu", "vmcorecount", 1), ("memory", "vmmemory", 2**30):
-        cells = table.cells(table.find(heading, f"{heading}bucket") or heading)
+        cells = table.column(table.find(heading, f"{heading}bucket") or heading)
         sizes[resource] = cells.numbers(lambda text: _AZURE_BUCKETS.get(text) or float(text)) * unit
         is_open |= cells.values.isin(_AZURE_BUCKETS).to_numpy()
     table.rows.impute(is_open, 'assumed 30 cores for ">24" and 70 GiB for ">64" in {}')
@@ -189,7 +189,7 @@ def azure_vms(table: TraceTable) -> Derived:
 
 def invocations(table: TraceTable) -> Derived:
     """Return the start of each invocation, of which the trace gives the end."""
-    durations = read_durations(table.cells("duration"), "s")
+    durations = read_durations(table.column("duration"), "s")
     table.rows.drop(np.isnan(durations), "without a run time")
     start = (table.seconds("end_timestamp")[0] - durations).round(6)
     return {"submit": start, "start": start}
@@ -198,13 +198,13 @@ def invocations(table: TraceTable) -> Derived:
 def vm_events(table: TraceTable) -> Derived:
     """Pair each creation, type 0, with the next deletion of its VM, type 1."""
     rows = table.rows
-    kinds = table.cells("type")
+    kinds = table.column("type")
     (times,) = table.seconds("time")
     kind = kinds.numbers()
     kinds.reject(~np.isin(kind, (0, 1)), "0 for a creation or 1 for a deletion")
-    table.cells("time").reject(np.isnan(times), "seconds")
+    table.column("time").reject(np.isnan(times), "seconds")
 
-    vm, _ = table.cells("vmid").distinct()
+    vm, _ = table.column("vmid").distinct()
     next_row = _next_events(vm, times, rows.kept)
     has_next = next_row >= 0
     is_creation = kind == 0
@@ -226,15 +226,15 @@ def task_events(table: TraceTable) -> Derived:
     import pandas as pd
 
     rows = table.rows
-    kinds = table.cells("event_type")
-    clock = table.cells("time")
+    kinds = table.column("event_type")
+    clock = table.column("time")
     kind = kinds.numbers()
     microseconds = clock.numbers()
     kinds.reject(~np.isin(kind, range(_LAST_EVENT + 1)), f"an event type from 0 to {_LAST_EVENT}")
     clock.reject(np.isnan(microseconds), "microseconds")
     rows.check_start("time", microseconds)
     times = np.where(microseconds < _AFTER_TRACE_US, microseconds / 1e6, np.inf)
-    names = table.texts("job_id", keep=True) + "/" + table.texts("task_index", keep=True)
+    names = table.strings("job_id", keep=True) + "/" + table.strings("task_index", keep=True)
     table.as_cells(names, "job_id or task_index").reject(names.isna().to_numpy(), "a number")
 
     # Each row is an event, and `task` has the number of its task.
@@ -257,7 +257,7 @@ def task_events(table: TraceTable) -> Derived:
     first_start = np.zeros(task.max() + 1, dtype=np.int64)
     first_start[task[rows.kept]] = np.flatnonzero(rows.kept)
     rows.runs = Runs(first_start[task[is_start]], times[is_start], attempts[is_start])
-    rows.drop(np.isnan(table.cells("cpu_request").numbers()), "without requests", "task")
+    rows.drop(np.isnan(table.column("cpu_request").numbers()), "without requests", "task")
     submit = tasks["time"].transform("min").to_numpy()
     task_bin = task + 1  # A dropped row without a name has the task -1, and bins cannot be negative.
     seconds_by_bin = np.bincount(task_bin, weights=attempts)

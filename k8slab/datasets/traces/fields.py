@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Final
@@ -11,17 +11,9 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers, without_infinity
-from k8slab.datasets.tables.column_units import (
-    PERCENT,
-    checked_unit,
-    heading_unit,
-    percent_amount,
-    resource_units,
-    stated_unit,
-    unit_size,
-)
-from k8slab.datasets.tables.headings import WORKFLOW_COLUMN, squash
-from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS
+from k8slab.datasets.tables.column_mapping import ColumnMapping
+from k8slab.datasets.tables.column_units import PERCENT, percent_amount, resource_units, unit_size
+from k8slab.datasets.tables.headings import TIME_UNIT, WORKFLOW_COLUMN, Layout, squash
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.domain.job_columns import WORKFLOW, WORKFLOW_FIELD
 from k8slab.domain.resources import CPU, GPU, MEMORY
@@ -39,44 +31,45 @@ _COUNT: Final = "(?:n|num|numberof|req|requested)?(?:{})(?:num|count|requests?|r
 _PER_POD: Final = "per(?:pod|node|worker|instance|replica)"
 
 
-def _amount(words: str) -> tuple[str, ...]:
+def _amount(resource: str, words: str) -> tuple[str, ...]:
     """Return the patterns for the headings of a resource: plain, marked as a total, and marked as per pod."""
     plain = _COUNT.format(words)
-    return plain, f"total{plain}|{plain}total", plain + _PER_POD
+    unit = f"(?:in)?({'|'.join(resource_units(resource))})?"
+    return plain + unit, f"(?:total{plain}|{plain}total){unit}", plain + _PER_POD + unit
 
 
-# Each field, with its usual headings in lowercase letters and digits. Earlier patterns take precedence.
-FIELDS: Final[dict[str, tuple[str, ...]]] = {
+def _time(*patterns: str) -> tuple[str, ...]:
+    """Return the patterns with an optional unit of time."""
+    return tuple(f"(?:{pattern})(?:{TIME_UNIT})?" for pattern in patterns)
+
+
+FIELDS: Final[dict[str, str | tuple[str, ...]]] = {
     "job": ("job|jobid|jobnumber", "id|taskid", "jobname|name|task"),
-    "submit": (
-        "(?:submit|submitted|submission|sub)(?:time|at)?", "(?:arrival|creation|created?)(?:time|at)?", "timestamp",
+    "submit": _time(
+        "(?:submit|submitted|submission|sub)(?:time|at)?", "(?:arrival|creation|created?)(?:time|at)?", "timestamp"
     ),
-    "start": ("(?:start|started|scheduled)(?:time|at)?",),
-    "end": ("(?:end|ended|finish|finished|completion|deletion)(?:time|at)?",),
-    "duration": ("duration|runtime|run|elapsed|(?:exec|execution)time",),
-    "estimate": ("(?:runtime)?estimate|estimated(?:runtime|duration)", "walltime|timelimit|req(?:uested)?time"),
+    "start": _time("(?:start|started|scheduled)(?:time|at)?"),
+    "end": _time("(?:end|ended|finish|finished|completion|deletion)(?:time|at)?"),
+    "duration": _time("duration|runtime|run|elapsed|(?:exec|execution)time"),
+    "estimate": _time("(?:runtime)?estimate|estimated(?:runtime|duration)", "walltime|timelimit|req(?:uested)?time"),
     "pods": (_COUNT.format("pods|workers?|replicas|instances") + "|gangsize|instnum", "count|instancenum"),
-    "nodes": (f"(?!node$){_COUNT.format('nodes?')}",),
-    "processors": (_COUNT.format("procs|processors"),),
-    CPU: _amount("v?cpus?|cores|alloccpus"),
-    MEMORY: _amount("memory|mem|ram"),
-    GPU: _amount("gpus?"),
-    "gpu_model": ("gpumodel|gputype|gpuspec",),
+    "nodes": f"(?!node$){_COUNT.format('nodes?')}",
+    "processors": _COUNT.format("procs|processors"),
+    CPU: _amount(CPU, "v?cpus?|cores|alloccpus"),
+    MEMORY: _amount(MEMORY, "memory|mem|ram"),
+    GPU: _amount(GPU, "gpus?"),
+    "gpu_model": "gputype|gpuspec",
     "tenant": ("tenant", "user|userid|username", "organization|account|namespace"),
-    "priority": ("priority",),
-    "min_count": ("mincount|minmember|minavailable",),
-    "topology_key": ("topologykey",),
-    "max_per_node": ("maxpernode",),
-    "deadline": ("deadline", "ddl"),
-    "due_in": ("duein|relativedeadline",),
+    "priority": "",
+    "min_count": "minmember|minavailable",
+    "topology_key": "",
+    "max_per_node": "",
+    "deadline": _time("deadline", "ddl"),
+    "due_in": _time("duein|relativedeadline"),
     "depends_on": ("dependson", "parents|parentids|dependencies"),
-}  # fmt: skip
-
-
-_UNITS: Final[dict[str, Collection[str]]] = {
-    **dict.fromkeys((*INSTANTS, "deadline", "due_in", "duration", "estimate"), TIME_UNITS),
-    **{name: resource_units(name) for name in RESOURCES},
 }
+_JOBS: Final = Layout("job", "job", {**FIELDS, WORKFLOW_FIELD: ""}, flag="--column", prefers_standard=False)
+match_heading: Final = lru_cache(maxsize=4096)(_JOBS.match)
 
 
 @dataclass(frozen=True)
@@ -146,30 +139,7 @@ class TraceFormat:
             return bool(heading)  # A field without a column has added "", which must not match an empty heading.
         # Otherwise, a usual heading of a text field holds names, unless the user has mapped it to another field.
         match = match_heading(heading)
-        if match is None:
-            return False
-        usual_field, _, _ = match
-        return usual_field in TEXT_FIELDS and heading not in columns.values()
-
-
-@lru_cache(maxsize=4096)
-def match_heading(heading: str) -> tuple[str, int, str] | None:
-    """Return the field that a heading stands for, the rank of the match, and the heading's unit or "".
-
-    The rank is the position of the matching pattern in `FIELDS`, so a lower rank is a better match.
-
-    >>> match_heading("Submit time (ms)"), match_heading("mem_gib"), match_heading("color")
-    (('submit', 0, 'ms'), ('memory', 0, 'gib'), None)
-    """
-    word = squash(heading)
-    if len(word) >= 100:
-        return None
-    for name, patterns in FIELDS.items():
-        units = "|".join(_UNITS.get(name, ()))
-        for rank, pattern in enumerate(patterns):
-            if match := re.fullmatch(f"(?:{pattern})(?:in)?({units})?", word):
-                return name, rank, match[1] or ""
-    return None
+        return match is not None and match.name in TEXT_FIELDS and heading not in columns.values()
 
 
 class Fields:
@@ -183,8 +153,8 @@ class Fields:
         The heading and the unit of each field. The unit is "" if nothing states it.
     mapped : dict of str to str
         The headings that the user has mapped to fields.
-    given_units, stated_units : collection of str
-        The fields whose unit comes from the user, and from the user or the format.
+    stated_units : collection of str
+        The fields whose unit comes from the user or the format.
     derived : dict
         The values of the fields that the format computes.
     per_pod : set of str
@@ -197,61 +167,66 @@ class Fields:
         self, table: TraceTable, format: TraceFormat, columns: Mapping[str, str], units: Mapping[str, str]
     ) -> None:
         known = [*FIELDS, *(f"{resource}_per_pod" for resource in RESOURCES), WORKFLOW_FIELD]
-        if unknown := [name for name in columns if name not in known]:
+        if unknown := [name for name in (*columns, *units) if name not in known]:
             raise UnknownName("trace field", unknown[0], known)
         self.table = table
         self._cells: dict[str, Cells] = {}
         given = {name.removesuffix("_per_pod"): heading for name, heading in columns.items()}
-        self.given_units = units
-        self.mapped = _mapped_headings(table, given)
-        switched_off = [name for name, heading in given.items() if not heading]
+        if (match := match_heading(given.get("pods", ""))) and match.name == "nodes":
+            # A column such as "num_nodes" counts nodes, so the requests beside it are totals.
+            given["nodes"] = given.get("nodes") or given["pods"]
+            del given["pods"]
+        self.mapped = {name: heading for name, heading in given.items() if heading}
+        for name, heading in self.mapped.items():
+            table.column(heading, keep=name == WORKFLOW_FIELD)  # This marks it as used.
         # The user's mapping takes precedence over a value that the format computes.
         derived = format.derive(table) if format.derive else {}
-        self.derived = {name: values for name, values in derived.items() if name not in {*self.mapped, *switched_off}}
-        self.headings = self._find_headings(format, without_column=[*self.derived, *switched_off])
-        for name in self.headings.keys() & {"estimate", "max_per_node", "deadline", "due_in"}:
-            limits = without_infinity(table.cells(self.headings[name], keep=True).values)
-            table.empty_cells(self.headings[name], limits.isna().to_numpy())
-        if "processors" in self and any(name in self for name in (CPU, GPU, "pods")):
-            # A job with stated CPUs, GPUs or pods is not split by processors. The processors then serve as its CPUs,
-            # unless another column has the CPUs.
-            self.headings.setdefault(CPU, self.headings.pop("processors"))
+        self.derived = {name: values for name, values in derived.items() if name not in given}
+        positions = self._positions(
+            format, ColumnMapping(dict.fromkeys(self.derived.keys() & FIELDS, "") | given, units)
+        )
+        for name in positions.keys() & {"estimate", "max_per_node", "deadline", "due_in"}:
+            limits = table.column(table.written[positions[name]], keep=True)
+            table.empty_cells(limits.heading, without_infinity(limits.values).isna().to_numpy())
+        # The format's unit describes the format's column, and not one that the user has chosen.
+        implied_units = {name: unit for name, unit in format.units.items() if name not in given}
+        table.set_columns(positions, implied_units)
+        self.headings = table.headings
+        self.units = dict.fromkeys(self.headings, "") | table.units
+        self.stated_units = units.keys() | implied_units.keys()
         words = {resource: squash(self.headings.get(resource, "")) for resource in RESOURCES}
         self.per_pod = {name for name in words if f"{name}_per_pod" in columns or re.search(_PER_POD, words[name])}
         self.totals = {name for name in words if "total" in words[name]} - self.per_pod
-        self.units = self._find_units(format, units, remapped=given.keys())
-        self.stated_units = units.keys() | (format.units.keys() - given.keys())
 
-    def _find_headings(self, format: TraceFormat, without_column: Sequence[str]) -> dict[str, str]:
-        """Return the heading of each field: the user's, else the format's, else a usual heading."""
-        stated = {}  # "" stands for no column, and keeps a usual heading from being used.
-        for name, options in format.columns.items():
-            if not options:
-                stated[name] = ""
-            elif heading := self.table.find(*options.split("|")):
-                stated[name] = heading
-        stated |= dict.fromkeys(without_column, "") | self.mapped
-        usual = _usual_headings(self.table, stated) if format.usual_headings else {}
-        return {name: heading for name, heading in (usual | stated).items() if heading}
-
-    def _find_units(self, format: TraceFormat, given: Mapping[str, str], remapped: Collection[str]) -> dict[str, str]:
-        """Return the unit of each field: the user's, else the format's, else the unit in the heading."""
-        units = {name: self._heading_unit(name) for name in self.headings if name not in given}
-        # The format's unit describes the format's column, and not one that the user has chosen.
-        units |= {name: unit for name, unit in format.units.items() if name not in remapped}
-        for name, unit in given.items():
-            if name not in _UNITS or name not in self.headings:
-                raise UnknownName("field with a unit", name, _UNITS.keys() & self.headings.keys())
-            units[name] = _check_unit(name, unit)
-        return units
-
-    def _heading_unit(self, name: str) -> str:
-        heading = self.headings[name]
-        if (match := match_heading(heading)) and match[0] == name:
-            return match[2]
-        if name not in self.mapped or name not in _UNITS:
-            return heading_unit(heading, _UNITS.get(name, ()))
-        return stated_unit(self.table.rows.file, heading, _UNITS[name], self.table.advice.unit_call(name))
+    def _positions(self, format: TraceFormat, mapping: ColumnMapping) -> dict[str, int]:
+        """Return the position of each field: that in `mapping`, else the format's, else that of a usual heading."""
+        table = self.table
+        found = {name: table.find(*options.split("|")) for name, options in format.columns.items() if options}
+        stated = {name: found.get(name, "") for name in format.columns if found.get(name) != ""} | dict(mapping.columns)
+        # Nextflow's duration includes the wait, and its realtime does not.
+        realtime = table.find("realtime") if format.usual_headings and "duration" not in stated else ""
+        if realtime and table.find("native_id", "hash", "%cpu", "peak_rss"):
+            stated["duration"] = realtime
+        positions = table.match_columns(_JOBS, replace(mapping, columns=stated), by_heading=format.usual_headings)
+        if (
+            realtime
+            and "duration" in positions.keys() - stated
+            and table.strings(realtime, keep=True).str.match(r"\d.").any()
+        ):
+            rivals = [table.written[positions["duration"]], table.column(realtime).heading]
+            raise table.tie_error("duration", rivals)
+        has_start = "start" in {*positions, *stated}
+        if (
+            has_start
+            and "submit" in positions.keys() - stated
+            and squash(table.written[positions["submit"]]).startswith("timestamp")
+        ):
+            del positions["submit"]  # The timestamp may be the time at which the row was logged.
+        if "processors" in positions and {CPU, GPU, "pods"} & {*positions, *self.derived}:
+            # A job with stated CPUs, GPUs or pods is not split by processors. The processors then serve as its CPUs,
+            # unless another column has the CPUs.
+            positions.setdefault(CPU, positions.pop("processors"))
+        return positions
 
     def __contains__(self, name: str) -> bool:
         return name in self.headings or name in self.derived
@@ -268,9 +243,8 @@ class Fields:
         if name in self.derived:
             return self.table.as_cells(self.derived[name], name)
         if name not in self._cells:  # Cached, so that a column finds its distinct cells only once.
-            advice = self.table.advice.for_cell(name, is_optional=name not in (*INSTANTS, "duration"))
-            cells = self.table.cells(self.headings[name])
-            self._cells[name] = replace(cells, advice=advice, unit_call=self.table.advice.unit_call(name))
+            self._cells[name] = self.table.cells(name)
+            self.table.used.add(self.headings[name])
         return self._cells[name]
 
     def whole_numbers(self, name: str, minimum: int) -> Numbers:
@@ -286,7 +260,7 @@ class Fields:
         unit = "" if resource in self.derived else self.units[resource]
         # The unit is either a name such as "gib", or a quantity such as "256Gi". `parse` returns multiples of it.
         scale = float(unit_size(resource, unit or "1"))
-        percent = unit_size(resource, unit) if resource in self.given_units or unit == PERCENT else None
+        percent = unit_size(resource, unit) if resource in self.table.stated_units or unit == PERCENT else None
         call = "" if resource in self.mapped else self.table.advice.call({resource: cells.heading})
 
         def parse(text: str) -> float:
@@ -300,63 +274,3 @@ class Fields:
         cells.reject(values > 2**63 / scale, "less; check its unit")
         # Dropped rows were not checked, so their values are replaced with 0.
         return np.where(self.table.rows.kept, values, 0) * scale
-
-
-def _mapped_headings(table: TraceTable, given: Mapping[str, str]) -> dict[str, str]:
-    """Return the headings that the user has mapped to fields."""
-    mapped = {name: heading for name, heading in given.items() if heading}
-    for name, heading in mapped.items():
-        table.cells(heading, keep=name == WORKFLOW_FIELD)  # Raises if the table lacks the column.
-    match = match_heading(mapped["pods"]) if "pods" in mapped else None
-    if match is not None and match[0] == "nodes":
-        # A column such as "num_nodes" counts nodes, so the requests beside it are totals.
-        mapped.setdefault("nodes", mapped.pop("pods"))
-    return mapped
-
-
-def _check_unit(name: str, unit: str) -> str:
-    """Return the name of a unit in lowercase, or the quantity that 1 stands for in a normalized column."""
-    if name in RESOURCES and unit_size(name, unit):
-        return unit if unit[0].isdigit() else unit.lower()
-    return checked_unit(name, unit, INSTANT_UNITS if name in (*INSTANTS, "deadline") else TIME_UNITS)
-
-
-def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, str]:
-    """Find the fields that `stated` lacks by their usual headings, among the columns that `stated` does not use."""
-    taken = set(map(squash, stated.values()))
-    # For each field, the rank and the heading of each column that could hold it.
-    candidates: dict[str, list[tuple[int, str]]] = {}
-    for position, heading in enumerate(table.headings):
-        match = match_heading(heading)
-        if match is None or squash(heading) in taken:
-            continue
-        name, rank, _ = match
-        if name in stated:
-            continue
-        if name == "nodes" and not table.holds_numbers(position):
-            continue  # This column lists the names of nodes.
-        candidates.setdefault(name, []).append((rank, heading))
-
-    # Nextflow's duration includes the wait, and its realtime does not.
-    if "duration" not in stated and (
-        realtime := next((text for text in table.headings if squash(text) == "realtime"), "")
-    ):
-        if table.find("native_id", "hash", "%cpu", "peak_rss"):
-            candidates["duration"] = [(0, realtime)]
-        elif "duration" in candidates and table.texts(realtime, keep=True).str.match(r"\d.").any():
-            candidates["duration"].append((0, realtime))
-
-    # The heading with the lowest rank wins, and a tie is an error.
-    chosen = {}
-    for name, found in candidates.items():
-        best_rank = min(rank for rank, _ in found)
-        best = sorted(heading for rank, heading in found if rank == best_rank)
-        if len(best) > 1:
-            both = f"{best[0]!r} and {best[1]!r}"
-            firsts = {heading: table.frame.iloc[:1, table.headings.index(heading)] for heading in best}
-            choice = f"{table.advice.found}. Pass {table.advice.choices(name, firsts)}"
-            raise InputError(f"{table.rows.file}: both {both} could be {name}. {choice}")
-        chosen[name] = best[0]
-    if squash(chosen.get("submit", "")).startswith("timestamp") and "start" in {*chosen, *stated}:
-        del chosen["submit"]  # The timestamp may be the time at which the row was logged.
-    return chosen

@@ -431,7 +431,7 @@ def _lists_pods(headings: list[str]) -> bool:
     With a column "count", a row is a job of that many pods if the table has a column of job names or lacks memory.
     """
     words = set(map(squash, headings))
-    fields = {match[0] for match in map(match_heading, headings) if match}
+    fields = {match.name for match in map(match_heading, headings) if match}
     is_pod_count = "count" in words and "memory" in fields and not words & {"job", "jobid", "jobname"}
     return is_pod_count or bool(words & {"pod", "podname", "podphase", "gang", "podgroup"})
 

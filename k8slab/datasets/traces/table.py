@@ -1,23 +1,21 @@
-"""`TraceTable`: the columns of a trace, found by heading, with a record of which were used."""
+"""`TraceTable`: a `Table` of jobs, whose columns are also read by their headings, and whose rows can be dropped."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import numpy as np
 
-from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells, Mask, Numbers
 from k8slab.datasets.tables.column_mapping import find_column
 from k8slab.datasets.tables.extra_rows import data_rows
-from k8slab.datasets.tables.headings import squash
-from k8slab.datasets.tables.table import holds_names
-from k8slab.datasets.tables.times import check_seconds, day_heading, read_times
+from k8slab.datasets.tables.headings import Column, Layout
+from k8slab.datasets.tables.table import Table, holds_names
+from k8slab.datasets.tables.times import check_seconds, read_times
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, read_rows
@@ -30,38 +28,35 @@ NUMBER: Final = re.compile(r"-?[0-9]+(?:[.,][0-9]+)?")
 _NUMBER_FORMAT_ROWS: Final = 2000
 
 
-class TraceTable:
-    """A table whose columns are found by heading, ignoring case, spaces and punctuation.
+class TraceTable(Table):
+    """A table that has no fields until `Fields` finds them, because these depend on its format.
 
     Attributes
     ----------
-    frame : DataFrame
-        The cells under their original headings.
     rows : JobRows
         The position of each row, and the notices so far.
-    advice : TableAdvice
-        What errors say about the headings.
     default_names : array
         The names of the jobs if no column has them: the index of the frame if it holds names, else the positions.
     """
 
     def __init__(self, frame: pd.DataFrame, rows: JobRows, separator: str = "", header_line: int = 0) -> None:
-        self.frame = frame.reset_index(drop=True)
-        self.rows = rows
-        self._separator = separator
-        self.headings = [str(heading) for heading in frame.columns]
-        self.advice = TableAdvice(self.headings, header_line, "--column")
-        self.default_names = frame.index.to_numpy() if holds_names(frame.index) else rows.lines
-        # A Parquet file can hold lists, which become texts with semicolons.
-        for position in np.flatnonzero(frame.dtypes.to_numpy() == np.dtype(object)).tolist():
-            column = self.frame.iloc[:, position]
-            if isinstance(column.get(column.first_valid_index()), list | tuple | np.ndarray):
-                self.frame.isetitem(position, column.map(_list_text, na_action="ignore").to_numpy())
-        # The positions of the columns that `cells` has handed out without `keep`. `other_columns` returns the rest.
-        self._used: set[int] = set()
-        self._cells: dict[int, Cells] = {}
         if not len(frame):
             raise InputError(f"{rows.file}: it has no rows; expected at least one job")
+        self.rows = rows
+        self.default_names = frame.index.to_numpy() if holds_names(frame.index) else rows.lines
+        self._columns: dict[str, Cells] = {}
+        layout = Layout("job", "job", {}, flag="--column")
+        super().__init__(frame.reset_index(drop=True), layout, rows.file, separator, header_line=header_line)
+        self.notices = rows.notices
+
+    @staticmethod
+    def _as_frame(frame: Any, layout: Layout, origin: str) -> pd.DataFrame:
+        # A Parquet file can hold lists, which become texts with semicolons.
+        for position in np.flatnonzero(frame.dtypes.to_numpy() == np.dtype(object)).tolist():
+            column = frame.iloc[:, position]
+            if isinstance(column.get(column.first_valid_index()), list | tuple | np.ndarray):
+                frame.isetitem(position, column.map(_list_text, na_action="ignore").to_numpy())
+        return cast("pd.DataFrame", frame)
 
     @classmethod
     def parse(cls, text: str, file: str, header: Header, is_text: Callable[[str], bool]) -> TraceTable:
@@ -92,67 +87,60 @@ class TraceTable:
         frame = frame.iloc[:, : len(headings)].set_axis(headings, axis="columns")
         return cls(frame, rows, header.separator, header.line)
 
-    def find(self, *headings: str) -> str:
-        """Return the first of these headings that the table has, or ""."""
-        written = set(map(squash, self.headings))
-        return next((heading for heading in headings if squash(heading) in written), "")
-
-    def cells(self, heading: str, *, keep: bool = False) -> Cells:
-        """Return a column. Unless `keep` is set, it is no longer one of the `other_columns`."""
-        index = find_column(heading, self.headings, self.rows.file)
+    def column(self, heading: str, *, keep: bool = False) -> Cells:
+        """Return a column by its heading. Unless `keep` is set, it is no longer one of the `other_columns`."""
+        if heading not in self._columns:  # Cached, so that a column finds its distinct cells only once.
+            self._columns[heading] = self.written_cells(heading)
         if not keep:
-            self._used.add(index)
-        if index not in self._cells:  # Cached, so that a column finds its distinct cells only once.
-            cells = self._cells[index] = self.as_cells(self.frame.iloc[:, index], self.headings[index])
-            if days := day_heading(cells, self.headings):
-                self._cells[index] = replace(cells, days=self.cells(days, keep=True))
-        return self._cells[index]
+            self.used.add(self._columns[heading].heading)
+        return self._columns[heading]
 
     def empty_cells(self, heading: str, is_empty: Mask) -> None:
         """Empty the cells that stand for no value."""
-        index = find_column(heading, self.headings, self.rows.file)
-        self.frame.isetitem(index, self.frame.iloc[:, index].mask(is_empty).array)
-        self._cells.pop(index, None)
+        position = find_column(heading, self.written, self.origin)
+        self.written_frame.isetitem(position, self.written_frame.iloc[:, position].mask(is_empty).array)
+        self._columns.clear()
 
-    def as_cells(self, values: Any, heading: str) -> Cells:
-        """Wrap one value per row as a column. Invalid cells in dropped rows are no error."""
-        import pandas as pd
+    def locate(self, row: int) -> str:
+        return f"{self.rows.position} {self.rows.lines[row]}"
 
-        return Cells(
-            pd.Series(values), heading, self.rows.locate, self.number_format, self.rows.kept, self.advice.found
-        )
+    def checked_rows(self) -> Mask:
+        return self.rows.kept
 
-    def texts(self, heading: str, *, keep: bool = False) -> pd.Series[str]:
+    def _may_hold(self, column: Column, position: int) -> bool:
+        return column.name != "nodes" or self._holds_numbers(position)  # Otherwise it lists the names of nodes.
+
+    def strings(self, heading: str, *, keep: bool = False) -> pd.Series[str]:
         """Return a column as strings, with missing values for empty cells."""
-        return as_texts(self.cells(heading, keep=keep))
+        return as_texts(self.column(heading, keep=keep))
 
     def seconds(self, *headings: str, unit: str = "s") -> list[Numbers]:
         """Return columns of points in time, with NaN for empty cells."""
-        columns = [self.cells(heading) for heading in headings]
+        columns = [self.column(heading) for heading in headings]
         times = read_times(columns, unit).seconds
         for cells, seconds in zip(columns, times, strict=True):
             self.rows.check_start(cells.heading, seconds)
             check_seconds(cells, seconds)
         return times
 
-    def holds_numbers(self, at: int) -> bool:
+    def _holds_numbers(self, at: int) -> bool:
         """Whether the first cell with content in the column at a position is a number."""
-        column = self.frame.iloc[:, at]
+        column = self.written_frame.iloc[:, at]
         return column.dtype.kind in "iuf" or any(NUMBER.fullmatch(str(cell)) for cell in column.dropna().head(1))
 
     def other_columns(self, is_text: Callable[[str], bool]) -> dict[str, Any]:
         """Return the columns that have content and were not used: as numbers if all cells are, else as strings."""
         others: dict[str, Any] = {}
-        for position, heading in enumerate(self.headings):
-            column = self.frame.iloc[:, position]
-            if position in self._used or not column.notna().any():
+        for position, heading in enumerate(self.written):
+            column = self.written_frame.iloc[:, position]
+            if heading in self.used or not column.notna().any():
                 continue
             cells = self.as_cells(column, heading)
             name = heading or f"column_{position + 1}"
             while name in others:
                 name += "_"
             try:
-                is_number = not is_text(heading) and self.holds_numbers(position)
+                is_number = not is_text(heading) and self._holds_numbers(position)
                 # A column that already has a numeric or boolean NumPy type is kept as it is.
                 is_typed = isinstance(column.dtype, np.dtype) and column.dtype.kind in "ifb" and not is_text(heading)
                 if is_typed:
@@ -166,11 +154,12 @@ class TraceTable:
         return others
 
     @cached_property
-    def number_format(self) -> NumberFormat:
+    def numbers(self) -> NumberFormat:
         """The way this table writes numbers, inferred from its first rows."""
-        cells = self.frame.head(_NUMBER_FORMAT_ROWS).to_numpy(dtype=object).ravel().tolist()
+        texts = self.written_frame.head(_NUMBER_FORMAT_ROWS).select_dtypes(exclude="number")
+        cells = texts.to_numpy(dtype=object).ravel().tolist()
         numeric = (cell for cell in cells if isinstance(cell, str) and cell[:1].isdigit() and ":" not in cell)
-        return NumberFormat.infer(numeric, self._separator)
+        return NumberFormat.infer(numeric, self.separator)
 
 
 def _list_text(cell: Any) -> str | None:

@@ -65,25 +65,25 @@ def read_opendc(path: Path) -> UsageSamples:
         raise InputError(f"{path} has no usage; expected fragments.parquet or trace.parquet of OpenDC")
     tasks = _parquet_table(tasks_file)
     fragments = _parquet_table(found[0])
-    codes, names = distinct_names(fragments.cells("id"))
-    task_codes, task_names = distinct_names(tasks.cells("id"))
+    codes, names = distinct_names(fragments.column("id"))
+    task_codes, task_names = distinct_names(tasks.column("id"))
     row_of_name = {task_names[code]: row for row, code in enumerate(task_codes.tolist())}
     # The row in `tasks` for each of `names`, and then for each fragment. It is -1 if the task is unknown.
     task_of_name = np.array([row_of_name.get(name, -1) for name in names])
     task = task_of_name[codes]
-    fragments.cells("id").reject(task < 0, f"a task of {tasks_file.name}")
+    fragments.column("id").reject(task < 0, f"a task of {tasks_file.name}")
     amounts = {}
     has_gpus = fragments.find("gpu_usage") and tasks.find("gpu_capacity")
     resources = (CPU, GPU) if has_gpus else (CPU,)
     for resource in resources:
-        used_mhz = fragments.cells(f"{resource}_usage").non_negative()
+        used_mhz = fragments.column(f"{resource}_usage").non_negative()
         # A task's capacity is the MHz of all its `count` cores or GPUs together. Both are indexed by fragment here.
-        count = tasks.cells(f"{resource}_count").non_negative()[task]
-        mhz = tasks.cells(f"{resource}_capacity").non_negative()[task]
+        count = tasks.column(f"{resource}_count").non_negative()[task]
+        mhz = tasks.column(f"{resource}_capacity").non_negative()[task]
         # `~(mhz > 0)` also holds for NaN, which stands for an empty cell.
-        fragments.cells(f"{resource}_usage").reject((used_mhz > 0) & ~(mhz > 0), "0, as its task has no capacity")
+        fragments.column(f"{resource}_usage").reject((used_mhz > 0) & ~(mhz > 0), "0, as its task has no capacity")
         amounts[resource] = used_mhz * count / np.where(mhz > 0, mhz, 1)
-    seconds = _known(fragments.cells("duration")) / 1000
+    seconds = _known(fragments.column("duration")) / 1000
     return _consecutive(fragments.rows.file, names, codes, seconds, amounts, [])
 
 
@@ -93,12 +93,14 @@ def read_google(content: bytes, file: str) -> UsageSamples:
     width = text.lstrip().partition("\n")[0].count(",") + 1
     headings = [*_GOOGLE_FIELDS, *(f"field_{number + 1}" for number in range(len(_GOOGLE_FIELDS), width))]
     table = TraceTable.parse(text, file, Header(headings, ",", 0, 0), lambda heading: heading.endswith("_id"))
-    start_us = _known(table.cells("start"))
-    end_us = _known(table.cells("end"))
-    table.cells("end").reject(end_us < start_us, "a time after the start")
-    codes, names = distinct_names(table.as_cells(table.texts("job_id") + "/" + table.texts("task_index"), "the task"))
+    start_us = _known(table.column("start"))
+    end_us = _known(table.column("end"))
+    table.column("end").reject(end_us < start_us, "a time after the start")
+    codes, names = distinct_names(
+        table.as_cells(table.strings("job_id") + "/" + table.strings("task_index"), "the task")
+    )
     order = np.argsort(start_us, kind="stable")
-    amounts = {name: table.cells(name).non_negative()[order] * size for name, size in _GOOGLE_MACHINE.items()}
+    amounts = {name: table.column(name).non_negative()[order] * size for name, size in _GOOGLE_MACHINE.items()}
     scale = f"{file}: usage is a fraction of the largest machine. 1 stands for 64 cores and 256 GiB"
     notices = [*table.rows.notices, Notice("assumed-units", scale)]
     return _consecutive(file, names, codes[order], (end_us - start_us)[order] / 1e6, amounts, notices)

@@ -23,7 +23,7 @@ def load_speed(text: str, folder: Path = Path()) -> Speed:
     content, file, skipped = table_text(read_bytes(folder / text, "a speed table"), file, _is_standard, ("speed",))
     header = find_header(content, file, lambda heading: _is_standard(heading) + (squash(heading) == "speed"))
     table = TraceTable.parse(content, file, header, _is_text)
-    speeds = table.cells("speed")
+    speeds = table.column("speed")
     columns = {_standard(name): list(values) for name, values in table.other_columns(_is_text).items()}
     emit_warnings([*table.rows.notices, *([Notice("skipped-sheets", skipped)] if skipped else [])])
     return SpeedTable({**columns, "speed": shares(speeds).tolist()}, table.rows.locate)

@@ -37,7 +37,7 @@ CASES = {
     ),
     "unknown headings of a load": ("load", "When,Cores\n0,1\n9,2", 1, {"time": "When", "value": "Cores"}, [1000, 2000]),
     "unknown headings of usage": ("usage", "Who,Busy\na,1", 1, {"pod": "Who", "cpu": "Busy", "memory": ""}, [1]),
-    "two headings of cores": ("nodes", "node,vCPUs,Cores,memory\na,8,4,1Gi", 1, {}, [8000]),
+    "two headings of cores": ("nodes", "node,vCPUs,Cores,memory\na,8,4,1Gi", 1, {}, [4000]),
     "two headings of run times": ("jobs", "submit,runtime,elapsed\n0,50,60", 1, {}, [60]),
     "priority of a job": ("jobs", "job,submit,runtime,cores,priority\na,0,60,2,1\nb,5,30,1,Urgent", 3, {}, [60, 30]),
     "priority of a pod": ("pods", "pod,cpu,memory,priority\na,2,1Gi,Urgent", 2, {}, [2000]),

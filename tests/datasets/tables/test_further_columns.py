@@ -160,7 +160,7 @@ def test_fault_in_the_only_amount_or_price_is_an_error(tmp_path):
     with pytest.raises(InputError, match="row 0, column CPU max"):
         RecordedUsage(pd.DataFrame({"workload": ["web"], "CPU max": "high"}))
     (tmp_path / "types.csv").write_text("name,cpu,Pricing,PricePerUnit\na,1,2,3\n")
-    with pytest.raises(InputError, match="both 'Pricing' and 'PricePerUnit'"):
+    with pytest.raises(InputError, match="both 'PricePerUnit' and 'Pricing'"):
         InstanceCatalogue.load(tmp_path / "types.csv")
 
 

@@ -54,7 +54,7 @@ def test_output_of_kubectl_top_is_read_under_any_name(text, name, container, tmp
 def test_skipped_columns_are_named():
     usage = read_usage_table(pd.DataFrame({"pod": ["a"], "CPU request": 4, "CPU usage": 1, "memory_limit": "1Gi"}))
     assert usage.amounts == {"cpu": 1}
-    assert "skipped 2 columns: memory_limit, CPU request" in usage.notices[0].message
+    assert "skipped 2 columns: CPU request, memory_limit" in usage.notices[0].message
 
 
 def test_names_may_be_in_the_index():

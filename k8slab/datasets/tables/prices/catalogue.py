@@ -14,7 +14,7 @@ from k8slab.datasets.tables.prices.price_lists import Row
 from k8slab.datasets.tables.prices.spot_column import read_spot_prices
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY, unit_of
+from k8slab.domain.resources import MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
 
 
@@ -56,10 +56,10 @@ def _column_texts(table: Table) -> dict[str, list[str]]:
             table.frame[column] = table.frame[column].map(cell_text)
             quantities = read_quantities(table, column, resource, suffix)
             columns[resource] = [str(quantities[row] or "") for row in range(len(quantities))]
-        elif column == table.layout.key or column in table.layout.fields or column in price_lists.COLUMNS:
-            columns[column] = [(cell_text(cell) or "").strip() for cell in table.frame[column]]
         elif column == SPOT_PRICE:
             columns[column] = read_spot_prices(table)
+        elif column in table.layout.fields:
+            columns[column] = table.texts(column)
         else:
             skipped.append(heading)
     remedy = "Labels belong in the labels column, as key=value." + table.advice.for_overcommit(skipped)
@@ -69,7 +69,7 @@ def _column_texts(table: Table) -> dict[str, list[str]]:
 
 def _check_columns(table: Table) -> None:
     present = {resource_named_by(column) or column for column in table.headings}
-    absent = {table.layout.key, CPU, MEMORY, *table.layout.fields} - present
+    absent = {MEMORY, *table.layout.fields} - {*present, *table.layout.optional}
     for heading in table.unknown:
         if difflib.get_close_matches(heading.lower(), absent, cutoff=0.8):  # a misspelling, not an extra column
             raise InputError(f"{table.origin}: {UnknownName('column', heading, absent)}")

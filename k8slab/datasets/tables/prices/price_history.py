@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import numpy as np
 
 from k8slab.datasets.tables.files import parse_table, read_table
-from k8slab.datasets.tables.headings import PRICE, Layout
+from k8slab.datasets.tables.headings import PRICE, TIME_FIELD, Layout
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.times import TIME_HEADINGS
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
@@ -24,15 +23,15 @@ _WHAT: Final = "the price history"
 _LAYOUT: Final = Layout(
     "instance type",
     "instance_type",
-    ("type", "instance", "machinetype", "vmsize", "sku"),
     {
-        "time": TIME_HEADINGS,
+        "instance_type": ("instancetype", "type", "instance", "machinetype", "vmsize", "sku"),
+        "time": TIME_FIELD,
         "zone": "availabilityzone|az",
         "zone_id": "availabilityzoneid|azid",
         PRICE: "price|spotprice|hourlyprice",
         "product": "productdescription|os",
     },
-    ("instance_type", "time", PRICE, "zone"),
+    saved_columns=("instance_type", "time", PRICE, "zone"),
 )
 # The key of the list of prices in the AWS CLI's JSON and YAML. In upper case, it begins each line of the text output.
 _AWS_KEY: Final = "SpotPriceHistory"
@@ -65,7 +64,7 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
     labels = [column for column in ("instance_type", "zone", "zone_id") if column in table.headings]
     series = table.frame.groupby(labels, sort=False, dropna=False, observed=True).ngroup().to_numpy()
     (time_s,), are_dates, _, _ = table.sample_times(series)
-    table.report_unused((_LAYOUT.key, *_LAYOUT.fields), "Prices are read by time, instance type and zone.")
+    table.report_unused(_LAYOUT.fields, "Prices are read by time, instance type and zone.")
     amounts = prices.numbers(lambda text: float(text.removeprefix("$")), "a price")
     prices.reject(~(amounts >= 0), "a price of 0 or more")
     types.reject(np.array(table.texts("instance_type")) == "", "the name of an instance type")

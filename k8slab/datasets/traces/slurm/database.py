@@ -34,7 +34,7 @@ def job_table(table: TraceTable) -> dict[str, Any]:
     # A time that is not set is 0 or empty. `~(x > 0)` covers both, because an empty cell is NaN.
     rows.drop(~(start > 0) | unallocated, "that never started")
     rows.drop(~(end > 0), "that had not ended")
-    table.cells("time_end").reject(end < start, "no earlier than time_start")
+    table.column("time_end").reject(end < start, "no earlier than time_start")
     suspended = np.nan_to_num(_numbers(table, "time_suspended"))
     limit = _numbers(table, "timelimit")
     nodes = _first_positive(_tres(table, "tres_alloc", _NODES), _numbers(table, "nodes_alloc"))
@@ -57,7 +57,7 @@ def _numbers(table: TraceTable, heading: str) -> Numbers:
     """Return a column that the table may lack, with NaN for the database's NULL."""
     if not table.find(heading):
         return np.full(len(table.rows), np.nan)
-    return table.cells(heading).numbers(lambda text: np.nan if text in _NULL else float(text))
+    return table.column(heading).numbers(lambda text: np.nan if text in _NULL else float(text))
 
 
 def _first_positive(*columns: Numbers) -> Numbers:
@@ -80,13 +80,13 @@ def _per_cell(table: TraceTable, heading: str, parse: Any, expected: str) -> Num
     """Convert each distinct text of a column that the table may lack. `Cells.numbers` would round large integers."""
     if not table.find(heading):
         return np.full(len(table.rows), np.nan)
-    codes, texts = table.texts(heading).factorize()
+    codes, texts = table.strings(heading).factorize()
     values = np.full(len(texts) + 1, np.nan)
     for code, text in enumerate(texts):
         try:
             values[code] = np.nan if text in _NULL else parse(text)
         except (ValueError, ArithmeticError):
-            table.cells(heading).reject(codes == code, expected)
+            table.column(heading).reject(codes == code, expected)
     return np.asarray(values[codes])
 
 
@@ -125,7 +125,7 @@ def _gpus(table: TraceTable) -> Numbers:
     remedy = "If they are something else at this site, use --column gpu= to ignore them"
     rows.impute(gpus > 0, f"read TRES 1001, or else 1002, as the GPUs of {{}}. {remedy}")
     # Report the other resources that the site has defined.
-    listed = {key for text in table.texts("tres_alloc")[rows.kept].dropna().unique() for key in _parse_tres(text)}
+    listed = {key for text in table.strings("tres_alloc")[rows.kept].dropna().unique() for key in _parse_tres(text)}
     others = sorted(key for key in listed if key >= _FIRST_SITE_TRES and key not in _USUAL_GPU_TRES)
     if others:
         has_other = _first_positive(*(_tres(table, "tres_alloc", identifier) for identifier in others)) > 0

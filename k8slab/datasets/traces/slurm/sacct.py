@@ -42,7 +42,7 @@ def job_records(table: TraceTable) -> dict[str, Any]:
     if heading := table.find("Elapsed", "ElapsedRaw"):
         fields["duration"] = _seconds(table, heading, "s")
     if heading := table.find("Timelimit", "TimelimitRaw"):
-        is_raw = table.cells(heading).heading.lower().endswith("raw")
+        is_raw = table.column(heading).heading.lower().endswith("raw")
         fields["estimate"] = _seconds(table, heading, "min" if is_raw else "s")
 
     totals = _totals(table)
@@ -55,7 +55,7 @@ def _drop_steps_and_unfinished(table: TraceTable) -> None:
     if heading := table.find("JobID", "JobIDRaw"):
         # The ID of a step has a dot, as in "123.batch". sacct ends a cell with "+" if it cuts the cell off.
         rows.drop(_matches(table, heading, r"[^.]*\."), "of job steps, which are parts of jobs", "row")
-        table.cells(heading).reject(_matches(table, heading, r"[^\[]*\+$"), _NOT_CUT)
+        table.column(heading).reject(_matches(table, heading, r"[^\[]*\+$"), _NOT_CUT)
     elif heading := table.find("Partition", "User"):
         rows.drop(_is_missing(table, heading), f"of job steps, which have no {heading.lower()}", "row")
     else:
@@ -71,7 +71,7 @@ def _totals(table: TraceTable) -> dict[str, Numbers]:
     """Return the nodes, cores, bytes and GPUs of each job. ReqMem and GRES fill in what the TRES columns lack."""
     rows = table.rows
     for heading in filter(table.find, ("AllocTRES", "ReqTRES")):
-        table.cells(heading).reject(_matches(table, heading, r".*\+$"), _NOT_CUT)
+        table.column(heading).reject(_matches(table, heading, r".*\+$"), _NOT_CUT)
     nodes = _first_known(table, "node", "NNodes", "AllocNodes", "ReqNodes")
     cores = _first_known(table, "cpu", "AllocCPUS", "NCPUS", "ReqCPUS")
     memory = _first_known(table, "mem")
@@ -79,12 +79,12 @@ def _totals(table: TraceTable) -> dict[str, Numbers]:
     if table.find("ReqMem"):
         is_per_core = _matches(table, "ReqMem", ".*c$")
         is_per_node = _matches(table, "ReqMem", ".*n$")
-        stated = table.cells("ReqMem").numbers(_mebibytes, "memory such as 4G, 4Gn or 500Mc") * 2**20
+        stated = table.column("ReqMem").numbers(_mebibytes, "memory such as 4G, 4Gn or 500Mc") * 2**20
         factor = np.select([is_per_core, is_per_node], [np.nan_to_num(cores, nan=1), np.fmax(nodes, 1)], default=1)
         requested = stated * factor
         memory = np.where(np.isnan(memory) & (requested > 0), requested, memory)  # 0 asks for a node's whole memory
     if heading := table.find("AllocGRES", "ReqGRES"):
-        counts = table.cells(heading).numbers(gres_gpus, "resources such as gpu:2")
+        counts = table.column(heading).numbers(gres_gpus, "resources such as gpu:2")
         # ReqGRES counts per node, and AllocGRES counts for the whole job.
         gpus = np.where(np.isnan(gpus), counts * (np.fmax(nodes, 1) if heading == "ReqGRES" else 1), gpus)
     if not table.find("AllocTRES", "ReqTRES", "AllocGRES", "ReqGRES", "GPU", "GPUs"):
@@ -106,8 +106,8 @@ def sacct_usage(table: TraceTable) -> pd.DataFrame:
     if not (key and elapsed and table.find("TotalCPU", "MaxRSS")):
         remedy = "Add JobID,Elapsed,TotalCPU,MaxRSS,NTasks to the --format of sacct, and leave out -X"
         raise InputError(f"{table.rows.file} has no usage. {remedy}")
-    table.cells(key).reject(_is_missing(table, key), "the ID of a job or step")
-    jobs = table.texts(key).str.partition(".")[0]
+    table.column(key).reject(_is_missing(table, key), "the ID of a job or step")
+    jobs = table.strings(key).str.partition(".")[0]
     is_step = _matches(table, key, r"[^.]*\.")
     cores, memory = np.full((2, len(jobs)), np.nan)
     if table.find("TotalCPU"):
@@ -116,10 +116,10 @@ def sacct_usage(table: TraceTable) -> pd.DataFrame:
         # The CPU time is 0 if it was not gathered, as with sacct -X.
         np.divide(cpu_s, elapsed_s, out=cores, where=(cpu_s > 0) & (elapsed_s > 0))
     if table.find("MaxRSS"):
-        memory = table.cells("MaxRSS").numbers(_count, "memory such as 4096K")
+        memory = table.column("MaxRSS").numbers(_count, "memory such as 4096K")
         memory = np.where(memory > 0, memory, np.nan)
         if table.find("NTasks"):
-            memory *= np.fmax(table.cells("NTasks").numbers(_count), 1)
+            memory *= np.fmax(table.column("NTasks").numbers(_count), 1)
         elif not np.isnan(memory).all():
             message = "without NTasks, a job's memory is that of its largest task. Add NTasks to the --format of sacct"
             table.rows.notices.append(Notice("assumed-usage", f"{table.rows.file}: {message}"))
@@ -138,14 +138,14 @@ def _got_nothing(table: TraceTable) -> Mask:
     if heading := table.find("Elapsed", "ElapsedRaw"):
         return np.asarray(unallocated & (_seconds(table, heading, "s") == 0))
     if table.find("Start") and table.find("End"):
-        start, end = (table.texts(heading, keep=True) for heading in ("Start", "End"))
+        start, end = (table.strings(heading, keep=True) for heading in ("Start", "End"))
         return np.asarray(unallocated & (start == end).to_numpy(dtype=np.bool_, na_value=False))
     return np.zeros(len(table.rows), dtype=np.bool_)
 
 
 def _matches(table: TraceTable, heading: str, pattern: str) -> Mask:
     """Return the rows whose cell starts with a pattern, which must not match a number."""
-    cells = table.cells(heading, keep=True) if table.find(heading) else None
+    cells = table.column(heading, keep=True) if table.find(heading) else None
     if cells is None or cells.values.dtype.kind in "iu":
         return np.zeros(len(table.rows), dtype=np.bool_)
     if heading.startswith("JobID"):  # All IDs differ, so matching only the distinct cells would save nothing.
@@ -159,12 +159,12 @@ def _is_missing(table: TraceTable, heading: str, *words: str) -> Mask:
     """Return the rows whose cell is empty or one of `words`. Without the column, no row counts as missing."""
     if not table.find(heading):
         return np.zeros(len(table.rows), dtype=np.bool_)
-    values = table.cells(heading, keep=True).values
+    values = table.column(heading, keep=True).values
     return np.asarray(values.isna() | (values.isin(words) if words else False), dtype=np.bool_)
 
 
 def _seconds(table: TraceTable, heading: str, unit: str) -> Numbers:
-    written = table.cells(heading).values
+    written = table.column(heading).values
     # A limit has whole minutes, so it loses nothing if its seconds are cut off.
     if heading == "Timelimit" and any(str(cell).endswith("+") for cell in written.unique()):
         written = written.replace(r"^(\d+-\d\d:\d\d):?\+$", r"\1:00", regex=True)
@@ -177,9 +177,9 @@ def _first_known(table: TraceTable, resource: str, *headings: str) -> Numbers:
     found = np.full(len(table.rows), np.nan)
     for heading in filter(table.find, ("AllocTRES", *headings, "ReqTRES")):
         if heading.endswith("TRES"):
-            values = table.cells(heading).numbers(partial(_tres, resource), "resources such as cpu=4,mem=8G,node=1")
+            values = table.column(heading).numbers(partial(_tres, resource), "resources such as cpu=4,mem=8G,node=1")
         else:
-            values = table.cells(heading).numbers(_count)
+            values = table.column(heading).numbers(_count)
         found = np.where(np.isnan(found) & (values > 0), values, found)
     return found
 
