@@ -9,8 +9,8 @@ import typer
 from k8slab.errors import InputError
 
 
-def _option(flag: str, value: str, text: str) -> Any:
-    return typer.Option(flag, metavar=f"FIELD={value}", rich_help_panel="Reading tables", help=f"{text}. Repeatable.")
+def _option(flag: str, value: str, text: str, key: str = "FIELD") -> Any:
+    return typer.Option(flag, metavar=f"{key}={value}", rich_help_panel="Reading tables", help=f"{text}. Repeatable.")
 
 
 Texts = list[str] | None
@@ -20,25 +20,28 @@ WorkloadColumns = Annotated[Texts, _option("--workload-column", "HEADING", "A co
 WorkloadUnits = Annotated[Texts, _option("--workload-unit", "UNIT", "Its unit, as in cpu=milli")]
 UsageColumns = Annotated[Texts, _option("--usage-column", "HEADING", "A column of the usage, as in time=t")]
 UsageUnits = Annotated[Texts, _option("--usage-unit", "UNIT", "Its unit, as in time=ms")]
+UsageRows = Annotated[Texts, _option("--usage-where", "VALUE", "Read only such rows, as in metric=cpu", "HEADING")]
 
 
-def read_mapping(prefix: str, columns: Texts, units: Texts) -> dict[str, Any]:
-    """Return the given arguments `columns` and `units`. `prefix` starts the options, as "--cluster-" does."""
+def read_mapping(prefix: str, columns: Texts, units: Texts, where: Texts = None) -> dict[str, Any]:
+    """Return the given arguments `columns`, `units` and `where`. `prefix` starts the options, as "--usage-" does."""
     mapping: dict[str, Any] = {}
     if columns:
         lists_fields = len(columns) == 1 and "," in columns[0] and "=" not in columns[0]
         mapping["columns"] = columns[0].split(",") if lists_fields else read_pairs(columns, f"{prefix}column")
     if units:
         mapping["units"] = read_pairs(units, f"{prefix}unit")
+    if where:
+        mapping["where"] = read_pairs(where, f"{prefix}where")
     return mapping
 
 
 def read_pairs(texts: Texts, option: str) -> dict[str, str]:
-    """Parse the NAME=VALUE arguments of an option. Only a column may be empty, which means no column."""
+    """Parse the NAME=VALUE arguments of an option. A column may be empty for no column, and so may a cell."""
     pairs: dict[str, str] = {}
     for text in texts or ():
         name, separator, value = text.partition("=")
-        if not (name and separator and (value or option.endswith("column"))) or name in pairs:
+        if not (name and separator and (value or option.endswith(("column", "where")))) or name in pairs:
             raise InputError(f"{option} {text}: expected NAME=VALUE, and each name once")
         pairs[name] = value
     return pairs

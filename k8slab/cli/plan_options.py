@@ -34,7 +34,7 @@ _SERVER: Final = ("history", "selector", "header", "token_file", "query_timeout"
 _TOKEN: Final = "K8SLAB_PROMETHEUS_TOKEN"
 _RESERVES: Final = ("headroom", "survive", "accept")
 # The options that describe a table of usage.
-_MAPPING: Final = ("usage_column", "usage_unit")
+_MAPPING: Final = ("usage_column", "usage_unit", "usage_where")
 _USAGE: Final = (*_SIZING, *_SERVER, *_MAPPING)
 # How far back usage is read from Prometheus.
 _HISTORY: Final = "7d"
@@ -137,6 +137,7 @@ class PlanOptions:
     query_timeout: str | None = None
     usage_column: list[str] | None = None
     usage_unit: list[str] | None = None
+    usage_where: list[str] | None = None
 
     @property
     def question(self) -> str | None:
@@ -180,7 +181,7 @@ class PlanOptions:
             return cluster.make_room(self.make_room, **settings)
         settings["headroom"] = _share(self.headroom or "0")
         settings |= self._sizing()
-        if mapping := read_mapping("--usage-", self.usage_column, self.usage_unit):
+        if mapping := read_mapping("--usage-", self.usage_column, self.usage_unit, self.usage_where):
             settings["requests"] = read_usage_option(self.requests, option="--requests", **mapping)
         elif self.requests:
             settings["requests"] = (

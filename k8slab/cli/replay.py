@@ -12,6 +12,7 @@ from k8slab.cli.column_options import (
     ClusterColumns,
     ClusterUnits,
     UsageColumns,
+    UsageRows,
     UsageUnits,
     read_mapping,
     read_pairs,
@@ -329,6 +330,7 @@ def replay_command(
     cluster_unit: ClusterUnits = None,
     usage_column: UsageColumns = None,
     usage_unit: UsageUnits = None,
+    usage_where: UsageRows = None,
 ) -> None:
     """Replay a job trace, and compare queue policies by wait and completion time.
 
@@ -397,7 +399,7 @@ def replay_command(
         drop_negative_times=drop_negative_times,
         repair_dependencies=repair_dependencies,
     )
-    given_usage = read_usage_option(usage, trace, **read_mapping("--usage-", usage_column, usage_unit))
+    given_usage = read_usage_option(usage, trace, **read_mapping("--usage-", usage_column, usage_unit, usage_where))
     node_sources = with_mapped_tables(
         Cluster, cluster or [], **read_mapping("--cluster-", cluster_column, cluster_unit)
     )

@@ -10,6 +10,7 @@ from rich.console import Console
 
 from k8slab.cli.column_options import (
     UsageColumns,
+    UsageRows,
     UsageUnits,
     read_mapping,
 )
@@ -97,6 +98,7 @@ def simulate_command(
     usage: UsageOption = None,
     usage_column: UsageColumns = None,
     usage_unit: UsageUnits = None,
+    usage_where: UsageRows = None,
 ) -> None:
     """Simulate a cluster over time, with autoscalers and failures.
 
@@ -172,7 +174,7 @@ def simulate_command(
         raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")
     optional_files = remedy_files(remedies, max_runs)
     changes: dict[str, Any] = {"until": parse_time(until), "policy": policy, "seed": seed}
-    changes["usage"] = read_usage_option(usage, **read_mapping("--usage-", usage_column, usage_unit))
+    changes["usage"] = read_usage_option(usage, **read_mapping("--usage-", usage_column, usage_unit, usage_where))
     second = None if against is None else load_policy(against)
     if second is not None:
         changes["schedulers"] = scheduler_names([second])

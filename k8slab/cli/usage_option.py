@@ -30,12 +30,12 @@ def read_usage_option(
 ) -> GivenUsage | None:
     """Return the argument `usage` of a simulation. `trace` is the file that the word "trace" stands for.
 
-    `mapping` has the arguments `columns` and `units` of a table.
+    `mapping` has the arguments `columns`, `units` and `where` of a table.
     """
     from k8slab.simulation import RandomUsage, RecordedUsage, Usage
 
     if mapping and texts in (None, [], ["workloads"], ["random"]):
-        raise InputError(f"--usage-column and --usage-unit require {option} with a table")
+        raise InputError(f"--usage-column, --usage-unit and --usage-where require {option} with a table")
     match texts:
         case None | []:
             return None
@@ -57,5 +57,5 @@ def read_usage_option(
     except ValueError:
         return RecordedUsage(values, **mapping)
     if mapping:
-        raise InputError("--usage-column and --usage-unit apply to a table, not to fractions")
+        raise InputError("--usage-column, --usage-unit and --usage-where apply to a table, not to fractions")
     return Usage(**fractions)

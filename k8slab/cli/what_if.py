@@ -20,6 +20,7 @@ from rich.text import Text
 from k8slab.cli import plan_options as plans
 from k8slab.cli.column_options import (
     UsageColumns,
+    UsageRows,
     UsageUnits,
 )
 from k8slab.cli.console import plain, report_spinner, warn
@@ -224,6 +225,7 @@ def what_if_command(
     script: plans.ScriptOption = None,
     usage_column: UsageColumns = None,
     usage_unit: UsageUnits = None,
+    usage_where: UsageRows = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
@@ -309,6 +311,7 @@ def what_if_command(
         query_timeout=query_timeout,
         usage_column=usage_column,
         usage_unit=usage_unit,
+        usage_where=usage_where,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])

@@ -48,6 +48,7 @@ Terms          the trace may be used for research or study; its repository has n
 Please cite    Weng, Yang, Yu, Wang, Tang, Yang, Zhang: Beware of Fragmentation: Scheduling
                GPU-Sharing Workloads with Fragmentation Gradient Descent. USENIX ATC 2023.
 """
+_EMBEDDED: Final = f"openb, embedded shapes\n{OPENB_CARD}"
 
 
 def openb(
@@ -104,36 +105,19 @@ def openb(
 def _embedded_cluster() -> Cluster:
     table = _table("openb_node_shapes.csv")
     shape = _shuffled(table)
-    models = Codes.of(row["model"] for row in table).take(shape)
-    numbers = _numbers(table, "cpu_milli", "memory_mib", "gpu")[shape]
-    return _cluster(Names(prefix="node-", count=len(shape)), numbers, models, "openb, embedded shapes")
+    cpu, mib, gpus = _numbers(table, "cpu_milli", "memory_mib", "gpu")[shape].T
+    allocatable = _parts.freeze(np.stack([cpu, mib * 2**20, np.full(len(shape), PODS_PER_NODE), gpus * 1000]))
+    names = Names(prefix="node-", count=len(shape))
+    labels = {GPU_MODEL: Codes.of(row["model"] for row in table).take(shape)}
+    return Cluster.of(names, allocatable, ResourceSchema.of([GPU]), labels=labels, source=_EMBEDDED)
 
 
 def _embedded_workload() -> Workload:
     table = _table("openb_pod_shapes.csv")
     shape = _shuffled(table)
-    numbers = _numbers(table, "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")
-    return _workload(Names(prefix="pod-", count=len(shape)), numbers[shape], "openb, embedded shapes")
-
-
-def _cluster(names: Names, numbers: Ints, models: Codes[str], source: str) -> Cluster:
-    """Build the cluster from int64[N, 3]: milli-CPU, MiB and GPU count."""
-    cpu, mib, gpus = numbers.T
-    allocatable = np.stack([cpu, mib * 2**20, np.full(len(names), PODS_PER_NODE), gpus * 1000])
-    return Cluster.of(
-        names,
-        _parts.freeze(allocatable),
-        ResourceSchema.of([GPU]),
-        labels={GPU_MODEL: models},
-        source=f"{source}\n{OPENB_CARD}",
-    )
-
-
-def _workload(names: Names, numbers: Ints, source: str) -> Workload:
-    """Build the workload from int64[P, 4]: milli-CPU, MiB, GPU count and milli-GPU per GPU."""
-    cpu, mib, gpus, milli = numbers.T
-    requests = np.stack([cpu, mib * 2**20, np.ones(len(names), dtype=np.int64), gpus * milli], axis=1)
-    return Workload.of(names, _parts.freeze(requests), ResourceSchema.of([GPU]), source=f"{source}\n{OPENB_CARD}")
+    cpu, mib, gpus, milli = _numbers(table, "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")[shape].T
+    requests = _parts.freeze(np.stack([cpu, mib * 2**20, np.ones_like(cpu), gpus * milli], axis=1))
+    return Workload.of(Names(prefix="pod-", count=len(shape)), requests, ResourceSchema.of([GPU]), source=_EMBEDDED)
 
 
 def _table(file: str) -> list[dict[str, str]]:
@@ -178,7 +162,7 @@ def _read_nodes(file: Path) -> Cluster:
 
 def _read_pods(file: Path) -> Workload:
     reader = FrameReader(read_table(file, OPENB_PODS, "an openb pod list"))
-    reader.ignore("pod_phase")  # the published study places the pods of every phase
+    reader.table.used.add(reader.table.headings.get("pod_phase", ""))  # The published study places every phase.
     return replace(read_workload(Workload, reader), source=f"openb, {file.name}\n{OPENB_CARD}")
 
 

@@ -11,14 +11,14 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
 
 from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Cells, Numbers, has_percent_sign, skipped_rows, unused_columns
-from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data, selected_rows
+from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, find_column, holds_data, selected_rows
 from k8slab.datasets.tables.column_units import (
     PERCENT,
     heading_unit,
@@ -29,22 +29,16 @@ from k8slab.datasets.tables.column_units import (
     unit_size,
 )
 from k8slab.datasets.tables.headings import squash
-from k8slab.datasets.tables.request_log import looks_like_log, sums_by_step
+from k8slab.datasets.tables.request_log import looks_like_log, may_be_log, sums_by_step
 from k8slab.datasets.tables.series_file import is_time_heading, read_series_frame
 from k8slab.datasets.tables.series_labels import is_identifier, refuse_several_series, separating
-from k8slab.datasets.tables.times import (
-    INSTANT_UNITS,
-    TIME_UNITS,
-    day_heading,
-    read_sample_times,
-    same_time_unit,
-)
+from k8slab.datasets.tables.times import INSTANT_UNITS, TIME_UNITS, day_heading, read_sample_times, same_time_unit
 from k8slab.datasets.tables.usage_logs import measure_of
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import READ_AS, Notice, emit_warnings
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
-from k8slab.units import counted, duration_ns
+from k8slab.units import counted, duration_ns, shortened
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -87,9 +81,9 @@ def read_series(
 
     The table has a time column, and either one column per series or the columns Series and Value. `column` names one
     of several series. Raises InputError with the line of an invalid cell, or if the choice is unclear.
-    `options` are for `SeriesTable.read`.
+    `options` are for `SeriesTable`.
     """
-    table = SeriesTable.read(content, name, time_unit, **options)
+    table = SeriesTable(content, name, time_unit, **options)
     cells = table.select(column)
     columns = {str(cells.name): cells}
     (series,) = table.combined(table.series(columns), columns).values()
@@ -121,16 +115,9 @@ def read_each_series(
         raise InputError(f"{problem}. A column of text may name the series. {advice}{table.log_advice}") from None
     # In a wide table, the other series are no labels.
     is_label = [heading not in columns or is_identifier(cells) for heading, cells in table.labels.items()]
-    table = table._replace(labels=table.labels.loc[:, is_label])
-    earlier = len(table.notices)
+    table.labels = table.labels.loc[:, is_label]
     found = table.combined(found, columns)
-    # Many series can have the same kind of notice, so only the first of each kind is shown.
-    notices = table.notices[:earlier]
-    for code in dict.fromkeys(notice.code for notice in table.notices[earlier:]):
-        first, *others = (notice for notice in table.notices[earlier:] if notice.code == code)
-        more = f" The same applies to {len(others):,} more series." if others else ""
-        notices.append(Notice(code, first.message + more))
-    emit_warnings(notices)
+    emit_warnings(table.notices)
     return found
 
 
@@ -159,7 +146,7 @@ def read_labeled_samples(
     return texts.set_axis(series.index).assign(value=series.to_numpy())
 
 
-class SeriesTable(NamedTuple):
+class SeriesTable:
     """The cells of a table, indexed by line.
 
     name      : the name of the input, for messages
@@ -182,27 +169,8 @@ class SeriesTable(NamedTuple):
     `has_cpu_per_unit` says that the caller has given the CPU that 1, or 100 %, stands for.
     """
 
-    name: str
-    times: pd.Series[Any]
-    days: pd.Series[Any] | None
-    values: pd.DataFrame
-    separator: str
-    time_unit: str | None
-    notices: list[Notice]
-    labels: pd.DataFrame
-    scale: float | None
-    advice: TableAdvice
-    mapping: ColumnMapping
-    repeats: str | None
-    is_load: bool
-    step_ns: int | None
-    empty: float
-    has_cpu_per_unit: bool
-    resource: str
-
-    @classmethod
-    def read(
-        cls,
+    def __init__(
+        self,
         content: bytes | pd.DataFrame,
         name: str,
         time_unit: str | None,
@@ -214,8 +182,10 @@ class SeriesTable(NamedTuple):
         has_cpu_per_unit: bool = False,
         resource: str = CPU,
         label_fields: Collection[str] = ("series",),
-    ) -> SeriesTable:
+    ) -> None:
         """Read a table with the fields time, value and `label_fields`. See `RecordedLoad.from_file`."""
+        import pandas as pd
+
         for given, known in ((mapping.columns, ("time", "value", *label_fields)), (mapping.units, ("time", "value"))):
             if unknown := [field for field in given if field not in known]:
                 raise UnknownName("field", unknown[0], known, likely="value" if unknown[0] == resource else None)
@@ -224,63 +194,66 @@ class SeriesTable(NamedTuple):
         time_unit = mapping.units.get("time", time_unit)
         if time_unit and time_unit not in INSTANT_UNITS:
             raise UnknownName("time unit", time_unit, INSTANT_UNITS, likely=same_time_unit(time_unit, INSTANT_UNITS))
-        frame, header, notices, name = read_series_frame(content, name, mapping)
-        advice = TableAdvice(list(frame.columns), header.line if header else 0, given=mapping)
+        frame, header, self.notices, name = read_series_frame(content, name, mapping)
+        self.name = name
+        self.separator = header.separator if header else ""
+        self.time_unit = time_unit
+        self.mapping = mapping
+        self.repeats = repeats
+        self.empty = empty
+        self.has_cpu_per_unit = has_cpu_per_unit
+        self.resource = resource
+        self.is_load = "series" in label_fields
+        flag = "" if self.is_load else "--usage-column"
+        self.advice = TableAdvice(list(frame.columns), header.line if header else 0, flag, mapping)
         mapped = mapping.positions(list(frame.columns), name)
-        timed = _time_columns(frame, name, mapping, advice, has_step=step is not None)
-        step_ns = None
+        timed = _time_columns(frame, name, mapping, self.advice, has_step=step is not None)
+        self.step_ns = None
         if step is not None and repeats == "sum" and (timed or time_unit):  # The step groups the times.
-            timed = _time_columns(frame, name, mapping, advice, has_step=False)
-            step_ns = duration_ns(step, "step", least_ns=1000)
+            timed = _time_columns(frame, name, mapping, self.advice, has_step=False)
+            self.step_ns = duration_ns(step, "step", least_ns=1000)
             step = None
         if step is not None and len(np.unique(np.diff(frame.index))) > 1:
             message = f"{name}: empty and skipped lines take no step. Write NaN for a missing sample."
-            notices.append(Notice("skipped-rows", message))
+            self.notices.append(Notice("skipped-rows", message))
         frame, selecting = selected_rows(frame, name, mapping.where or {})
+        self.times = frame.iloc[:, timed[0]] if timed else frame.iloc[:0, 0]
+        self.days = frame.iloc[:, timed[1]] if timed[1:] else None
         taken = {*timed, *mapped.values(), *selecting}
         others = frame.iloc[:, [position for position in range(frame.shape[1]) if position not in taken]]
+        fields = {field: frame.iloc[:, position] for field, position in mapped.items() if field != "time"}
         if repeats == "sum" and _counts_rows(others, mapping):
             unused = [] if "value" in mapping.columns else [str(one) for one in others if one not in label_fields]
-            notices += unused_columns(f"{name}:", unused, "They hold no numbers, so the rows were counted.")
-            mapped["value"] = frame.shape[1]
-            frame = frame.copy(deep=False)
-            frame.insert(frame.shape[1], "rows", 1, allow_duplicates=True)
-        values = _value_columns(frame, others, mapped, label_fields)
-        if values is None:
-            raise InputError(f"{name}: the table has no column of values. {advice.for_missing(['value'])}")
-        scale = float(unit_size(resource, mapping.units["value"])) if "value" in mapping.units else None
-        # The series of a long table are not named after the heading of the values, so its unit is applied here.
-        if scale is None and not has_cpu_per_unit and "value" in mapped:
-            heading = frame.columns[mapped["value"]]
-            if values.shape[1] > 1 or heading_unit(heading, resource_units(resource)) == PERCENT:
-                unit = stated_unit(name, heading, resource_units(resource), advice.unit_call("value"))
-                scale = float(unit_size(resource, unit)) if unit else None
-        labels = others.drop(columns=values.columns, errors="ignore") if _is_long(values) else others
+            self.notices += unused_columns(f"{name}:", unused, "They hold no numbers, so the rows were counted.")
+            fields["value"] = pd.Series(1, frame.index, name="rows")
+        self.values = self._value_columns(others, fields, label_fields) if fields else others
+        self.labels = others.drop(columns=self.values.columns, errors="ignore") if _is_long(self.values) else others
         if mapping.columns.get("series") == "":
-            labels = labels.iloc[:, :0]
-        table = cls(
-            name=name,
-            times=frame.iloc[:, timed[0]] if timed else frame.iloc[:0, 0],
-            days=frame.iloc[:, timed[1]] if timed[1:] else None,
-            values=values,
-            separator=header.separator if header else "",
-            time_unit=time_unit,
-            notices=notices,
-            labels=labels,
-            scale=scale,
-            advice=advice,
-            mapping=mapping,
-            repeats=repeats,
-            is_load="series" in label_fields,
-            step_ns=step_ns,
-            empty=empty,
-            has_cpu_per_unit=has_cpu_per_unit,
-            resource=resource,
-        )
-        return table if step is None else table.timed_by(step)
+            self.labels = self.labels.iloc[:, :0]
+        unit = mapping.units.get("value", "")
+        # The series of a long table are not named after the heading of the values, so its unit is applied here.
+        if not (unit or has_cpu_per_unit) and "value" in fields:
+            heading = str(fields["value"].name)
+            if self.values.shape[1] > 1 or heading_unit(heading, resource_units(resource)) == PERCENT:
+                unit = stated_unit(name, heading, resource_units(resource), self.advice.unit_call("value"))
+        self.scale = float(unit_size(resource, unit)) if unit else None
+        if step is not None:
+            self._time_by(step)
 
-    def timed_by(self, step: str | float) -> SeriesTable:
-        """Return the table with the rows of each series one step apart. Add a notice if its own times disagree."""
+    def _value_columns(
+        self, others: pd.DataFrame, fields: Mapping[str, pd.Series[Any]], label_fields: Collection[str]
+    ) -> pd.DataFrame:
+        """Return the values with their labels. `fields` are the mapped columns, and `others` have no role yet."""
+        import pandas as pd
+
+        columns = {squash(str(heading)): cells for heading, cells in others.items()} | dict(fields)
+        if "value" not in columns:
+            raise InputError(f"{self.name}: the table has no column of values. {self.advice.for_missing(['value'])}")
+        labels = {field: columns[field] for field in label_fields if field in columns}
+        return pd.DataFrame(labels | {"value": columns["value"]}) if labels else columns["value"].to_frame()
+
+    def _time_by(self, step: str | float) -> None:
+        """Put the rows of each series one step apart. Add a notice if the table's own times disagree."""
         step_s = duration_ns(step, "step", least_ns=1000) / 1e9
         series = self.values.iloc[:, 0] if _is_long(self.values) else np.zeros(len(self.values))
         times = self.values.groupby(series, observed=True).cumcount() * step_s
@@ -288,9 +261,7 @@ class SeriesTable(NamedTuple):
         if len(stated):
             with suppress(InputError):  # A step also serves to replace unreadable times.
                 numbers = NumberFormat.infer(stated.head(100).astype(str), self.separator or ",")
-                shift_s = (
-                    self._replace(notices=[]).seconds(stated.index.to_numpy(), numbers).reindex(times.index) - times
-                )
+                shift_s = self.seconds(stated.index.to_numpy(), numbers).reindex(times.index) - times
                 drift_s = shift_s - shift_s.groupby(series, observed=True).transform("first")
                 if (drift_s.abs() > step_s / 2).any():
                     message = (
@@ -299,7 +270,9 @@ class SeriesTable(NamedTuple):
                         "step. If they are wrong, remove their column."
                     )
                     self.notices.append(Notice("doubtful-time", message))
-        return self._replace(times=times, days=None, time_unit="s")
+        self.times = times
+        self.days = None
+        self.time_unit = "s"
 
     def states_unit(self, cells: pd.Series[Any] | pd.DataFrame) -> bool:
         """Return whether the caller or the first of some cells state the unit of a rate."""
@@ -363,19 +336,23 @@ class SeriesTable(NamedTuple):
         longest = max(found, key=lambda name: len(found[name]))
         if self.repeats is None and self._is_request_log(found[longest], columns[longest]):
             self.notices.append(Notice(READ_AS, f"{self.name}: each row was counted as one request"))
-            return self._replace(repeats="sum").combined(found, columns)
+            self.repeats = "sum"
+        if self.repeats == "sum":
+            lines = [line for name, rows in found.items() for line in columns[name][rows.isna().to_numpy()].items()]
+            self.notices.extend(skipped_rows(self.name, "valueless", [(line, str(cell)) for line, cell in lines]))
         if self.repeats == "sum" and (sums := sums_by_step(found, self.name, self.step_ns, self.empty)):
-            for name, series in found.items():
-                self._report_valueless(series, columns[name])
             return sums
         result = dict(found)
+        retimed = []
         # A column of identifiers is read last, so that the error of another column can name it as the cause.
         for name in sorted(found, key=lambda name: name in self.labels):
             series = result[name] = self._one_value_per_time(found[name], columns[name])
             if self.step_ns and not np.isclose(np.diff(series.index), self.step_ns / 1e9, rtol=0.05).any():
                 result[name] = series.set_axis(np.arange(len(series)) * (self.step_ns / 1e9))
-                message = f"{self.name}: step replaced the times of {name!r}, whose rows are evenly spaced samples."
-                self.notices.append(Notice("doubtful-time", message))
+                retimed.append(repr(name))
+        if retimed:
+            message = f"step replaced the times of {shortened(retimed, 3)}, whose rows are evenly spaced samples."
+            self.notices.append(Notice("doubtful-time", f"{self.name}: {message}"))
         return result
 
     def _is_request_log(self, series: pd.Series[Any], cells: pd.Series[Any]) -> bool:
@@ -385,10 +362,6 @@ class SeriesTable(NamedTuple):
         is_even = not series.index.is_unique and np.ptp(series.index.value_counts()) == 0
         return looks_like_log(series) and not is_even and self._separating_labels(series, cells).empty
 
-    def _report_valueless(self, series: pd.Series[Any], cells: pd.Series[Any]) -> None:
-        empty = [(line, str(cell)) for line, cell in cells[series.isna().to_numpy()].items()]
-        self.notices.extend(skipped_rows(self.name, "valueless", empty))
-
     def _one_value_per_time(self, rows: pd.Series[Any], cells: pd.Series[Any]) -> pd.Series[Any]:
         """Return the series of these cells with its distinct times in order, by the rule `repeats`.
 
@@ -396,14 +369,12 @@ class SeriesTable(NamedTuple):
         """
         series = rows
         differs = np.zeros(len(rows), dtype=np.bool_)
-        if self.repeats == "sum" and not rows.index.is_unique:
-            self._report_valueless(rows, cells)
         if not (np.diff(rows.index.to_numpy()) > 0).all():
             by_time = rows.groupby(level=0)
             series = by_time.sum(min_count=1) if self.repeats == "sum" else by_time.first()
             differs = rows.notna().to_numpy() & ~np.isclose(rows, by_time.transform("first")) & (self.repeats != "sum")
         repeated = int(rows.count() - series.count())
-        is_log = self.repeats is None and looks_like_log(rows)
+        is_log = self.repeats is None and may_be_log(rows)
         adding = "repeats='sum' to add them up"
         # The caller has said what to do with several series, if most of their samples have common times.
         are_together = repeated >= len(series) / 2
@@ -411,11 +382,8 @@ class SeriesTable(NamedTuple):
             self._refuse_labels(rows, cells, can_sum=are_together, has_conflict=bool(differs.any()))
         if differs.any():
             remedy = f"Pass {adding}, or step= to replace a faulty clock" if self.is_load else "Sum or average them"
-            doubts = "".join(f" {notice}" for notice in self.notices if notice.code == "doubtful-time")
             times = replace(self._cells(self.times.loc[cells.index], NumberFormat()), advice=self.advice.found)
-            times.reject(
-                differs, f"a new time, because {rows.name!r} has different values at the same time.{doubts} {remedy}"
-            )
+            times.reject(differs, f"a new time, because {rows.name!r} has different values at the same time. {remedy}")
         if is_log:
             problem = f"the rows of {rows.name!r} repeat times or are unevenly spaced, as in a log of requests"
             total = rows[rows.index // 1 == series.index[0] // 1].sum()
@@ -423,8 +391,7 @@ class SeriesTable(NamedTuple):
             raise InputError(f"{self.name}: {problem}. Pass {adding}, for {total:g} at first, or {merging}.")
         if repeated and self.repeats is None:
             merged = f"merged {counted(repeated, 'row')} of {rows.name!r} with an equal row of the same time"
-            message = f"{self.name}: {merged}. If each row counts, pass repeats='sum'. Otherwise, pass repeats='merge'."
-            self.notices.append(Notice("skipped-rows", message, repeated))
+            self.notices.append(Notice(READ_AS, f"{self.name}: {merged}", repeated))
         return series
 
     def _refuse_labels(self, rows: pd.Series[Any], cells: pd.Series[Any], *, can_sum: bool, has_conflict: bool) -> None:
@@ -465,15 +432,11 @@ class SeriesTable(NamedTuple):
             (column,) = choices
             others = [other for other in names if other != column]
             self.notices.extend(unused_columns(f"{self.name}:", others, "They hold no numbers."))
-        in_any_case = [name for name in names if name.casefold() == str(column).casefold() and not is_long]
-        column = in_any_case[0] if len(in_any_case) == 1 else column
+        if not is_long:
+            return frame.iloc[:, find_column(str(column), names, self.name, "series")]
         if column not in names:
             raise InputError(f"{self.name}: {UnknownName('series', column, names)}")
-        if names.count(column) > 1:
-            raise InputError(f"{self.name}: column {column!r} appears twice. Remove or rename one of them.")
-        if is_long:
-            return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column)
-        return frame[column]
+        return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column)
 
     @property
     def log_advice(self) -> str:
@@ -558,22 +521,6 @@ def _time_columns(
             "For a load without times, give the time between rows, as in step='5m'"
         )
     return timed
-
-
-def _value_columns(
-    frame: pd.DataFrame, others: pd.DataFrame, mapped: Mapping[str, int], label_fields: Collection[str]
-) -> pd.DataFrame | None:
-    """Return the series in a wide or a long table, if any. `others` has the columns of `frame` without a role yet."""
-    import pandas as pd
-
-    if not mapped.keys() - {"time"}:
-        return others
-    columns = {squash(str(heading)): cells for heading, cells in others.items()}
-    columns |= {field: frame.iloc[:, position] for field, position in mapped.items()}
-    if "value" not in columns:
-        return None
-    labels = {field: columns[field] for field in label_fields if field in columns}
-    return pd.DataFrame(labels | {"value": columns["value"]}) if labels else columns["value"].to_frame()
 
 
 def _counts_rows(others: pd.DataFrame, mapping: ColumnMapping) -> bool:

@@ -80,9 +80,7 @@ def read_export(
     table may instead have a row for each sample, with the columns Time and Value, and one for each label.
     """
     expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
-    table = SeriesTable.read(
-        content, name, None, mapping, repeats="merge", resource=resource, label_fields=_NAME_LABELS
-    )
+    table = SeriesTable(content, name, None, mapping, repeats="merge", resource=resource, label_fields=_NAME_LABELS)
     unit = mapping.units.get("value", PERCENT if resource == GPU or table.scale == 0.01 else "")
     percent = unit_size(resource, unit) if unit else None
     parse = partial(_amount, resource=resource, percent=percent)

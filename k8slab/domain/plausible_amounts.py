@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from decimal import Decimal
 from typing import Any, Final
 
 from k8slab.domain.arrays import Floats
@@ -31,10 +32,22 @@ def likely_memory_unit(number: float) -> str:
     return "Gi" if number < 100 else "Mi"
 
 
-def warn_of_units(quantities: Mapping[str, Quantity], where: str, max_cores: float = MAX_PLAUSIBLE_POD_CORES) -> None:
-    """Like `check_units`, for settings that can come from manifests, which keep their meaning."""
-    for doubt in _doubts(quantities, where, max_cores):
-        warn_of_input(doubt)
+def with_unit(resource: str, amount: int | float) -> Quantity:
+    """Return an amount in millicores, bytes or devices as a quantity that `check_units` accepts."""
+    if unit_of(resource) == "milli":
+        return f"{amount}m"
+    return f"{Decimal(str(amount)) / 1000:f}k" if is_implausible_amount(resource, amount, 0) else amount
+
+
+def from_manifest(
+    resource: str, quantity: Quantity, where: str, max_cores: float = MAX_PLAUSIBLE_POD_CORES
+) -> Quantity:
+    """Return a manifest's quantity so that `check_units` accepts it. An implausible one warns, and keeps its value."""
+    doubt = next(_doubts({resource: quantity}, where, max_cores), None)
+    if doubt is None:
+        return quantity
+    warn_of_input(doubt)
+    return with_unit(resource, float(parse_quantity(quantity) * (1000 if resource == CPU else 1)))
 
 
 def check_units(quantities: Mapping[str, Quantity], where: str, max_cores: float = MAX_PLAUSIBLE_POD_CORES) -> None:

@@ -20,9 +20,10 @@ def test_rows_of_containers_are_named_as_such():
         Workload.from_frame(table)
     assert len(Workload.from_frame(table, columns={"pod": ""})) == 2
     assert len(Workload.from_frame(table | {"namespace": ["a", "b"]})) == 2
-    for accepted in (table | {"replicas": 2}, {"Pod": "web", "Container Name": ["app", "proxy"], **REQUESTS}):
-        with pytest.warns(InputWarning, match="rows are containers"):
-            Workload.from_frame(accepted)
+    for other in (table | {"replicas": 2}, {"Pod": "web", "Container Name": ["app", "proxy"], **REQUESTS}):
+        with pytest.raises(InputError, match="rows are containers"):
+            Workload.from_frame(other)
+
     with pytest.raises(InputError, match="Give each pod its own name"):
         Workload.from_frame(table | {"Container": "app"})
 
@@ -32,7 +33,7 @@ def test_only_an_empty_request_gets_the_advice_to_write_zero(heading):
     with pytest.raises(InputError, match="write 0"):
         Workload.from_frame({"pod": ["a", "b"], heading: [1, None], "memory": "1Gi"})
     with pytest.raises(InputError, match=r"is missing(?!.*write 0)"):
-        Cluster.from_frame({"node": ["a", "b"], heading: [1, None], "memory": "1Gi"})
+        Cluster.from_frame({"node": ["a", "b"], heading: [1, None], "memory": "1Gi"}, columns={"cpu": heading})
 
 
 def test_allocatable_column_is_read_or_advised():

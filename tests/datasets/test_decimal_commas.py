@@ -25,7 +25,7 @@ def load(text):
 
 
 def loads(text):
-    return pd.DataFrame(read_each_series(SeriesTable.read(text.encode(), "f", "s"))).to_numpy().ravel().tolist()
+    return pd.DataFrame(read_each_series(SeriesTable(text.encode(), "f", "s"))).to_numpy().ravel().tolist()
 
 
 def file_of(text):

@@ -16,7 +16,7 @@ from k8slab.errors import InputError
     ],
 )
 def test_only_series_and_value_make_a_long_table(text, columns):
-    assert list(read_each_series(SeriesTable.read(text, "f", "s"))) == columns
+    assert list(read_each_series(SeriesTable(text, "f", "s"))) == columns
 
 
 @pytest.mark.long

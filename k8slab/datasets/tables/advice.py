@@ -51,8 +51,12 @@ class TableAdvice:
             "where": selected,
         }
         call = ", ".join(f"{name}={values}" for name, values in arguments.items() if values)
-        options = [f"{self.flag} {shlex.quote('='.join(pair))}" for pair in columns.items()]
-        options += [f"{self.flag.replace('column', 'unit')} {'='.join(pair)}" for pair in units.items()]
+        further = {"column": columns, "unit": units, "where": where}
+        options = [
+            f"{self.flag.replace('column', option)} {shlex.quote('='.join(pair))}"
+            for option, pairs in further.items()
+            for pair in pairs.items()
+        ]
         return f"{call} ({' '.join(options)})" if self.flag and options else call
 
     def choices(self, name: str, columns: Mapping[str, Iterable[object]]) -> str:

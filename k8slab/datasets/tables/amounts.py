@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from fractions import Fraction
 from typing import Any, Final
 
 import numpy as np
 
 from k8slab.datasets.tables.cells import NO_VALUE, AmbiguousCell, cell_text
-from k8slab.datasets.tables.column_units import format_quantity, percent_amount, unit_choices
+from k8slab.datasets.tables.column import Cells, Numbers
+from k8slab.datasets.tables.column_units import format_quantity, percent_amount, unit_choices, unit_size
 from k8slab.datasets.tables.headings import LIMIT_COLUMNS, field_of
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice
-from k8slab.domain.plausible_amounts import (
-    MAX_PLAUSIBLE_NODE_CORES,
-    MAX_PLAUSIBLE_POD_CORES,
-    is_implausible_amount,
-)
+from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, MAX_PLAUSIBLE_POD_CORES, is_implausible_amount
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, QuantityError
 from k8slab.units import Quantity, amount, format_amount, parse_quantity
@@ -36,15 +35,10 @@ def read_quantities(
     Raises QuantityError with the row of an unreadable cell.
     """
     # Each distinct cell is read once. `codes` has the position in `cells` for each row, or -1 for an empty cell.
-    heading = table.headings[column]
-    try:
-        if rows is None:
-            codes, cells = table.frame[column].factorize()
-        else:
-            codes = np.full(len(table.frame), -1)
-            codes[rows], cells = table.frame[column].iloc[rows].factorize()
-    except TypeError:  # A frame or a Parquet file can hold lists.
-        raise QuantityError(f"{table.origin}: column {heading} holds lists; expected one amount in each cell") from None
+    column_cells = table.cells(column)
+    rows = np.arange(len(table.frame)) if rows is None else rows
+    codes = np.full(len(table.frame), -1)
+    codes[rows], cells = replace(column_cells, values=column_cells.values.iloc[rows]).distinct
     # Every row needs CPU and memory, so a text such as "n/a" is an error there. Elsewhere it counts as an empty cell.
     is_optional = resource not in (CPU, MEMORY) or column in LIMIT_COLUMNS.values()
 
@@ -61,16 +55,36 @@ def read_quantities(
         try:
             quantity = _quantity(table, column, cell, resource, suffix)
             value = float(parse_quantity(quantity))
-            if not table.layout.holds_usage and is_implausible(table, resource, value):
+            if is_implausible(table, resource, value):
                 _check_unit(table, column, resource, cell, value, suffix)
         except InputError as error:
-            where = table.locate(int(np.argmax(codes == code)))
-            problem = f"{table.origin}, {where}, column {heading}: {error}"
-            has_remedy = isinstance(error, AmbiguousCell)
-            raise QuantityError(problem if has_remedy else table.cells(column).advised(problem)) from None
+            problem = f"{column_cells.locate(int(np.argmax(codes == code)))}, column {column_cells.heading}: {error}"
+            raise QuantityError(
+                problem if isinstance(error, AmbiguousCell) else column_cells.advised(problem)
+            ) from None
         quantity_of_cell[code] = len(quantities)
         quantities.append(quantity)
     return Codes(quantity_of_cell[codes], tuple(quantities))
+
+
+def read_floats(cells: Cells, resource: str, unit: str, percent: Fraction | None = None, call: str = "") -> Numbers:
+    """Return cores, bytes or GPUs, with NaN for empty cells. A cell's own unit takes precedence over `unit`.
+
+    `percent` and `call` are for `percent_amount`.
+    """
+    # The unit is either a name such as "gib", or a quantity such as "256Gi". `parse` returns multiples of it.
+    scale = float(unit_size(resource, unit or "1"))
+
+    def parse(text: str) -> float:
+        if text.endswith("%"):
+            return float(percent_amount(text, cells.number_format, resource, percent, call)) / scale
+        if not text[-1].isalpha():
+            return float(text)
+        return float(parse_quantity(cells.number_format.quantity(text, resource))) / scale
+
+    values = cells.non_negative(parse, 'a quantity such as 2, "500m" or "1.5Gi"')
+    cells.reject(values > 2**63 / scale, "less; check its unit")
+    return values * scale
 
 
 def report_rounding(table: Table, column: str, resource: str, found: Codes[Quantity], rounded: list[int]) -> None:

@@ -28,7 +28,7 @@ _MILLI_UNITS: Final = dict.fromkeys(("m", "milli", "millis", "millicore", "milli
 _CPU_UNITS: Final = _MILLI_UNITS | dict.fromkeys(("core", "cores", "cpu", "cpus", "vcpu", "vcpus", "vcores"), "")
 _GPU_UNITS: Final = {"m": "m", "milli": "m", "gpu": "", "gpus": ""}
 # Amounts in these units are whole numbers in practice, so "16,384" has a thousands separator.
-_SMALL_UNITS: Final = ("m", "k", "Ki", "M", "Mi")
+SMALL_UNITS: Final = ("m", "k", "Ki", "M", "Mi")
 _SPACES: Final = " \u00a0\u202f\u2009'’"
 _QUANTITY: Final = re.compile(
     rf"([+-]?(?:[0-9.,][0-9.,{_SPACES}]{{0,40}})?[0-9](?:[eE][+-]?[0-9]{{1,2}})?)\s*([A-Za-z]*)"
@@ -106,10 +106,13 @@ class NumberFormat:
         "." or "," if the table's unambiguous cells agree on one, else "".
     separator : str
         The character between cells. Semicolons suggest a locale in which a point groups thousands.
+    is_whole : bool
+        Whether a fraction is unlikely in any cell.
     """
 
     decimal_mark: str = ""
     separator: str = ","
+    is_whole: bool = False
 
     @classmethod
     def infer(cls, cells: Iterable[str], separator: str) -> NumberFormat:
@@ -135,6 +138,7 @@ class NumberFormat:
         ('2.5', '1234.5')
         """
         text = text.strip().replace("−", "-")
+        whole |= self.is_whole
         if match := _AMBIGUOUS.fullmatch(text):
             mark = match[1]
             fraction, thousands = text.replace(mark, "."), text.replace(mark, "")
@@ -169,7 +173,7 @@ class NumberFormat:
         suffix = unit if unit in ("m", "M") else units_of(resource).get(unit.lower()) if unit else default_suffix
         if suffix is None:
             return text
-        number = self.number(match[1], whole=suffix in _SMALL_UNITS)
+        number = self.number(match[1], whole=suffix in SMALL_UNITS)
         try:
             value = Decimal(number)
         except ArithmeticError:

@@ -52,6 +52,8 @@ class Cells:
         Returns the call that gives the column a unit.
     days : Cells, optional
         The column of dates beside a column of times of day.
+    missing : collection of str, optional
+        The lowercase texts that stand for an empty cell.
     """
 
     values: pd.Series[Any]
@@ -62,6 +64,7 @@ class Cells:
     advice: str = ""
     unit_call: Callable[[str], str] = "the unit {}".format
     days: Cells | None = None
+    missing: Container[str] = MISSING
 
     def reject(self, invalid: Mask, expected: str) -> None:
         """Raise InputError for the first invalid cell."""
@@ -77,12 +80,9 @@ class Cells:
         """Return the file and the line of a cell, its heading, and the cell as written."""
         return f"{self.locate(row)}: {self.heading} is {show_cell(self.values.iloc[row])}"
 
-    def distinct(self) -> tuple[npt.NDArray[np.intp], pd.Index[Any]]:
-        """Return the code of each row, which is -1 for an empty cell, and the distinct cells."""
-        return self._distinct
-
     @cached_property
-    def _distinct(self) -> tuple[npt.NDArray[np.intp], pd.Index[Any]]:
+    def distinct(self) -> tuple[npt.NDArray[np.intp], pd.Index[Any]]:
+        """The code of each row, which is -1 for an empty cell, and the distinct cells."""
         try:
             codes, cells = self.values.factorize()
         except TypeError:
@@ -105,7 +105,7 @@ class Cells:
             self.reject(np.isinf(values), expected)
             return values
 
-        codes, _ = self.distinct()
+        codes, _ = self.distinct
         # The appended NaN serves the code -1 of empty cells.
         by_cell = np.append(self._distinct_numbers(parse, parse_many), np.nan)
         by_row: Numbers = by_cell[codes]
@@ -125,7 +125,7 @@ class Cells:
 
         Each cell is converted in the fastest way that applies: as a plain number, by `parse_many`, or by `parse`.
         """
-        codes, cells = self.distinct()
+        codes, cells = self.distinct
         texts = cells.astype(str)
         is_plain = np.asarray(texts.str.fullmatch(_PLAIN), dtype=np.bool_)
         values = np.array(parse_many(texts), dtype=np.float64) if parse_many else np.full(len(cells), np.nan)
@@ -145,7 +145,7 @@ class Cells:
         # The table's number format does not apply to a cell of a frame that is a number already.
         if isinstance(cell, float):
             return cell
-        if str(cell).strip().lower() in MISSING:
+        if str(cell).strip().lower() in self.missing:
             return np.nan
         text = self.number_format.number(str(cell))  # This changes only bare numbers.
         return float(text) if _BARE_NUMBER.fullmatch(text) else parse(text)

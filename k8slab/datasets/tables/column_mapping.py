@@ -124,7 +124,7 @@ def holds_data(cells: Sequence[str]) -> bool:
     return any(_DATA.match(cell.strip()[:100]) for cell in cells)
 
 
-def find_column(given: str | int, headings: Sequence[str], origin: str) -> int:
+def find_column(given: str | int, headings: Sequence[str], origin: str, noun: str = "column") -> int:
     """Return the position of a column. Case and punctuation matter only if they tell two headings apart."""
     if isinstance(given, int):
         if not 0 <= given < len(headings):
@@ -134,7 +134,7 @@ def find_column(given: str | int, headings: Sequence[str], origin: str) -> int:
     found = found or [position for position, heading in enumerate(headings) if squash(heading) == squash(given)]
     if not found:
         hint = "For a table without a header, list its fields in order." if holds_data(headings) else ""
-        raise InputError(f"{origin}: {UnknownName('column', given, headings, hint)}")
+        raise InputError(f"{origin}: {UnknownName(noun, given, headings, hint)}")
     if len(found) > 1:
         raise InputError(f"{origin}: column {given!r} appears twice. Remove or rename one of them.")
     return found[0]

@@ -7,7 +7,10 @@ from collections.abc import Callable, Collection
 from fractions import Fraction
 from typing import Final
 
+import numpy as np
+
 from k8slab.datasets.tables.cells import AmbiguousCell, NumberFormat, units_of
+from k8slab.datasets.tables.column import Cells, Mask
 from k8slab.datasets.tables.times import TIME_HEADINGS, same_time_unit
 from k8slab.domain.resources import CPU, MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
@@ -93,7 +96,9 @@ def heading_unit(heading: str, known: Collection[str]) -> str:
     >>> [heading_unit(heading, ("ms", "hours")) for heading in ("t0_ms", "waitMilliSeconds", "Hour", "items")]
     ['ms', 'ms', 'hours', '']
     """
-    if "ms" in known and (joined := re.fullmatch(TIME_HEADINGS, heading.lower())) and joined[1]:  # as in "TIMEMS"
+    if (
+        "ms" in known and (joined := re.fullmatch(TIME_HEADINGS, heading.lower())) and joined[1] in known
+    ):  # as in "TIMEMS"
         return joined[1]
     spaced = re.sub("(?<=[a-z]{2})(?=[A-Z])", " ", heading).lower()
     words: list[str] = re.findall(r"[^\W_]+", _PERCENTILE.sub(" 0 ", spaced)) or [""]
@@ -181,3 +186,11 @@ def unit_choices(resource: str, number: float, unit_call: Callable[[str], str]) 
     amounts = {unit: number * float(unit_size(resource, unit)) for unit in units}
     plausible = [unit for unit, value in amounts.items() if unit in ("m", "cores", "bytes") or 2**20 <= value < 2**44]
     return ", or ".join(f"{unit_call(unit)} for {format_quantity(resource, amounts[unit])}" for unit in plausible)
+
+
+def require_unit(cells: Cells, resource: str, is_doubtful: Mask, problem: str) -> None:
+    """Raise InputError for the first doubtful cell that is a plain number, with the call for each likely unit."""
+    for row in np.flatnonzero(is_doubtful).tolist():
+        if re.search(r"[\d.]$", text := str(cells.values.iloc[row]).strip()):
+            choices = unit_choices(resource, float(cells.number_format.number(text, whole=True)), cells.unit_call)
+            raise InputError(f"{cells.describe(row)}, which is {problem}. Pass {choices}")

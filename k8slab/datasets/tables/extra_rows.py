@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.datasets.tables.amounts import read_floats
 from k8slab.datasets.tables.column import skipped_rows
-from k8slab.datasets.tables.headings import COUNT
+from k8slab.datasets.tables.headings import COUNT, field_of
+from k8slab.datasets.tables.stamp import Stamp
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, check_extra_cells
-from k8slab.units import parse_quantity
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -28,7 +32,7 @@ _POSSIBLE_TOTALS: Final = ("", "all", "all nodes", "all pods", "overall", "clust
 _KUBERNETES_NAME: Final = re.compile(r"[a-z0-9.-]+")
 
 
-def find_text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int]) -> dict[str, list[tuple[int, str]]]:
+def _text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int]) -> dict[str, list[tuple[int, str]]]:
     """Return the line and first cell of the comments, rules, repeated headers, footnotes and sums, by kind.
 
     `typed` holds the lines that `save` did not write. Only those can be comments or rules.
@@ -62,20 +66,41 @@ def find_text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int
     return found
 
 
-def data_rows(frame: pd.DataFrame, header: Header, name: str) -> tuple[pd.DataFrame, list[Notice]]:
-    """Return the rows of a log or a time series without its text and its totals, and notices of those.
+def data_rows(
+    frame: pd.DataFrame, header: Header, name: str, typed: pd.Index[int] | None = None
+) -> tuple[pd.DataFrame, list[Notice]]:
+    """Return the rows that are no text, with one column for each heading, and notices of the others.
 
-    A last line of text is kept, because it is more likely a damaged row, or a time without a value, than a footnote.
+    `typed` is as for `_text_rows`. Without it, the table is a log, whose last row may hold totals. Any other last line
+    of text is then kept, because it is more likely a damaged row, or a time without a value, than a footnote.
     """
-    skipped = find_text_rows(frame, [cell.strip() for cell in header.cells], frame.index)
-    skipped.pop("footnote", None)
-    if len(frame) and is_total_label(label := str(frame.iloc[-1, 0])):
-        skipped["total"] = [(frame.index[-1], label)]
+    headings = [cell.strip() for cell in header.cells]
+    skipped = _text_rows(frame, headings, frame.index if typed is None else typed)
+    if typed is None:
+        skipped.pop("footnote", None)
+        if len(frame) and is_total_label(label := str(frame.iloc[-1, 0])):
+            skipped["total"] = [(frame.index[-1], label)]
     if lines := [line for rows in skipped.values() for line, _ in rows]:
         frame = frame.drop(index=lines)
     check_extra_cells(frame, name, header)
     kinds = {"title": header.titles, **skipped}
+    frame = frame.iloc[:, : len(headings)].set_axis(headings, axis="columns")
     return frame, [notice for kind, rows in kinds.items() for notice in skipped_rows(name, kind, rows)]
+
+
+def check_short_rows(table: Table, lines: pd.Index[int], widths: pd.Series[int], *, is_error: bool) -> None:
+    """Report or refuse the rows in these lines that end before the last heading, other than a stamp."""
+    needed = max((at + 1 for at, text in enumerate(table.written) if text and not Stamp.parse(text)), default=0)
+    short = widths[widths < needed]
+    short = short[short.index.isin(lines)] if len(short) else short
+    if not len(short):
+        return
+    cells = counted(int(short.iloc[0]), "cell")
+    cause = f"{table.origin}, line {short.index[0]}: the row has {cells}; the header has {needed}"
+    if is_error or table.separator == " ":  # With spaces as separators, the missing cell could be in any column.
+        raise InputError(cause + (". Separate the cells with commas or tabs." if table.separator == " " else ""))
+    message = f"{cause}. The last columns were read as empty in {counted(len(short), 'such row')}."
+    table.notices.append(Notice("short-rows", message, len(short)))
 
 
 def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[int]) -> None:
@@ -103,7 +128,7 @@ def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[
             table.notices.append(Notice("possible-total", message))
     if totals:
         table.frame = table.frame.drop(index=[line for line, _ in totals])
-        table.report_skipped("total", totals)
+        table.notices += skipped_rows(table.origin, "total", totals)
 
 
 def drop_last_total(table: Table) -> None:
@@ -129,12 +154,12 @@ def _label(cell: object) -> str:
 
 def _last_row_holds_sums(table: Table) -> bool:
     """Whether the last row's CPU and memory are the sums of the rows above, with or without their counts."""
-    counts = np.nan_to_num(_approximate(table, COUNT)[:-1], nan=1) if COUNT in table.frame else 1
+    counts = np.nan_to_num(_approximate(table, COUNT)[:-1], nan=1, posinf=1) if COUNT in table.frame else 1
     matched = False
     for column in ("cpu", "cpu_milli", "memory", "memory_bytes"):
         if column in table.frame:
             values = _approximate(table, column)
-            if values[-1] > 0:  # a spreadsheet's sum of texts such as "16Gi" is 0
+            if 0 < values[-1] < np.inf:  # a spreadsheet's sum of texts such as "16Gi" is 0
                 if not np.isclose(values[-1], [values[:-1].sum(), (values[:-1] * counts).sum()], rtol=1e-3).any():
                     return False
                 matched = True
@@ -142,16 +167,10 @@ def _last_row_holds_sums(table: Table) -> bool:
 
 
 def _approximate(table: Table, column: str) -> npt.NDArray[np.float64]:
-    """Return a column's amounts as floats, with NaN for unreadable cells."""
-
-    def parse(cell: object) -> float:
-        try:
-            return float(parse_quantity(table.numbers.quantity(str(cell), column, table.suffixes.get(column, ""))))
-        except InputError:
-            return np.nan
-
-    series = table.frame[column]
-    if series.dtype.kind in "iuf":
-        return np.asarray(series, dtype=np.float64)
-    codes, cells = series.factorize()
-    return np.asarray(np.array([*map(parse, cells), np.nan])[codes])
+    """Return a column's amounts as floats. Unreadable cells are no error, and are not finite."""
+    cells = table.as_cells(table.frame[column], column)
+    numbers = replace(table.numbers, is_whole=True)
+    with suppress(InputError):
+        unchecked = replace(cells, number_format=numbers, checked=np.zeros(len(table.frame), dtype=np.bool_))
+        return read_floats(unchecked, field_of(column), table.units.get(column, ""))
+    return np.full(len(table.frame), np.nan)

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
-from k8slab.datasets.tables.extra_rows import drop_last_total, drop_total_rows, find_text_rows
+from k8slab.datasets.tables.extra_rows import check_short_rows, data_rows, drop_last_total, drop_total_rows
 from k8slab.datasets.tables.headings import LABEL, Layout, quantity_resource, resource_named_by
 from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
 from k8slab.datasets.tables.table import Table
@@ -21,8 +21,8 @@ from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
-from k8slab.extras import install_hint
-from k8slab.files.csv_reader import Header, check_extra_cells, read_rows, strip_cells
+from k8slab.extras import require
+from k8slab.files.csv_reader import Header, read_rows, strip_cells
 from k8slab.files.csv_writer import csv_bytes, unescape_cell
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.json_records import holds_records, records_frame
@@ -54,11 +54,10 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
     name = source_name(source)
     content = read_bytes(source, what)
     try:
-        if holds_records(content):
-            return Table(records_frame(content, name), layout, name, mapping=mapping)
-        # "PAR1" is the magic number of a Parquet file.
-        if name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15"):
-            return _parse_parquet(content, layout, name, what, mapping)
+        if (frame := typed_frame(content, name, what, layout.holds_text)) is not None:
+            table = Table(frame, layout, name, mapping=mapping)
+            table.stamp = Stamp.parse(frame.attrs.get(STAMP_KEY))
+            return table
         titles = _SHEET_TITLES[layout.what]
         text, origin, skipped = table_text(
             content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles, mapping.names
@@ -75,14 +74,27 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
         raise InputError(f"{name}: the table does not fit in memory") from None
 
 
-def frame_table(frame: pd.DataFrame, layout: Layout, what: str, mapping: ColumnMapping = UNMAPPED) -> Table:
+def open_table(source: Any, layout: Layout, what: str, mapping: ColumnMapping = UNMAPPED) -> Table:
+    """Return the selected rows of a file, a frame, a mapping of columns or a list of rows."""
+    import pandas as pd
+
+    source = as_pandas(source)
+    if isinstance(source, pd.DataFrame):
+        table = _frame_table(source, layout, what, mapping)
+    elif isinstance(source, str | PathLike) or hasattr(source, "read"):
+        table = read_table(source, layout, what, mapping)
+    else:
+        table = Table(list(source) if isinstance(source, tuple) else source, layout, what, mapping=mapping)
+    if mapping.where is not None:
+        table.select(mapping.where)
+    return table
+
+
+def _frame_table(frame: pd.DataFrame, layout: Layout, what: str, mapping: ColumnMapping) -> Table:
     """Return a frame of samples or events as a table, with the named levels of its index as columns."""
-    times = {layout.match("time"), layout.match("age")} - {None}
-    if (
-        frame.index.dtype.kind in "mM"
-        and frame.index.name is None
-        and times.isdisjoint(map(layout.match, map(str, frame)))
-    ):
+    name = str(frame.index.name or "")
+    has_times = any(column and column.name in ("time", "age") for column in map(layout.match, map(str, frame)))
+    if frame.index.dtype.kind in "mM" and not (has_times or mapping.names(name) or layout.knows(name)):
         frame = frame.rename_axis("time")
     # A frame from groupby has its names in the index.
     levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
@@ -99,7 +111,6 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
     """Parse delimited text, and remove and report the rows that are not data.
 
     A file that k8slab saved has a `Stamp`: a heading that records the number of rows, above a column of row numbers.
-    Until the `Table` is built, the columns of the frame are numbered from 0, and its index holds the line numbers.
     """
     header = _header(text, layout, name, mapping)
     # In a saved file every name is meant as written, even " a", "#1" or "Total".
@@ -121,32 +132,24 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
     typed = frame.index  # The rows that a person may have typed, and which may be comments or totals.
     if saved:
         frame, typed = _strip_added_rows(frame, headings.index(layout.saved_columns[0]))
-    text_rows = find_text_rows(frame, headings, typed)
-    with_extra_cells = _drop_text_rows(frame, text_rows)
-    frame = with_extra_cells.iloc[:, : len(headings)].copy(deep=False)  # Drop the cells beyond the last heading.
+    frame, notices = data_rows(frame, header, name, typed)
     predates_escaping = saved and not stamps  # Early versions wrote no stamp, and escaped no cells.
     if "'" in text and not predates_escaping:
         headings = [unescape_cell(heading) for heading in headings]
-        _unescape_cells(frame)
+        for position in np.flatnonzero([dtype.kind == "O" for dtype in frame.dtypes]).tolist():
+            frame.isetitem(position, frame.iloc[:, position].map(unescape_cell).array)
 
     # Build the table, check that it is complete, and report what was skipped.
     table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator, mapping, header.line)
     if header.separator == " " and "," in text and "gang" in layout.fields:
         _add_up_containers(table)
-    if table.headings:  # otherwise the missing header is the cause to report
-        check_extra_cells(with_extra_cells, name, header)
     for position, stamp in stamps.items():
         table.stamp = stamp
         if len(stamps) == 1:  # a concatenation of saved tables has several
-            _check_row_count(table, stamp, frame[position], text)
-    for kind, lines in {"title": header.titles, **text_rows}.items():
-        table.report_skipped(kind, lines)
-    drop_total_rows(table, frame[0], typed)
-    # A row is short if it ends before the last column that has a heading other than a stamp.
-    last_heading = max(
-        (position for position, heading in enumerate(headings) if heading and position not in stamps), default=0
-    )
-    _check_short_rows(table, header, rows.widths[rows.widths <= last_heading])
+            _check_row_count(table, stamp, frame.iloc[:, position], text)
+    table.notices += notices
+    drop_total_rows(table, frame.iloc[:, 0], typed)
+    check_short_rows(table, table.frame.index, rows.widths, is_error=False)
     if _EMPTY_LABEL in text:
         _restore_empty_labels(table)
     return table
@@ -169,12 +172,6 @@ def _is_as_saved(text: str, header: Header, layout: Layout) -> bool:
     return ",".join(layout.saved_columns) in unquoted
 
 
-def _drop_text_rows(frame: pd.DataFrame, text_rows: Mapping[str, Sequence[tuple[int, str]]]) -> pd.DataFrame:
-    """Return the frame without some rows, which are given by kind as (line number, text)."""
-    lines = [line for rows in text_rows.values() for line, _ in rows]
-    return frame.drop(index=lines) if lines else frame
-
-
 def _strip_added_rows(frame: pd.DataFrame, saved_column: int) -> tuple[pd.DataFrame, pd.Index]:
     """Strip the cells of the rows that a user has added to a saved file. Also return the lines of these rows."""
     is_added = frame[saved_column].isna()  # Every saved row has a value in this column.
@@ -184,11 +181,6 @@ def _strip_added_rows(frame: pd.DataFrame, saved_column: int) -> tuple[pd.DataFr
         strip_cells(frame, is_added)
         frame = frame.dropna(how="all")
     return frame, lines
-
-
-def _unescape_cells(frame: pd.DataFrame) -> None:
-    for column in frame.select_dtypes(exclude=["number", "bool"]):
-        frame[column] = frame[column].map(unescape_cell)
 
 
 def _add_up_containers(table: Table) -> None:
@@ -225,7 +217,7 @@ def encode_table(frame: pd.DataFrame, name: str, stamp: Stamp) -> bytes:
     """Return a stamped table in the format that the file name implies."""
     frame = frame.copy(deep=False)
     if name.lower().endswith(".parquet"):
-        _require_pyarrow(name)
+        require("pyarrow", "parquet", f"{name}: Parquet instead of CSV")
         frame.attrs = {STAMP_KEY: str(stamp)}
         return bytes(frame.to_parquet(index=False))
     if not name.lower().endswith((".csv", ".csv.gz")):
@@ -237,13 +229,23 @@ def encode_table(frame: pd.DataFrame, name: str, stamp: Stamp) -> bytes:
     return csv_bytes(frame, compress=name.lower().endswith(".gz"))
 
 
+def typed_frame(
+    content: bytes, name: str, what: str, is_text: Callable[[str], bool] = lambda heading: False
+) -> pd.DataFrame | None:
+    """Parse flat JSON records, or a Parquet file as `parquet_frame` does. Return None for other content."""
+    if holds_records(content):
+        return records_frame(content, name)
+    is_parquet = name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15")  # its magic number
+    return parquet_frame(content, name, what, is_text) if is_parquet else None
+
+
 def parquet_frame(
     content: bytes, name: str, what: str, is_text: Callable[[str], bool] = lambda heading: False
 ) -> pd.DataFrame:
     """Parse a Parquet file. `what` describes it in messages, and `is_text` is as for `as_pandas`."""
     import pandas as pd
 
-    _require_pyarrow(name)
+    require("pyarrow", "parquet", f"{name}: Parquet instead of CSV")
     import pyarrow.parquet  # type: ignore[import-untyped, unused-ignore]
 
     try:
@@ -260,13 +262,6 @@ def parquet_frame(
         raise InputError(f"cannot read {what} from {name!r}: the file is truncated, corrupt or not Parquet") from error
 
 
-def _parse_parquet(content: bytes, layout: Layout, name: str, what: str, mapping: ColumnMapping) -> Table:
-    frame = parquet_frame(content, name, what, layout.holds_text)
-    table = Table(frame, layout, name, mapping=mapping)
-    table.stamp = Stamp.parse(frame.attrs.get(STAMP_KEY))
-    return table
-
-
 def _check_row_count(table: Table, stamp: Stamp, numbers: pd.Series[int], text: str) -> None:
     if stamp.missing_rows(numbers, table.origin, ends_with_newline=text.endswith(("\n", "\r"))):
         raise InputError(
@@ -276,25 +271,5 @@ def _check_row_count(table: Table, stamp: Stamp, numbers: pd.Series[int], text: 
         )
 
 
-def _check_short_rows(table: Table, header: Header, widths: pd.Series[int]) -> None:
-    short = widths[widths.index.isin(table.frame.index)] if len(widths) else widths
-    if len(short):
-        cause = (
-            f"{table.origin}, line {short.index[0]}: the row has {counted(int(short.iloc[0]), 'cell')}, "
-            f"but the header has {len(header.cells)} columns"
-        )
-        if header.separator == " ":  # with spaces as separators, the missing cell could be in any column
-            raise InputError(f"{cause}. Separate the cells with commas or tabs.")
-        message = f"{cause}. The last columns were read as empty in {counted(len(short), 'such row')}."
-        table.notices.append(Notice("short-rows", message, len(short)))
-
-
 def _holds_labels(column: str) -> bool:
     return column == "zone" or column.startswith(LABEL)
-
-
-def _require_pyarrow(name: str) -> None:
-    try:
-        import pyarrow  # type: ignore[import-untyped, unused-ignore]  # noqa: F401
-    except ImportError as error:
-        raise InputError(f"{name!r} needs pyarrow. Use .csv, or run: {install_hint('parquet')}") from error

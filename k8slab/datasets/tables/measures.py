@@ -13,7 +13,7 @@ import numpy as np
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers
-from k8slab.datasets.tables.files import read_table
+from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import TIME_FIELD, Layout
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice, emit_warnings
@@ -94,7 +94,8 @@ def read_power_curves(source: TableSource) -> CheckedTable:
     """Return `node_type`, the `CURVE_COLUMNS` and `EMPTY_COLUMN` of the table, and `GPU_COLUMNS`. NaN is empty."""
     import pandas as pd
 
-    table = _open(source, _POWER, "the power table", ("node_type", "idle_watts", "max_watts"))
+    table = open_table(source, _POWER, "the power table")
+    table.require("node_type", "idle_watts", "max_watts")
     frame = pd.DataFrame({"node_type": _names(table, "node_type")})
     for column in (*CURVE_COLUMNS.values(), *GPU_COLUMNS, EMPTY_COLUMN):
         if column in table.headings:
@@ -113,9 +114,7 @@ def _check_curve_ends(table: Table, frame: pd.DataFrame, idle: str, peak: str, *
     is_valid = frame[idle] <= frame[peak]  # False for an empty cell, which is NaN.
     if may_be_empty:
         is_valid |= frame[idle].isna() & frame[peak].isna()
-    if not is_valid.all():
-        row = int(np.argmin(is_valid.to_numpy()))
-        raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
+    table.cells("node_type").reject(~is_valid.to_numpy(), f"a row with {idle}, and {peak} of at least as much")
 
 
 def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> CheckedTable:
@@ -127,7 +126,7 @@ def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> Ch
         if isinstance(source.index, pd.RangeIndex) and source.index.step == 1:
             raise InputError("the carbon intensity is indexed by row number; expected datetimes, timedeltas or seconds")
         source = {"time": source.index, "carbon_intensity": source.to_numpy()}
-    table = _open(source, _CARBON, "the carbon intensity", ("time",))
+    table = open_table(source, _CARBON, "the carbon intensity")
     column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
     table.require("time", column)
     if column == "carbon_intensity":
@@ -137,9 +136,8 @@ def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> Ch
     (time_s,), are_dates, _, _ = table.sample_times(pd.factorize(np.array(zones))[0])
     grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more")
     table.cells(column).reject(np.isnan(grams), "a number. Without this row, the previous value holds")
-    if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS:
-        message = f"{table.origin}: read at most {grams.max():g} grams per kWh. Multiply kilograms by 1,000."
-        table.notices.append(Notice("doubtful-unit", message))
+    if grams.max() < _MIN_PLAUSIBLE_GRAMS:
+        table.cells(column).reject(grams > 0, "grams per kWh. Multiply kilograms by 1,000")
     frame = pd.DataFrame({"zone": zones, "time_s": time_s, "is_date": are_dates, "grams_per_kwh": grams})
     is_conflict = frame.duplicated(["zone", "time_s"]) & ~frame.duplicated()
     table.cells(column).reject(is_conflict.to_numpy(), "one value for each time and zone")
@@ -151,7 +149,8 @@ def read_traffic(source: TableSource) -> CheckedTable:
     """Return `source`, `destination` and `bytes_per_second`. Names start with "NAMESPACE/" if the table has it."""
     import pandas as pd
 
-    table = _open(source, _TRAFFIC, "the traffic table", ("source", "destination", "bytes_per_second"))
+    table = open_table(source, _TRAFFIC, "the traffic table")
+    table.require("source", "destination", "bytes_per_second")
     frame = pd.DataFrame({end: _names(table, end) for end in ("source", "destination")})
     for end in ("source", "destination"):
         if f"{end}_namespace" in table.headings:
@@ -161,20 +160,6 @@ def read_traffic(source: TableSource) -> CheckedTable:
     frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, _bytes_per_second)
     table.cells("bytes_per_second").reject(frame["bytes_per_second"].isna().to_numpy(), expected)
     return _finished(table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second.")
-
-
-def _open(source: TableSource, layout: Layout, what: str, required: tuple[str, ...]) -> Table:
-    import pandas as pd
-
-    source = as_pandas(source)
-    if isinstance(source, str | PathLike):
-        table = read_table(source, layout, what)
-    elif isinstance(source, pd.DataFrame) and isinstance(source.index, pd.DatetimeIndex):
-        table = Table(source.reset_index(names="time"), layout, what)
-    else:
-        table = Table(list(source) if isinstance(source, tuple) else source, layout, what)
-    table.require(*required)
-    return table
 
 
 def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:

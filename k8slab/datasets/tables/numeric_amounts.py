@@ -74,10 +74,7 @@ def numeric_amounts(table: Table, column: str, resource: str) -> Ints | None:
 
 def _text_amounts(table: Table, column: str, resource: str) -> Ints | None:
     """Like `numeric_amounts`, for cells such as "500m" and "16 GiB"."""
-    try:
-        codes, cells = table.frame[column].factorize()
-    except TypeError:  # The parser reports cells that hold lists.
-        return None
+    codes, cells = table.cells(column).distinct
     matches = [isinstance(cell, str) and _WHOLE_WITH_UNIT.fullmatch(cell) for cell in cells.tolist()]
     numbers = np.array([int(match[1]) if match else 0 for match in matches], dtype=np.int64)
     units = [match[2] if match else None for match in matches]

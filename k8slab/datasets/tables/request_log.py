@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
@@ -43,11 +42,6 @@ def sums_by_step(
         step_us = resolution_us
     else:
         step_us = _SECOND_US
-    if step_ns is None and not are_ones:
-        warn_of_input(
-            f"{name}: the rows are unevenly spaced, so the values of each second were added up. Confirm this with "
-            "step='1s', or count the rows with columns={'value': ''}."
-        )
     steps = pd.RangeIndex(all_us.min() // step_us, all_us.max() // step_us + 1)
     if len(steps) * len(rows) > _MAX_SUMS:
         raise InputError(f"{name}: the log covers {len(steps):,} steps. Check its times, or pass a longer step.")
@@ -78,6 +72,12 @@ def looks_like_log(rows: pd.Series[Any]) -> bool:
         # Some random arrivals come much closer together than the rest, unlike the readings of an imprecise timer.
         is_sampled = is_even or intervals_us.min() >= min(spacing_us / 10, _BELOW_A_SECOND_US)
     return not is_sampled
+
+
+def may_be_log(rows: pd.Series[Any]) -> bool:
+    """Like `looks_like_log`, but also if all values are 1 and any time repeats, since each row could be a request."""
+    rows = rows.dropna()
+    return bool((rows == 1).all() and not rows.index.is_unique) or looks_like_log(rows)
 
 
 def _spacing(intervals_us: Ints) -> tuple[int, Mask]:

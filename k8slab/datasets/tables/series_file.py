@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.extra_rows import data_rows
-from k8slab.datasets.tables.files import parquet_frame
+from k8slab.datasets.tables.files import typed_frame
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import TIME_HEADINGS
 from k8slab.datasets.tables.workbooks import table_text
@@ -15,7 +15,6 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, read_rows
 from k8slab.files.data_frames import as_pandas, as_printed
-from k8slab.files.json_records import holds_records, records_frame
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -29,10 +28,8 @@ def read_series_frame(
 
     if isinstance(content, pd.DataFrame):
         return content, None, [], name
-    if content.startswith(b"PAR1"):
-        return with_time_column(as_pandas(parquet_frame(content, name, "a time series"))), None, [], name
-    if holds_records(content):
-        return records_frame(content, name), None, [], name
+    if (typed := typed_frame(content, name, "a time series")) is not None:
+        return with_time_column(as_pandas(typed)), None, [], name
 
     def is_heading(heading: str) -> bool:
         return is_time_heading(heading) or mapping.names(heading)
@@ -44,12 +41,10 @@ def read_series_frame(
     if len(rows.columns) > len(rows):
         # pandas keeps each column of text in an array of its own, and takes longer for an array than for many cells.
         rows = pd.DataFrame(rows.to_numpy(dtype=object), index=rows.index, dtype=object)
-    headings = [cell.strip() for cell in header.cells]
     notices = [Notice("skipped-sheets", skipped)] if skipped else []
-    rows, text_rows = data_rows(rows, header, name)
-    if header.is_aligned and (is_short := rows[1].notna() & rows[len(headings) - 1].isna()).any():
+    frame, text_rows = data_rows(rows, header, name)
+    if header.is_aligned and (is_short := frame.iloc[:, 1].notna() & frame.iloc[:, -1].isna()).any():
         raise InputError(f"{name}, line {is_short.idxmax()}: a cell is missing. Write NaN for a missing sample.")
-    frame = rows.iloc[:, : len(headings)].set_axis(headings, axis="columns")
     has_heading = frame.columns != ""
     has_content = frame.notna().any().to_numpy()
     return frame.loc[:, has_heading | has_content], header, notices + text_rows, name

@@ -30,7 +30,6 @@ def complete_spot_table(reader: FrameReader) -> str:
         memory = reader.quantities(CPU, None) // 1000 * _GIB_PER_CORE * 2**30
         table.frame = table.frame.assign(**{column: memory})
         table.headings[column] = column
-        reader.columns.append(column)
         message = (
             f"{table.origin}: assumed {_GIB_PER_CORE} GiB of memory per core for {counted(len(memory), 'node')}. "
             "To change that, add a memory column."

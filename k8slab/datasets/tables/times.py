@@ -44,13 +44,13 @@ DATE_FORMS: Final = {
     "serial": "spreadsheet serial dates",
     "yyyymmdd": "dates without separators",
 }
-# The unit of times of day that are in order, and may pass midnight.
+# The unit of times that are in order, and may pass midnight or the end of daylight saving time.
 CLOCK: Final = "clock"
 INSTANT_UNITS: Final = (*TIME_UNITS, *DATE_FORMS, CLOCK)
 # No run starts after 30 years, so times of at least this many seconds are Unix times.
 MIN_UNIX_SECONDS: Final = 1e9
 # The headings of a column of times, in lowercase letters and digits. The only group is the unit.
-TIME_HEADINGS: Final = f"(?:date|time|timestamp|datetime|ts)(?:utc)?(?:(?:in)?({'|'.join(TIME_UNITS)}))?"
+TIME_HEADINGS: Final = f"(?:date|time|timestamp|datetime|ts)(?:utc)?(?:(?:in)?({'|'.join(INSTANT_UNITS)}))?"
 _MAX_SPAN_S: Final = 20 * 365.25 * DAY_S
 # The unit of a recent Unix time, by its digits. In seconds, such times would be too large.
 _EPOCH_UNITS: Final = {13: "ms", 16: "us", 19: "ns"}
@@ -122,7 +122,11 @@ def read_times(
             if not _holds_dates(cells):
                 cells.reject(~np.isnan(cells.numbers(expected=_EXPECTED_DATE)), f"a date, as in {dated[0].heading}")
         dates = _read_dates(columns, unit)
-        return dates if series is None else dates._replace(notices=_repeated_hour(columns[0], dates.seconds[0], series))
+        return (
+            dates
+            if series is None
+            else dates._replace(seconds=[_past_repeated_hour(columns[0], dates.seconds[0], series, unit)])
+        )
     if unit not in TIME_UNITS and (unit == CLOCK or _are_days(columns[0].days) or all(map(_holds_clock, columns))):
         return _read_times_of_day(columns, unit, series)
     numbers = [read_durations(cells, unit if unit in TIME_UNITS else "") for cells in columns]
@@ -213,7 +217,7 @@ def _holds_numbers(cells: Cells) -> bool:
     """Return whether a column of valid times has only plain numbers, and no duration such as 11:30:00 or 12h."""
     if cells.values.dtype.kind != "O":
         return bool(cells.values.dtype.kind != "m")
-    return not cells.distinct()[1].astype(str).str.contains(r":|\d ?[a-df-zA-DF-Zµ]").any()
+    return not cells.distinct[1].astype(str).str.contains(r":|\d ?[a-df-zA-DF-Zµ]").any()
 
 
 def _check_heading_unit(cells: Cells, seconds: Numbers, unit: str) -> None:
@@ -229,21 +233,38 @@ def _check_heading_unit(cells: Cells, seconds: Numbers, unit: str) -> None:
             raise InputError(f"{cells.describe(0)}, which does not fit its heading. Pass {choice}")
 
 
-def _repeated_hour(cells: Cells, seconds: Numbers, series: Ints) -> list[Notice]:
-    """Return a notice if samples are in order but for one step back of almost an hour at night."""
-    steps = np.where(np.diff(series) == 0, np.diff(seconds), 0)
-    falls = np.flatnonzero(steps < 0)
-    if len(falls) != 1 or not (-3600 < steps[falls[0]] < -1800 and 3600 <= seconds[falls[0]] % DAY_S < 4 * 3600):
-        return []
-    remedy = "If daylight saving time ended, export the times in UTC, or give a load its step."
-    return [Notice("doubtful-time", f"{cells.describe(falls[0] + 1)}, so the clock falls back. {remedy}")]
+def _past_repeated_hour(cells: Cells, seconds: Numbers, series: Ints, unit: str) -> Numbers:
+    """Return the times of samples that may be in order but for one step back of up to an hour at night.
+
+    Daylight saving time then ended, or rows are out of order. Raises InputError unless the unit is `CLOCK`.
+    """
+    import pandas as pd
+
+    if not (np.abs(np.diff(seconds) + 2700) < 900).any():
+        return seconds
+    steps = pd.Series(seconds).groupby(series).diff().to_numpy()
+    is_fall = steps < 0
+    before = (seconds - steps)[is_fall]
+    is_at_night = (np.abs(steps[is_fall] + 2700) < 900) & (before % DAY_S >= 3600) & (before % DAY_S < 4 * 3600)
+    falls_so_far = pd.Series(is_fall).groupby(series).cumsum().to_numpy()
+    if falls_so_far.max() != 1 or not is_at_night.all() or np.ptp(before) > 3600:
+        return seconds
+    if unit != CLOCK:
+        ended = (
+            "write the times in UTC"
+            if unit in DATE_FORMS
+            else f"use {cells.unit_call(CLOCK)} to add an hour from there on"
+        )
+        remedy = f"If daylight saving time ended, {ended}. Otherwise, sort the rows"
+        raise InputError(f"{cells.describe(int(is_fall.argmax()))}, so the clock falls back. {remedy}")
+    return np.asarray(seconds + 3600 * ((falls_so_far > 0) | (seconds > before.max())))
 
 
 def _holds_clock(cells: Cells) -> bool:
     """Return whether all cells with content are times of day."""
     if cells.values.dtype.kind != "O" or not cells.values.dropna().head(20).astype(str).str.contains(":").any():
         return False
-    texts = cells.distinct()[1].astype(str)
+    texts = cells.distinct[1].astype(str)
     return bool((texts.str.fullmatch(_TIME_OF_DAY.pattern) | texts.str.lower().isin(MISSING)).all())
 
 
@@ -400,7 +421,7 @@ def _holds_dates(cells: Cells) -> bool:
         return bool(cells.values.dtype.kind == "M")
     filled = cells.values.head(100).dropna().astype(str).tolist()
     if all(text.strip().lower() in MISSING for text in filled):
-        filled = cells.distinct()[1][:100].astype(str).tolist()
+        filled = cells.distinct[1][:100].astype(str).tolist()
     filled = [re.sub(_YEAR_LAST, r"\1 \3 \2", text) for text in filled]
     return any(_ISO_DATE.fullmatch(text) or _parse_day(text.partition(":")[0], {})[0] >= 0 for text in filled)
 

@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
 
-from k8slab.datasets.tables.amounts import read_quantities
-from k8slab.datasets.tables.cells import cell_text
+from k8slab.datasets.tables.amounts import read_floats
+from k8slab.datasets.tables.cells import SMALL_UNITS, cell_text
 from k8slab.datasets.tables.column import Numbers, shares, without_placeholders
-from k8slab.datasets.tables.column_units import PERCENT, unit_choices
+from k8slab.datasets.tables.column_units import PERCENT, require_unit
 from k8slab.datasets.tables.headings import field_of
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
 from k8slab.domain.resources import CPU, GPU, MEMORY, column_of
-from k8slab.errors import InputError
-from k8slab.files.data_frames import as_printed
 from k8slab.files.kubectl_text import USAGE_HEADINGS
-from k8slab.units import parse_quantity
 
 # The cells of docker stats are "USAGE / LIMIT", or "--" while a container starts.
 _USAGE_AND_LIMIT: Final = re.compile(r"(\d[\d.,]* ?[A-Za-z]+(?= ?/ ?\d)|-(?=-(?: / --)?$))")
@@ -48,13 +46,10 @@ def read_amounts(table: Table, column: str) -> Numbers:
     """Return a column as floats, with NaN for empty cells. Raises InputError for an invalid cell."""
     if column.endswith("_fraction"):
         return shares(table.cells(column), is_percent=table.suffixes.get(column) == PERCENT)
-    numbers = _plain_numbers(table, column)
-    if numbers is None:
-        found = read_quantities(table, column, field_of(column), _suffix(table, column))
-        values = [float(parse_quantity(quantity)) for quantity in found.values]
-        amounts: Numbers = np.array([*values, np.nan])[found.codes]  # The code -1 of an empty cell selects the NaN.
-    else:
-        amounts = numbers * float(parse_quantity(f"1{_suffix(table, column) or ''}") * table.scales.get(column, 1))
+    cells = table.cells(column)
+    numbers = replace(cells.number_format, is_whole=_suffix(table, column) in SMALL_UNITS)
+    unit = table.units.get(column, "m" if _suffix(table, column) == "m" else "")
+    amounts = read_floats(replace(cells, number_format=numbers), field_of(column), unit, table.scales.get(column))
     _check_amounts(table, column, amounts)
     return amounts
 
@@ -70,27 +65,10 @@ def _suffix(table: Table, column: str) -> str | None:
     return _SUFFIXES.get(column, table.suffixes.get(column))
 
 
-def _plain_numbers(table: Table, column: str) -> Numbers | None:
-    """Return a column as floats if it holds only finite numbers without units, or else None.
-
-    This is a fast path: parsing such a column cell by cell is too slow.
-    """
-    cells = table.frame[column]
-    # With another separator than the comma, "1.500" may mean 1500.
-    if cells.dtype.kind not in "iuf" and (cells.dtype.kind != "O" or table.separator not in ("", ",")):
-        return None
-    try:
-        numbers: Numbers = as_printed(cells).astype(np.float64).to_numpy()
-    except (TypeError, ValueError):
-        return None
-    return None if np.isinf(numbers).any() else numbers
-
-
 def _check_amounts(table: Table, column: str, amounts: Numbers) -> None:
-    """Raise InputError for a negative amount, and for one that must lack its unit."""
+    """Raise InputError for an amount that must lack its unit."""
     cells = table.cells(column)
     resource = field_of(column)
-    cells.reject(amounts < 0, "0 or more")
     # The heading of kubectl says bytes, but its cells have units of their own.
     has_unit = _suffix(table, column) is not None and (
         cells.heading not in USAGE_HEADINGS or resource in table.stated_units
@@ -100,17 +78,12 @@ def _check_amounts(table: Table, column: str, amounts: Numbers) -> None:
         is_doubtful = amounts > MAX_PLAUSIBLE_POD_CORES
     elif resource == MEMORY:
         is_doubtful = (amounts > 0) & (amounts < _MIN_MEMORY_BYTES)
-    if not is_doubtful.any():
-        return
-    texts = cells.values.astype(str)
-    is_plain = texts.str.contains(r"[\d.]$", na=False).to_numpy(dtype=np.bool_)
-    if resource == MEMORY:
+    if resource == MEMORY and is_doubtful.any():
+        texts = cells.values.astype(str)
+        is_plain = texts.str.contains(r"[\d.]$", na=False).to_numpy(dtype=np.bool_)
         is_tiny = texts.str.endswith("m", na=False) | (~is_plain & (amounts < _MIN_WORKING_SET_BYTES) & (not has_unit))
         cells.reject(is_doubtful & is_tiny.to_numpy(dtype=np.bool_), "more, as in 512Mi. The unit m is milli")
         # All plain numbers have the same unit. If one of them reaches 1Mi, that unit is bytes.
         is_doubtful &= not (has_unit or (amounts[is_plain] >= _MIN_MEMORY_BYTES).any())
-    if (is_doubtful & is_plain).any():
-        row = int(np.argmax(is_doubtful & is_plain))
-        problem = "less than 1Mi" if resource == MEMORY else f"over {MAX_PLAUSIBLE_POD_CORES} cores"
-        choices = unit_choices(resource, amounts[row], cells.unit_call)
-        raise InputError(f"{cells.describe(row)}, which is {problem}. Pass {choices}")
+    problem = "less than 1Mi" if resource == MEMORY else f"over {MAX_PLAUSIBLE_POD_CORES} cores"
+    require_unit(cells, resource, is_doubtful, problem)

@@ -12,7 +12,7 @@ from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.column_units import PERCENT, known_unit
-from k8slab.datasets.tables.files import frame_table, read_table
+from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import field_of, squash
 from k8slab.datasets.tables.series_labels import refuse_several_series, separating
 from k8slab.datasets.tables.table import Table
@@ -37,8 +37,6 @@ WHAT: Final = "the usage table"
 RESOURCES: Final = (CPU, MEMORY, GPU)
 # The name of the only series of a table without names.
 UNNAMED: Final = ""
-# In a log, larger numbers without a unit are more often percentages than cores.
-_MAX_UNSTATED_CORES: Final = 4
 
 _EXPECTED: Final = (
     "expected rows with pod, job or workload, with cpu, memory or gpu, and optionally with time or age. For a column "
@@ -109,10 +107,8 @@ def read_usage_table(
     counter_unit = mapping.units[CPU] if mapping.units.get(CPU) in TIME_UNITS else ""
     if counter_unit:
         mapping = replace(mapping, units={**mapping.units, CPU: "cores"})
-    table = (frame_table if isinstance(source, pd.DataFrame) else read_table)(source, USAGE, WHAT, mapping)
+    table = open_table(source, USAGE, WHAT, mapping)
     table.advice = replace(table.advice, given=given)
-    if mapping.where is not None:
-        table.select(mapping.where)
     # Of several columns that can name the rows or give their times, a mapped one is preferred.
     key = table.first(prefer, *name_fields(mapping.columns))
     timed = "time" if mapping.columns.get("time", "") != "" else table.first("age", "time")
@@ -164,11 +160,12 @@ def read_usage_table(
     if CPU in columns and CPU not in fractions:
         samples = replace(samples, cpu_unit="stated" if states_unit(table, columns[CPU]) else "missing")
     if is_log and samples.cpu_unit == "missing":  # Most logs of containers and machines are in percent.
-        cpu = replace(table.cells(columns[CPU]), advice="")
-        percent = table.advice.call({CPU: cpu.heading}, {CPU: PERCENT})
-        remedy = f"Pass {cpu.unit_call('cores')} for cores, or {percent} for percentages"
-        cpu.reject(amounts[CPU] > _MAX_UNSTATED_CORES, f"a unit, because the CPU in a log can be in percent. {remedy}")
-        table.notices.append(Notice("doubtful-unit", f"{table.origin}: {cpu.heading!r} was read as cores. {remedy}."))
+        cpu, row = table.cells(columns[CPU]), int(np.argmax(amounts[CPU] > 0))
+        cores, percent = cpu.unit_call("cores"), table.advice.call({CPU: cpu.heading}, {CPU: PERCENT})
+        choices = f"{cores} for {amounts[CPU][row]:g} cores, or {percent} for {amounts[CPU][row]:g} %"
+        replace(cpu, advice=f"Pass {choices}").reject(
+            amounts[CPU] > 0, "a unit, because CPU in a log can be in percent"
+        )
     # docker stats lists containers under the heading NAME.
     names_workloads = is_log or (key == "name" and is_stats_log(table, key))
     return replace(samples, cells=cells, containers=tuple(containers), names_workloads=names_workloads)
@@ -245,7 +242,7 @@ def distinct_names(cells: Cells, *, may_be_empty: bool = False) -> tuple[Ints, l
     """Return the code of each row and the distinct names. An empty cell is "", or else raises InputError."""
     import pandas as pd
 
-    codes, values = cells.distinct()
+    codes, values = cells.distinct
     cells.reject((codes < 0) & (not may_be_empty), "a name")
     # Cells that differ only in surrounding spaces get the same code. The code -1 selects the appended "".
     texts = [(cell_text(value) or "").strip() for value in values] + ([""] if (codes < 0).any() else [])

@@ -126,7 +126,7 @@ def pai_tasks(table: TraceTable) -> Derived:
 
     tasks = pd.DataFrame({"row": np.arange(len(rows)), "start": start, "end": np.where(is_running, np.inf, end)})
     kept_tasks = tasks.where(pd.Series(rows.kept), axis=0)  # Dropped tasks become NaN, which min and max ignore.
-    job_of_task, _ = table.column("job_name").distinct()
+    job_of_task, _ = table.column("job_name").distinct
     jobs = kept_tasks.groupby(job_of_task)
     # Each task gets the times of its job, and the row of the job's first task.
     first = jobs[["row", "start"]].transform("min")
@@ -204,7 +204,7 @@ def vm_events(table: TraceTable) -> Derived:
     kinds.reject(~np.isin(kind, (0, 1)), "0 for a creation or 1 for a deletion")
     table.column("time").reject(np.isnan(times), "seconds")
 
-    vm, _ = table.column("vmid").distinct()
+    vm, _ = table.column("vmid").distinct
     next_row = _next_events(vm, times, rows.kept)
     has_next = next_row >= 0
     is_creation = kind == 0

@@ -10,15 +10,15 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab.datasets.tables.amounts import read_floats
 from k8slab.datasets.tables.column import Cells, Numbers, without_infinity
 from k8slab.datasets.tables.column_mapping import ColumnMapping
-from k8slab.datasets.tables.column_units import PERCENT, percent_amount, resource_units, unit_size
+from k8slab.datasets.tables.column_units import PERCENT, resource_units, unit_size
 from k8slab.datasets.tables.headings import TIME_UNIT, WORKFLOW_COLUMN, Layout, squash
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.domain.job_columns import WORKFLOW, WORKFLOW_FIELD
 from k8slab.domain.resources import CPU, GPU, MEMORY
-from k8slab.errors import InputError, UnknownName
-from k8slab.units import parse_quantity
+from k8slab.errors import UnknownName
 
 RESOURCES: Final = (CPU, MEMORY, GPU)
 INSTANTS: Final = ("submit", "start", "end")
@@ -182,9 +182,8 @@ class Fields:
         # The user's mapping takes precedence over a value that the format computes.
         derived = format.derive(table) if format.derive else {}
         self.derived = {name: values for name, values in derived.items() if name not in given}
-        positions = self._positions(
-            format, ColumnMapping(dict.fromkeys(self.derived.keys() & FIELDS, "") | given, units)
-        )
+        without_column = dict.fromkeys(self.derived.keys() & FIELDS, "")
+        positions = self._positions(format, ColumnMapping(without_column | given, units))
         for name in positions.keys() & {"estimate", "max_per_node", "deadline", "due_in"}:
             limits = table.column(table.written[positions[name]], keep=True)
             table.empty_cells(limits.heading, without_infinity(limits.values).isna().to_numpy())
@@ -208,19 +207,10 @@ class Fields:
         if realtime and table.find("native_id", "hash", "%cpu", "peak_rss"):
             stated["duration"] = realtime
         positions = table.match_columns(_JOBS, replace(mapping, columns=stated), by_heading=format.usual_headings)
-        if (
-            realtime
-            and "duration" in positions.keys() - stated
-            and table.strings(realtime, keep=True).str.match(r"\d.").any()
-        ):
-            rivals = [table.written[positions["duration"]], table.column(realtime).heading]
-            raise table.tie_error("duration", rivals)
-        has_start = "start" in {*positions, *stated}
-        if (
-            has_start
-            and "submit" in positions.keys() - stated
-            and squash(table.written[positions["submit"]]).startswith("timestamp")
-        ):
+        usual = {name: table.written[position] for name, position in positions.items() if name not in stated}
+        if realtime and "duration" in usual and table.strings(realtime, keep=True).str.match(r"\d.").any():
+            raise table.tie_error("duration", [usual["duration"], table.column(realtime).heading])
+        if squash(usual.get("submit", "")).startswith("timestamp") and "start" in {*positions, *stated}:
             del positions["submit"]  # The timestamp may be the time at which the row was logged.
         if "processors" in positions and {CPU, GPU, "pods"} & {*positions, *self.derived}:
             # A job with stated CPUs, GPUs or pods is not split by processors. The processors then serve as its CPUs,
@@ -231,20 +221,12 @@ class Fields:
     def __contains__(self, name: str) -> bool:
         return name in self.headings or name in self.derived
 
-    def require(self, name: str, what: str) -> None:
-        """Raise InputError if the table lacks a field."""
-        if name not in self:
-            missing = [name] if name == "duration" or "duration" in self or "end" in self else [name, "duration"]
-            advice = self.table.advice.for_missing(missing)
-            raise InputError(f"{self.table.rows.file}: no column of {what}. {advice}")
-
     def cells(self, name: str) -> Cells:
         """Return the column of a field."""
         if name in self.derived:
             return self.table.as_cells(self.derived[name], name)
         if name not in self._cells:  # Cached, so that a column finds its distinct cells only once.
             self._cells[name] = self.table.cells(name)
-            self.table.used.add(self.headings[name])
         return self._cells[name]
 
     def whole_numbers(self, name: str, minimum: int) -> Numbers:
@@ -258,19 +240,7 @@ class Fields:
         """Return cores, bytes or GPUs. A cell's own unit takes precedence over the unit of its column."""
         cells = self.cells(resource)
         unit = "" if resource in self.derived else self.units[resource]
-        # The unit is either a name such as "gib", or a quantity such as "256Gi". `parse` returns multiples of it.
-        scale = float(unit_size(resource, unit or "1"))
         percent = unit_size(resource, unit) if resource in self.table.stated_units or unit == PERCENT else None
         call = "" if resource in self.mapped else self.table.advice.call({resource: cells.heading})
-
-        def parse(text: str) -> float:
-            if text.endswith("%"):
-                return float(percent_amount(text, cells.number_format, resource, percent, call)) / scale
-            if not text[-1].isalpha():
-                return float(text)
-            return float(parse_quantity(cells.number_format.quantity(text, resource))) / scale
-
-        values = cells.non_negative(parse, 'a quantity such as 2, "500m" or "1.5Gi"')
-        cells.reject(values > 2**63 / scale, "less; check its unit")
         # Dropped rows were not checked, so their values are replaced with 0.
-        return np.where(self.table.rows.kept, values, 0) * scale
+        return np.where(self.table.rows.kept, read_floats(cells, resource, unit, percent, call), 0)

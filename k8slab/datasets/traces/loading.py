@@ -24,7 +24,7 @@ from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.column import skipped_rows
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, Columns, find_column
 from k8slab.datasets.tables.extra_rows import is_total_label
-from k8slab.datasets.tables.files import parquet_frame, read_table
+from k8slab.datasets.tables.files import parquet_frame, read_table, typed_frame
 from k8slab.datasets.tables.headings import PODS, Layout, squash
 from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
 from k8slab.datasets.tables.table import Table
@@ -50,7 +50,6 @@ from k8slab.files.csv_reader import Header, find_header
 from k8slab.files.csv_writer import quoted_line
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.documents import parse_json
-from k8slab.files.json_records import holds_records, records_frame
 from k8slab.files.loaders import Content, advising_loader
 from k8slab.files.text import STDIN, TextSource, decode, named_stream, read_bytes, read_limited, source_name, text_start
 
@@ -218,7 +217,6 @@ class _Reader:
         self.format = format
         self.mapping = mapping
         self.columns = {name: str(heading) for name, heading in mapping.columns.items()}
-        self.units = mapping.units
         self.drop_negative_times = drop_negative_times
         self.file = "a frame"
         self.sha256 = ""
@@ -235,9 +233,9 @@ class _Reader:
             found.advice = replace(found.advice, given=self.mapping)
             found.rows.drop_negative_times = self.drop_negative_times
             found.rows.repair_dependencies = self.repair_dependencies
-            found = read_mapped(found, FORMATS[self.format or "table"], self.columns, self.units)
+            found = read_mapped(found, FORMATS[self.format or "table"], self.columns, self.mapping.units)
         changes = [f"read {name} from {heading or 'no column'}" for name, heading in self.columns.items()]
-        changes += [f"read {name} in the unit {unit}" for name, unit in self.units.items()]
+        changes += [f"read {name} in the unit {unit}" for name, unit in self.mapping.units.items()]
         changes += changes_in(found.card.notices)
         file = self.workbook or found.card.file
         advice = "" if WORKFLOW_FIELD in self.columns else workflow_advice(self.format)
@@ -283,11 +281,10 @@ class _Reader:
         file = self.file = source_name(source)
         content = _extract(read_bytes(source, "a trace"), file)
         self.sha256 = hashlib.sha256(content).hexdigest()
-        if self.format not in _FILE_FORMATS and holds_records(content):
-            return self._from_frame(records_frame(content, file))
-        is_parquet = content.startswith(b"PAR1") or file.lower().endswith(".parquet")
-        if self.format is None and not is_parquet and not is_workbook(content, file):
-            self.format = _text_format(content, file, is_mapped=bool(self.columns or self.units))
+        if self.format not in _FILE_FORMATS and (frame := typed_frame(content, file, "a trace")) is not None:
+            return self._from_frame(frame.reset_index() if frame.index.name else frame)
+        if self.format is None and not is_workbook(content, file):
+            self.format = _text_format(content, file, is_mapped=bool(self.columns or self.mapping.units))
 
         # The formats that are not delimited text have their own readers.
         if self.format in ("swf", "batsim"):
@@ -296,10 +293,9 @@ class _Reader:
         if self.format == "philly":
             return philly_table(parse_json(decode(content, file), file), file)
         if self.format == "wfformat":
-            return workflow_table(parse_json(decode(content, file), file), file, has_memory_unit="memory" in self.units)
-        if is_parquet:
-            frame = parquet_frame(content, file, "a trace")
-            return self._from_frame(frame.reset_index() if frame.index.name else frame)
+            return workflow_table(
+                parse_json(decode(content, file), file), file, has_memory_unit="memory" in self.mapping.units
+            )
 
         # Everything else is delimited text, or a workbook that is converted to such text.
         text, self.file, skipped = table_text(content, file, self._is_heading, ("job", "trace"), self.mapping.names)
@@ -412,8 +408,8 @@ class _Reader:
         # Take the first published format that matches, else a table of pods, else a plain table of jobs.
         published = [name for name, format in FORMATS.items() if format.matches(headings)]
         # A mapping makes each row a job, unless it has a field that only pods have.
-        needs_pods = self.columns.keys() & {"pod", "gang"} or "arrival" in {*self.columns, *self.units}
-        is_mapped = self.mapping and (self.units or self.columns.keys() != {WORKFLOW_FIELD})
+        needs_pods = self.columns.keys() & {"pod", "gang"} or "arrival" in {*self.columns, *self.mapping.units}
+        is_mapped = self.mapping and (self.mapping.units or self.columns.keys() != {WORKFLOW_FIELD})
         is_listed = needs_pods or (_lists_pods(headings) and not is_mapped)
         self.format = next(iter(published), "workload" if is_listed else "table")
         # The published trace names parents that it lacks.

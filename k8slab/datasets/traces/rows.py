@@ -48,6 +48,11 @@ _INTEGERS: Final = ("pods", "cpu_milli", "gpu_milli", "priority")
 _MAXIMUM: Final = {"pods": 2**40, "cpu_milli": 2**40, "gpu_milli": 2**40, "memory_bytes": 2**53, "priority": 2**31}
 
 
+def first_positive(*columns: Numbers) -> Numbers:
+    """Return each row's value from the first column in which it is positive, or NaN."""
+    return np.select([column > 0 for column in columns], columns, np.nan)
+
+
 @dataclass
 class JobRows:
     """The rows of one input, with a record of what happened to them.

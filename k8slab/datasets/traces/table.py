@@ -12,14 +12,13 @@ import numpy as np
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells, Mask, Numbers
 from k8slab.datasets.tables.column_mapping import find_column
-from k8slab.datasets.tables.extra_rows import data_rows
+from k8slab.datasets.tables.extra_rows import check_short_rows, data_rows
 from k8slab.datasets.tables.headings import Column, Layout
 from k8slab.datasets.tables.table import Table, holds_names
 from k8slab.datasets.tables.times import check_seconds, read_times
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, read_rows
-from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -43,6 +42,7 @@ class TraceTable(Table):
         if not len(frame):
             raise InputError(f"{rows.file}: it has no rows; expected at least one job")
         self.rows = rows
+        self.checked = rows.kept
         self.default_names = frame.index.to_numpy() if holds_names(frame.index) else rows.lines
         self._columns: dict[str, Cells] = {}
         layout = Layout("job", "job", {}, flag="--column")
@@ -61,31 +61,19 @@ class TraceTable(Table):
     @classmethod
     def parse(cls, text: str, file: str, header: Header, is_text: Callable[[str], bool]) -> TraceTable:
         """Parse the rows below a header. `is_text` selects the columns in which a name such as "007" is no number."""
-        headings = [cell.strip() for cell in header.cells]
 
         def is_numeric(cell: str) -> bool:
             return header.separator in ",|" and not is_text(cell.strip())  # with other separators, "1.500" may be 1500
 
         # Identifiers in the first column are read much faster as integers, if the conversion loses no text.
-        first_heading = header.cells[0]
-        has_integer_keys = not is_numeric(first_heading) and _has_integer_keys(text, header)
-
-        def is_read_as_number(cell: str) -> bool:
-            return is_numeric(cell) or (has_integer_keys and cell == first_heading)
-
-        parsed = read_rows(text, file, header, is_read_as_number)
-
+        has_integer_keys = not is_numeric(header.cells[0]) and _has_integer_keys(text, header)
+        numeric = {*filter(is_numeric, header.cells), *header.cells[: int(has_integer_keys)]}
+        parsed = read_rows(text, file, header, numeric.__contains__)
         frame, notices = data_rows(parsed.frame, header, file)
-        # Each row must reach the last column that has a heading.
-        needed = max((position + 1 for position, heading in enumerate(headings) if heading), default=0)
-        short = parsed.widths[parsed.widths < needed]
-        short = short[short.index.isin(frame.index)]
-        if len(short):
-            line, width = next(iter(short.items()))
-            raise InputError(f"{file}, line {line}: the row has {counted(width, 'cell')}; the header has {needed}")
         rows = JobRows(file, frame.index.to_numpy(), notices=notices)
-        frame = frame.iloc[:, : len(headings)].set_axis(headings, axis="columns")
-        return cls(frame, rows, header.separator, header.line)
+        table = cls(frame, rows, header.separator, header.line)
+        check_short_rows(table, frame.index, parsed.widths, is_error=True)
+        return table
 
     def column(self, heading: str, *, keep: bool = False) -> Cells:
         """Return a column by its heading. Unless `keep` is set, it is no longer one of the `other_columns`."""
@@ -103,9 +91,6 @@ class TraceTable(Table):
 
     def locate(self, row: int) -> str:
         return f"{self.rows.position} {self.rows.lines[row]}"
-
-    def checked_rows(self) -> Mask:
-        return self.rows.kept
 
     def _may_hold(self, column: Column, position: int) -> bool:
         return column.name != "nodes" or self._holds_numbers(position)  # Otherwise it lists the names of nodes.
@@ -181,7 +166,7 @@ def as_texts(cells: Cells) -> pd.Series[str]:
         return cells.values.astype(str)
     if isinstance(cells.values.dtype, pd.StringDtype) or pd.api.types.infer_dtype(cells.values) == "string":
         return cells.values
-    codes, values = cells.distinct()
+    codes, values = cells.distinct
     # An empty cell has the code -1, which selects the appended None.
     return pd.Series(np.array([*map(cell_text, values.tolist()), None], dtype=object)[codes])
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
-from decimal import Decimal
 from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -23,8 +22,8 @@ import numpy as np
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.tables.frames import DEFAULT_PODS
-from k8slab.domain.plausible_amounts import is_implausible_amount
-from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, unit_of
+from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, from_manifest, with_unit
+from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from k8slab.simulation.adoption.provider_labels import TYPE_PROPERTY, gpu_count, with_provider_labels
 from k8slab.simulation.node_autoscaling import providers
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
@@ -103,7 +102,9 @@ def node_type(cluster: Cluster, row: int, nodes: Mapping[str, ApiObject]) -> Ins
     labels = {key: value for key, value in node_labels(cluster, row).items() if _describes_type(key)}
     capacity: dict[str, Quantity] = {}
     if (node := nodes.get(cluster.names[row])) is not None:
-        capacity |= {name: value for name, value in node.status.quantities("capacity").items() if name in amounts}
+        for name, value in node.status.quantities("capacity").items():
+            if name in amounts:
+                capacity[name] = from_manifest(name, value, f"{node}: capacity", MAX_PLAUSIBLE_NODE_CORES)
     price = amounts[CPU] / 1000 * _CORE_PRICE + amounts[MEMORY] / 2**30 * _GIB_PRICE + gpu_count(amounts) * _GPU_PRICE
     return InstanceType(
         name=labels.get(TYPE_LABEL, ""),
@@ -129,13 +130,7 @@ def types_of_nodes(cluster: Cluster, nodes: Mapping[str, ApiObject]) -> dict[str
 
 def as_quantities(amounts: Mapping[str, int]) -> dict[str, Quantity]:
     """Return amounts in base units as the resources of an `InstanceType`."""
-    quantities: dict[str, Quantity] = {}
-    for name, value in amounts.items():
-        if unit_of(name) == "milli":
-            quantities[name] = f"{value}m"
-        else:  # A few bytes without a suffix would be refused.
-            quantities[name] = f"{Decimal(value) / 1000}k" if is_implausible_amount(name, value, 0) else value
-    return quantities
+    return {name: with_unit(name, value) for name, value in amounts.items()}
 
 
 def like_node(listed: InstanceType, observed: InstanceType, keys: Collection[str]) -> InstanceType:

@@ -7,7 +7,7 @@ from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Any
 
 from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.resources import CPU, GPU
+from k8slab.domain.plausible_amounts import with_unit
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
@@ -71,7 +71,7 @@ def with_larger_types(simulation: RunInputs, factor: float, enlarge: Callable[[s
     """Multiply the price of every instance type, and apply `enlarge` to the name and amount of each resource."""
 
     def larger(amounts: dict[str, int]) -> dict[str, Quantity]:
-        return {name: _quantity(name, enlarge(name, value)) for name, value in amounts.items()}
+        return {name: with_unit(name, enlarge(name, value)) for name, value in amounts.items()}
 
     def change_type(kind: InstanceType) -> InstanceType:
         return replace(
@@ -209,11 +209,7 @@ def _with_higher_limits(autoscaler: NodeAutoscaler, factor: float) -> NodeAutosc
 
 
 def _scaled_quantity(resource: str, quantity: Quantity, factor: float) -> Quantity:
-    return _quantity(resource, scaled_up(amount(resource, quantity), factor))
-
-
-def _quantity(resource: str, base_units: int) -> Quantity:
-    return f"{base_units}m" if resource in (CPU, GPU) else base_units
+    return with_unit(resource, scaled_up(amount(resource, quantity), factor))
 
 
 def _scaled_range(limits: str | Sequence[int] | None, factor: float) -> tuple[int, int] | None:

@@ -35,7 +35,7 @@ from k8slab.domain.node_autoscaling.karpenter import budgets
 from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS
 from k8slab.domain.node_autoscaling.karpenter.cron import Cron
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
-from k8slab.domain.plausible_amounts import warn_of_units
+from k8slab.domain.plausible_amounts import check_units
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import PODS, ResourceSchema
@@ -223,7 +223,7 @@ class NodePool:
         for name, value in self.limits.items():
             if amount(name, value, f"{self}, limits, {name}") < 0:
                 raise InputError(f"{self}: limits, {name}={value!r} is negative; expected 0 or more")
-        warn_of_units(self.limits, f"{self}: limits", max_cores=math.inf)
+        check_units(self.limits, f"{self}: limits", max_cores=math.inf)
         if NODE_LIMIT in self.limits and PODS in self.limits:
             raise InputError(f"{self}: limits has both nodes and pods; expected at most one of them")
         if self.replicas is not None:

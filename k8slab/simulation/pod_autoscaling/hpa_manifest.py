@@ -9,6 +9,7 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
+from k8slab.domain.plausible_amounts import from_manifest
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import parse_quantity
 
@@ -82,7 +83,10 @@ def metric_arguments(metric: Table) -> dict[str, Any]:
     if "metric" not in known:
         _table(metric, "metrics", ("type", key))
         container = _text(source, "container", where) if "container" in known else ""
-        return {**arguments, "resource": _text(source, "name", where), "container": container}
+        resource = _text(source, "name", where)
+        if "average" in arguments:
+            arguments["average"] = from_manifest(resource, arguments["average"], f"{where}.target: averageValue")
+        return {**arguments, "resource": resource, "container": container}
     _table(metric, "metrics", ("type", key, "source"))
     name = _series_name(source, where)
     if "source" not in metric:

@@ -9,7 +9,7 @@ from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, PERIOD
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
 from k8slab.application.pod_autoscaling.vertical_containers import MemoryKill
 from k8slab.domain.api_parsing import check_field_types
-from k8slab.domain.plausible_amounts import warn_of_units
+from k8slab.domain.plausible_amounts import check_units
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
@@ -76,8 +76,8 @@ class VerticalAutoscaler:
             raise InputError(f"{self}: min_allowed={self.min_allowed!r}; expected 0 or more for each resource")
         if lower[0] > upper[0] or lower[1] > upper[1]:
             raise InputError(f"{self}: min_allowed={self.min_allowed!r} is above max_allowed={self.max_allowed!r}")
-        warn_of_units(self.min_allowed, f"{self}: min_allowed")
-        warn_of_units(self.max_allowed, f"{self}: max_allowed")
+        check_units(self.min_allowed, f"{self}: min_allowed")
+        check_units(self.max_allowed, f"{self}: max_allowed")
 
     def __str__(self) -> str:
         return f"autoscaler {self.name!r}"

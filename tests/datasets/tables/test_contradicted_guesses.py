@@ -37,9 +37,32 @@ def test_clock_times_that_pass_midnight():
     assert times.values.tolist() == [[0, 180], [180, 60]]
 
 
-def test_end_of_daylight_saving_time():
-    with pytest.warns(InputWarning, match="line 4.*falls back"):
-        load({"time": ["2025-10-26 02:51", "2025-10-26 02:58", "2025-10-26 02:05"], "cpu": 1})
+AUTUMN = ["2025-10-26 02:51", "2025-10-26 02:58", "2025-10-26 02:05", "2025-10-26 02:12"]
+
+
+def test_end_of_daylight_saving_time_is_refused_until_the_call_confirms_it():
+    table = {"time": AUTUMN, "cpu": [1, 2, 3, 4]}
+    with pytest.raises(InputError, match=r"line 4.*falls back.*units={'time': 'clock'}.*sort the rows"):
+        load(table)
+    assert (load(table, units={"time": "clock"}).times_ns // 60e9).tolist() == [0, 7, 14, 21]
+    assert load(pd.DataFrame(table).sort_values("time")).cpu_milli[0] == 3000
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", ["pod", "row"])
+def test_end_of_daylight_saving_time_shifts_all_series(order):
+    rows = [(row, pod, time) for pod in "ab" for row, time in enumerate(AUTUMN)] + [(4, "c", "2025-10-26 03:00")]
+    table = pd.DataFrame(rows, columns=["row", "pod", "time"]).sort_values(order, kind="stable")
+    table = table.drop(columns="row").assign(cpu="1m")
+    with pytest.raises(InputError, match="--usage-unit time=clock"):
+        RecordedUsage(table)
+    minutes = RecordedUsage(table, units={"time": "clock"}).frame["time_s"] / 60
+    assert minutes.tolist() == [0, 7, 14, 21, 0, 7, 14, 21, 69]
+
+
+def test_row_out_of_order_by_day_is_sorted():
+    times = [time.replace(" 02:", " 14:") for time in AUTUMN]
+    assert load({"time": times, "cpu": [1, 2, 3, 4]}).cpu_milli[0] == 3000
 
 
 @pytest.mark.long

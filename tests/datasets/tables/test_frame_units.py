@@ -36,7 +36,23 @@ def test_frame_of_pods_is_refused_as_a_trace_too():
 
 
 @pytest.mark.parametrize(
-    "amounts", [{"memory_bytes": 32, "cpu (cores)": 4000}, {"memory (GiB)": 32, "cpu (milli)": 4000}]
+    "amounts", [{"memory_bytes": 2**35, "cpu (cores)": 4000}, {"memory (GiB)": 32, "cpu (milli)": 4000}]
 )
 def test_unit_in_the_heading_of_a_frame_needs_no_warning(amounts):
     assert not Cluster.from_frame({"node": ["a"], **amounts}).notices
+
+
+@pytest.mark.parametrize("heading", ["memory_bytes", "Memory (bytes)", "Memory (KiB)"])
+def test_node_with_a_few_bytes_is_refused_until_the_call_gives_a_unit(heading):
+    nodes = {"node": ["a"], "cpu": 4, heading: 64}
+    with pytest.raises(InputError, match=r"too small for a node.*units={'memory': 'Gi'}.* for 64 GiB"):
+        Cluster.from_frame(nodes)
+    assert Cluster.from_frame(nodes, units={"memory": "Gi"}).allocatable[1, 0] == 64 * 2**30
+    assert Cluster.from_frame(nodes, units={"memory": "bytes"}).allocatable[1, 0] == 64
+
+
+def test_saved_node_with_a_few_bytes_is_read_as_it_is(tmp_path):
+    cluster = Cluster.of(["a"], [4000, 64, 110])
+    cluster.save(tmp_path / "nodes.csv")
+    for read in Cluster.load(tmp_path / "nodes.csv"), Cluster.from_frame(cluster.to_frame()):
+        assert read.content_hash() == cluster.content_hash()

@@ -157,7 +157,7 @@ def test_rerun_accepts_pods_that_have_gained_a_stage():
 
 
 def test_fault_in_the_only_amount_or_price_is_an_error(tmp_path):
-    with pytest.raises(InputError, match="row 0, column CPU max"):
+    with pytest.raises(InputError, match="row 0: CPU max is 'high'"):
         RecordedUsage(pd.DataFrame({"workload": ["web"], "CPU max": "high"}))
     (tmp_path / "types.csv").write_text("name,cpu,Pricing,PricePerUnit\na,1,2,3\n")
     with pytest.raises(InputError, match="both 'PricePerUnit' and 'Pricing'"):
@@ -209,7 +209,7 @@ def test_cell_that_states_no_limit_gives_none(none):
         ({"memory_limit": [2048, 4096]}, "row 0, column memory_limit: '2048' means"),
         ({"cpu_limit": [2, -1]}, "row 1.*cpu_limit"),
         ({"cpu_limit": [2**63 - 1, 2]}, "row 0.*cpu_limit"),
-        ({"cpu_limit": [[1, 2], 2]}, "cpu_limit holds lists"),
+        ({"cpu_limit": [[1, 2], 2]}, "'cpu_limit' holds lists"),
         ({"cpu_limit": [True, False]}, "row 0.*cpu_limit"),
     ],
 )

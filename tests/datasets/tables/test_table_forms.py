@@ -118,7 +118,7 @@ def test_other_cells_decide_the_decimal_mark(file):
 
 
 def test_ambiguous_thousands_separator_is_rejected(file):
-    with pytest.raises(InputError, match=r"line 2, column priority: '1\.000' is ambiguous"):
+    with pytest.raises(InputError, match=r"line 2 .pod 'a'., column priority: '1\.000' is ambiguous"):
         Workload.load(file("pod;cpu;memory;priority\na;1;1.5Gi;1.000\n"))
 
 

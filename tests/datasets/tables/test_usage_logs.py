@@ -172,7 +172,11 @@ def test_percentages_of_a_machine_are_shares_of_its_size():
 
 
 def test_cpu_of_a_log_needs_a_unit_if_it_can_be_a_percentage():
-    assert "'cpu' was read as cores" in said(read({"service": ["a"], "cpu": 0.5}))
+    small = {"service": ["a"], "cpu": 0.5}
+    with pytest.raises(InputError, match=r"units={'cpu': 'cores'}.* for 0.5 cores.*'percent'}.* for 0.5 %"):
+        read(small)
+    for stated in read(small, None, {"cpu": "cores"}), read(small | {"cpu": "500m"}), read({"pod": ["a"], "cpu": 0.5}):
+        assert stated.amounts["cpu"].tolist() == [0.5]
     for heading in "cpu", "cpu_util":
         table = {"machine_id": ["a"], heading: 12.5}
         with pytest.raises(InputError, match=r"units={'cpu': 'percent'}"):

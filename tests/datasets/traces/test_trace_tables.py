@@ -75,7 +75,7 @@ def test_processors_are_split_into_pods_and_share_the_memory():
         ),
         ("submit,start,end\n0,5,4", {}, "line 2: end is '4'"),
         ("submit,duration,cpu\n0,1,-2", {}, "line 2: cpu is -2"),
-        ("submit,duration,memory\n0,1,16", {}, "line 2: memory is 16; expected a unit"),
+        ("submit,duration,memory\n0,1,16", {}, "line 2: memory is 16, which is less than 4Mi. Pass units"),
         ("submit,duration,pods,min_count\n0,1,2,3", {}, "line 2: min_count is 3"),
         ("submit,duration,runtime\n0,1,1", {}, "both 'duration' and 'runtime'"),
         ("t0,duration\n0,1", {}, "no column of submit times.*Found: t0, duration.*--column submit=HEADING"),

@@ -280,7 +280,7 @@ BOTH = {
     "negative": ({**SIZES, "cpu": [1.5, -0.5]}, {}, None, "0 or more"),
 }
 NODE_TABLES = BOTH | {
-    "requests": (REQUESTS, {}, [1000, 2 * GI], "requests are what pods take"),
+    "requests": (REQUESTS, {}, None, "columns={'cpu': 'CPU REQUESTS'}"),
     "capacity": ({**REQUESTS, "CPU capacity": 4}, {}, [8000, 2 * GI], "skipped 1 column: CPU REQUESTS"),
     "allocatable": ({**REQUESTS, "capacity_cpu": 4, "allocatable_cpu": 3}, {}, [6000, 2 * GI], "skipped 2 columns"),
 }

@@ -79,10 +79,19 @@ def test_sum_of_series_without_common_times_is_refused():
         RecordedLoad.from_file(long_table(a=[0, 60], b=[1, 61]), column="cpu", repeats="sum", gaps="hold")
 
 
-def test_merged_rows_of_many_series_give_one_warning():
-    with pytest.warns(InputWarning, match="merged 1 row of 'a'.*1 more series") as warned:
-        RecordedLoad.by_workload(long_table(a=[0, 0, 60], b=[0, 60, 60]), columns=LONG)
-    assert len(warned) == 1
+def test_few_equal_rows_count_once_without_a_warning():
+    loads = RecordedLoad.by_workload(long_table(a=[0, 0, 60], b=[0, 60, 60]), columns=LONG)
+    assert [load.cpu_milli.tolist() for load in loads.values()] == [[2000, 2000]] * 2
+
+
+def test_repeated_ones_are_refused_because_each_could_be_a_request():
+    table = {"time": [0, 1, 1, 2, 3, 4], "requests": 1}
+    with pytest.raises(InputError, match=r"repeats='sum'.*repeats='merge'"):
+        RecordedLoad.from_file(csv(table))
+    assert RecordedLoad.from_file(csv(table), repeats="merge").cpu_milli.tolist() == [1000] * 5
+    assert RecordedLoad.from_file(csv(table), repeats="sum").cpu_milli.tolist() == [1000, 2000, 1000, 1000, 1000]
+    with pytest.raises(InputError, match="log of requests"):
+        RecordedLoad(pd.Series(1, table["time"]))
 
 
 def test_different_values_of_one_time_are_refused_even_if_merged():
@@ -214,11 +223,9 @@ def test_requests_of_a_log_are_counted_in_each_step(times_ms, options, counts):
 
 
 @pytest.mark.long
-def test_values_of_a_log_are_added_up_with_a_warning_unless_a_step_is_given():
+def test_values_of_a_log_are_added_up_in_each_second():
     log = {"time": [0.1, 0.2, 0.9, 2.5], "tokens": [1, 2, 3, 4]}
-    with pytest.warns(InputWarning, match="values of each second were added up"):
-        assert summed(log) == [6, 0, 4]
-    assert summed(log, step="1s") == [6, 0, 4]
+    assert summed(log) == summed(log, step="1s") == [6, 0, 4]
 
 
 def test_workloads_of_a_log_share_their_steps():

@@ -57,8 +57,7 @@ def test_first_sample_is_at_time_zero_for_every_kind_of_index(index):
 
 def test_order_repeats_and_dtype_do_not_matter():
     load = RecordedLoad(by_minute([1, 2, 3]))
-    with pytest.warns(InputWarning, match="merged 1 sample"):
-        assert RecordedLoad(by_minute(["3", "1", "2", "2"], [2, 0, 1, 1])) == load
+    assert RecordedLoad(by_minute(["3", "1", "2", "2"], [2, 0, 1, 1])) == load
     assert RecordedLoad(by_minute([10, 20, 30]).astype("Int64"), cpu_per_unit="100m") == load
     assert pickle.loads(pickle.dumps(load)) == load
     assert repr(load) != repr(RecordedLoad(by_minute([2, 1, 3])))

@@ -46,8 +46,7 @@ def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
 def _column_texts(table: Table) -> dict[str, list[str]]:
     """Return one text per row for each column that a catalog uses, and report the other columns."""
     columns: dict[str, list[str]] = {}
-    skipped = [*table.unknown, *price_lists.unpaired_columns(table)]
-    for column, heading in table.headings.items():
+    for column in table.headings:
         resource = None if ":" in column else quantity_resource(column) or resource_named_by(column)
         if resource:
             # A column such as "memory" may have a unit in its heading. A column such as "cpu_milli" has a fixed unit.
@@ -60,10 +59,8 @@ def _column_texts(table: Table) -> dict[str, list[str]]:
             columns[column] = read_spot_prices(table)
         elif column in table.layout.fields:
             columns[column] = table.texts(column)
-        else:
-            skipped.append(heading)
-    remedy = "Labels belong in the labels column, as key=value." + table.advice.for_overcommit(skipped)
-    table.report_columns(skipped, remedy)
+    remedy = "Labels belong in the labels column, as key=value." + table.advice.for_overcommit(table.unknown)
+    table.report_unused(columns.keys() - price_lists.unpaired_columns(table), remedy)
     return columns
 
 
@@ -73,10 +70,7 @@ def _check_columns(table: Table) -> None:
     for heading in table.unknown:
         if difflib.get_close_matches(heading.lower(), absent, cutoff=0.8):  # a misspelling, not an extra column
             raise InputError(f"{table.origin}: {UnknownName('column', heading, absent)}")
-    for column in (table.layout.key, PRICE):
-        if column in absent:
-            found = ", ".join([*table.headings.values(), *table.unknown])[:400]
-            raise InputError(f"{table.origin}: no column {column}; it has {found or 'none'}")
+    table.require(table.layout.key, PRICE)
 
 
 def _hourly_prices(table: Table, prices: list[str]) -> list[str]:

@@ -8,6 +8,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.column import Numbers
+from k8slab.datasets.traces.rows import first_positive
 from k8slab.datasets.traces.slurm.sacct import gres_gpus
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.units import joined
@@ -37,11 +38,9 @@ def job_table(table: TraceTable) -> dict[str, Any]:
     table.column("time_end").reject(end < start, "no earlier than time_start")
     suspended = np.nan_to_num(_numbers(table, "time_suspended"))
     limit = _numbers(table, "timelimit")
-    nodes = _first_positive(_tres(table, "tres_alloc", _NODES), _numbers(table, "nodes_alloc"))
-    cores = _first_positive(
-        _tres(table, "tres_alloc", _CPU), _numbers(table, "cpus_alloc"), _numbers(table, "cpus_req")
-    )
-    mebibytes = _first_positive(_tres(table, "tres_alloc", _MEMORY_MIB), _requested_mebibytes(table, cores, nodes))
+    nodes = first_positive(_tres(table, "tres_alloc", _NODES), _numbers(table, "nodes_alloc"))
+    cores = first_positive(_tres(table, "tres_alloc", _CPU), _numbers(table, "cpus_alloc"), _numbers(table, "cpus_req"))
+    mebibytes = first_positive(_tres(table, "tres_alloc", _MEMORY_MIB), _requested_mebibytes(table, cores, nodes))
     fields = {
         "estimate": np.where(limit < _NO_TIME_LIMIT, limit * 60, np.nan),
         "nodes": nodes,
@@ -58,11 +57,6 @@ def _numbers(table: TraceTable, heading: str) -> Numbers:
     if not table.find(heading):
         return np.full(len(table.rows), np.nan)
     return table.column(heading).numbers(lambda text: np.nan if text in _NULL else float(text))
-
-
-def _first_positive(*columns: Numbers) -> Numbers:
-    """Return each row's value from the first column in which it is positive, or NaN."""
-    return np.select([column > 0 for column in columns], columns, np.nan)
 
 
 def _lacks_allocation(table: TraceTable) -> Any:
@@ -112,7 +106,7 @@ def _requested_mebibytes(table: TraceTable, cores: Numbers, nodes: Numbers) -> N
     expected = "a whole number of MiB"
     per_core = _per_cell(table, "mem_req", partial(parse, per_core=True), expected)
     per_node = _per_cell(table, "mem_req", partial(parse, per_core=False), expected)
-    return _first_positive(per_core * cores, per_node * np.fmax(nodes, 1))
+    return first_positive(per_core * cores, per_node * np.fmax(nodes, 1))
 
 
 def _gpus(table: TraceTable) -> Numbers:
@@ -121,13 +115,13 @@ def _gpus(table: TraceTable) -> Numbers:
     named = _per_cell(table, "gres_alloc", gres_gpus, "resources such as gpu:2")
     if (named > 0).any() or not table.find("tres_alloc"):
         return np.where(named > 0, named, np.nan)
-    gpus = _first_positive(*(_tres(table, "tres_alloc", identifier) for identifier in _USUAL_GPU_TRES))
+    gpus = first_positive(*(_tres(table, "tres_alloc", identifier) for identifier in _USUAL_GPU_TRES))
     remedy = "If they are something else at this site, use --column gpu= to ignore them"
     rows.impute(gpus > 0, f"read TRES 1001, or else 1002, as the GPUs of {{}}. {remedy}")
     # Report the other resources that the site has defined.
     listed = {key for text in table.strings("tres_alloc")[rows.kept].dropna().unique() for key in _parse_tres(text)}
     others = sorted(key for key in listed if key >= _FIRST_SITE_TRES and key not in _USUAL_GPU_TRES)
     if others:
-        has_other = _first_positive(*(_tres(table, "tres_alloc", identifier) for identifier in others)) > 0
+        has_other = first_positive(*(_tres(table, "tres_alloc", identifier) for identifier in others)) > 0
         rows.note(has_other, f"the site's own TRES {joined(map(str, others))} of {{}} are not modeled")
     return gpus

@@ -150,7 +150,7 @@ def _matches(table: TraceTable, heading: str, pattern: str) -> Mask:
         return np.zeros(len(table.rows), dtype=np.bool_)
     if heading.startswith("JobID"):  # All IDs differ, so matching only the distinct cells would save nothing.
         return np.asarray(cells.values.astype(str).str.match(pattern, na=False), dtype=np.bool_)
-    codes, texts = cells.distinct()
+    codes, texts = cells.distinct
     # An empty cell has the code -1, which selects the appended False.
     return np.append(np.asarray(texts.astype(str).str.match(pattern), dtype=np.bool_), False)[codes]
 
@@ -166,7 +166,7 @@ def _is_missing(table: TraceTable, heading: str, *words: str) -> Mask:
 def _seconds(table: TraceTable, heading: str, unit: str) -> Numbers:
     written = table.column(heading).values
     # A limit has whole minutes, so it loses nothing if its seconds are cut off.
-    if heading == "Timelimit" and any(str(cell).endswith("+") for cell in written.unique()):
+    if heading == "Timelimit" and written.astype(str).str.endswith("+", na=False).any():
         written = written.replace(r"^(\d+-\d\d:\d\d):?\+$", r"\1:00", regex=True)
     cells = table.as_cells(written.mask(written.isin(_NO_LIMIT)), heading)
     return check_seconds(cells, read_durations(cells, unit))

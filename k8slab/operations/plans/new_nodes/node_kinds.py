@@ -16,6 +16,7 @@ import numpy as np
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.arrays import Mask
 from k8slab.domain.claims.subjects import label_keys
+from k8slab.domain.plausible_amounts import from_manifest
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, is_extended
 from k8slab.domain.selectors import node_value_matches
@@ -273,7 +274,10 @@ class NodeKinds:
         disk = candidate.like.status.inside("allocatable").get(EPHEMERAL_STORAGE)
         if not disk or EPHEMERAL_STORAGE in self._catalogue[described.name].resources:
             return candidate.offer
-        resources = {**described.resources, EPHEMERAL_STORAGE: disk}
+        resources = {
+            **described.resources,
+            EPHEMERAL_STORAGE: from_manifest(EPHEMERAL_STORAGE, disk, str(candidate.like)),
+        }
         return candidate.offer._replace(instance_type=replace(described, resources=resources))
 
 

@@ -7,6 +7,7 @@ node in the cluster. A "drifted" node no longer matches its pool, so Karpenter r
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -21,8 +22,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.domain.columns import Codes, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
+from k8slab.domain.plausible_amounts import from_manifest, with_unit
 from k8slab.domain.pod_spec import ZONE, PodSpec, Requirement
-from k8slab.domain.resources import unit_of
 from k8slab.domain.selectors import node_value_matches
 from k8slab.domain.taints import EFFECTS, taint_text
 from k8slab.simulation.adoption.node_autoscalers.drift import has_drifted
@@ -293,8 +294,8 @@ class _PoolReader:
             if name == NODE_LIMIT:
                 limits[name] = max(int(value) - len(unmanaged), 0)
             elif any(name in item.amounts() for item in types):  # no other limit can be reached
-                rest = max(amount(name, value) - sum(amounts.get(name, 0) for amounts in used), 0)
-                limits[name] = f"{rest}m" if unit_of(name) == "milli" else rest
+                limit = amount(name, from_manifest(name, value, f"{pool}: limits", math.inf))
+                limits[name] = with_unit(name, max(limit - sum(amounts.get(name, 0) for amounts in used), 0))
         if pool.spec.get("replicas") is None:
             return replace(converted, limits=limits)
         replicas = max(pool.spec.integer("replicas", 0, MAX_GROUP_SIZE) - len(unmanaged), 0)
