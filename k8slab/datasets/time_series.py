@@ -101,10 +101,6 @@ def read_each_series(
     expected : the description of a valid cell, for the error message
     """
     columns = table.columns()
-    if not columns:
-        raise InputError(
-            f"{table.name}: it has no series. Add a column of values. {table.advice.found}{table.log_advice}"
-        )
     try:
         found = table.series(columns, parse, expected)
     except InputError as error:
@@ -227,6 +223,8 @@ class SeriesTable:
             self.notices += unused_columns(f"{name}:", unused, "They hold no numbers, so the rows were counted.")
             fields["value"] = pd.Series(1, frame.index, name="rows")
         self.values = self._value_columns(others, fields, label_fields) if fields else others
+        if not len(self.values.columns):
+            raise InputError(f"{name}: it has no series. Add a column of values. {self.advice.found}{self.log_advice}")
         self.labels = others.drop(columns=self.values.columns, errors="ignore") if _is_long(self.values) else others
         if mapping.columns.get("series") == "":
             self.labels = self.labels.iloc[:, :0]
@@ -444,11 +442,7 @@ class SeriesTable:
         return ". To count the rows of a log, pass repeats='sum'" if self.is_load and self.repeats is None else ""
 
     def _unclear_series(self, choices: list[str]) -> InputError:
-        """Return the error for a table with no series or several, of which the caller has chosen none."""
-        if not choices:
-            return InputError(
-                f"{self.name}: it has 0 series. Add a column of values. {self.advice.found}{self.log_advice}"
-            )
+        """Return the error for a table with several series, of which the caller has chosen none."""
         shown = ", ".join(repr(series[:200]) for series in choices[:40]) + (", ..." if choices[40:] else "")
         likely = TableAdvice(choices).likely_heading(CPU)
         remedy = f"Choose one with column={likely!r}, or export their sum."

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
-from k8slab.domain.arrays import Floats
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.resources import CPU, is_scalar, unit_of
 from k8slab.errors import InputError
@@ -20,7 +20,7 @@ IMPLAUSIBLE_SHARE: Final = 10
 PLAIN_CPU: Final = "Plain numbers are cores. Pass units={'cpu': 'm'} to RecordedUsage for millicores, or else 'cores'"
 
 
-def is_implausible_amount(resource: str, value: float | Floats, max_cores: float) -> Any:
+def is_implausible_amount(resource: str, value: float | Floats | Ints, max_cores: float) -> Any:
     """Return whether a value in cores or bytes, or each of an array, suggests a missing unit."""
     if unit_of(resource) == "bytes":
         return (value > 0) & (value < (2**20 if resource.startswith("hugepages") else MIN_PLAUSIBLE_BYTES))

@@ -71,8 +71,30 @@ def test_usage_is_mapped(run):
     Path("d.json").write_text(json.dumps({"kind": "List", "items": items}))
     assert "cpu of 1 workload" in run(f"simulate d.json --until 1m --usage u.csv {USAGE} --json --no-report")
     assert "250m" in run(f"what-if d.json --consolidate --requests u.csv {USAGE} --no-report -v")
+    Path("two.csv").write_text("workload,kind,cpu\nweb,mean,350m\nweb,peak,900m\n")
+    assert "350m" in run("what-if d.json --consolidate --requests two.csv --usage-where kind=mean --no-report -v")
 
 
 @pytest.mark.parametrize("command", ["schedule --cluster-unit cpu=m", "pack --workload-unit cpu=m", f"replay {USAGE}"])
 def test_mapping_without_a_table_is_an_error(run, command):
     assert "table" in run(command, status=2)
+
+
+@pytest.mark.parametrize("source", ["m.csv", "cpu=m.csv"])
+def test_selection_that_an_error_shows_works_as_an_option_and_in_a_scenario(run, source):
+    heading = "value" if "=" in source else "cpu"
+    rows = [f"{time},web-0,{metric},{cores}" for time in (0, 60) for metric, cores in {"user": 1, "system": 2}.items()]
+    Path("m.csv").write_text("\n".join([f"time,pod,metric,{heading}", *rows]))
+    scenario = """
+        until = "2m"
+        cluster.file = "nodes.csv"
+        deployment = [{name = "web", replicas = 1, requests = {cpu = 1}}]
+    """
+    Path("nodes.csv").write_text("node,cpu,memory\na,4,8Gi\n")
+    Path("s.toml").write_text(scenario)
+    command = f"simulate s.toml --usage {source} --no-report --json"
+    assert "where={'metric': 'system'} (--usage-where metric=system)" in run(command, status=2)
+    assert "in 2 samples" in run(f"{command} --usage-where metric=system")
+    file = '{cpu = "m.csv"}' if "=" in source else '"m.csv"'
+    Path("s.toml").write_text(f'{scenario}\nusage = {{file = {file}, where = {{metric = "system"}}}}')
+    assert "in 2 samples" in run("simulate s.toml --no-report --json")

@@ -124,11 +124,9 @@ def _check_unit(table: Table, column: str, resource: str, cell: Any, value: floa
     """Raise InputError for an implausible amount, unless the cell or its column states a unit that explains it."""
     text = (cell_text(cell) or "").strip()
     if resource != CPU and text.endswith("m"):
-        raise AmbiguousCell(
-            f"{text!r} means {value:g} bytes, because the unit m is milli. Did you mean '{text[:-1]}Mi'?"
-        )
+        meaning = f"{text!r} means {value:g} bytes, because the unit m is milli"
+        raise AmbiguousCell(f"{meaning}. Did you mean '{text[:-1]}Mi'?")
     if suffix is None and not text[-1].isalpha():
+        meaning = f"{text!r} means {format_quantity(resource, value)}"
         choices = unit_choices(resource, value, table.cells(column).unit_call)
-        raise AmbiguousCell(
-            f"{text!r} means {format_quantity(resource, value)}. Add a unit to the cell, or use {choices}"
-        )
+        raise AmbiguousCell(f"{meaning}. Add a unit to the cell, or use {choices}")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.datasets.tables.cells import NO_VALUE, AmbiguousCell, NumberFormat
+from k8slab.datasets.tables.cells import NO_VALUE, AmbiguousCell, NumberFormat, cell_text
 from k8slab.domain.notices import SKIPPED_TEXT, Notice
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_printed
@@ -178,7 +178,7 @@ def without_infinity(cells: pd.Series[Any]) -> pd.Series[Any]:
 
 def show_cell(value: object) -> str:
     """Format a cell for an error message."""
-    if value is None or str(value) == "<NA>" or value != value:  # Only NaN and NaT differ from themselves.
+    if not isinstance(value, np.ndarray) and cell_text(value) is None:
         return "missing"
     return f"{value:.15g}" if isinstance(value, float | np.number) else repr(str(value)[:80])
 

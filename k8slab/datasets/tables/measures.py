@@ -129,8 +129,6 @@ def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> Ch
     table = open_table(source, _CARBON, "the carbon intensity")
     column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
     table.require("time", column)
-    if column == "carbon_intensity":
-        table.use("direct_intensity", "", "")
     zones = _names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
     table.mapping = replace(table.mapping, has_start=has_start)
     (time_s,), are_dates, _, _ = table.sample_times(pd.factorize(np.array(zones))[0])
@@ -163,7 +161,7 @@ def read_traffic(source: TableSource) -> CheckedTable:
 
 
 def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
-    table.report_unused(table.layout.fields, remedy)
+    table.report_unused((), remedy)
     emit_warnings(table.notices)
     return CheckedTable(frame, tuple(table.notices))
 

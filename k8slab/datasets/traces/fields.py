@@ -129,12 +129,10 @@ class TraceFormat:
 
     def is_text(self, heading: str, columns: Mapping[str, str]) -> bool:
         """Whether a column holds names. `columns` is the user's mapping."""
-        # The format and the user may state that the column holds names.
-        stated = self.texts.split()
-        for mapping in (self.columns, columns):
-            for name in TEXT_FIELDS:
-                stated += mapping.get(name, "").split("|")  # An entry can be "a|b", for two headings.
-        stated += [columns.get(WORKFLOW_FIELD, ""), WORKFLOW_FIELD, *WORKFLOW_HEADINGS]
+        # The format and the user may state that the column holds names. An entry can be "a|b", for two headings.
+        entries = [mapping.get(name, "") for mapping in (self.columns, columns) for name in TEXT_FIELDS]
+        stated = [*self.texts.split(), *"|".join(entries).split("|"), columns.get(WORKFLOW_FIELD, "")]
+        stated += [WORKFLOW_FIELD, *WORKFLOW_HEADINGS]
         if squash(heading) in map(squash, stated):
             return bool(heading)  # A field without a column has added "", which must not match an empty heading.
         # Otherwise, a usual heading of a text field holds names, unless the user has mapped it to another field.
@@ -170,7 +168,6 @@ class Fields:
         if unknown := [name for name in (*columns, *units) if name not in known]:
             raise UnknownName("trace field", unknown[0], known)
         self.table = table
-        self._cells: dict[str, Cells] = {}
         given = {name.removesuffix("_per_pod"): heading for name, heading in columns.items()}
         if (match := match_heading(given.get("pods", ""))) and match.name == "nodes":
             # A column such as "num_nodes" counts nodes, so the requests beside it are totals.
@@ -223,11 +220,7 @@ class Fields:
 
     def cells(self, name: str) -> Cells:
         """Return the column of a field."""
-        if name in self.derived:
-            return self.table.as_cells(self.derived[name], name)
-        if name not in self._cells:  # Cached, so that a column finds its distinct cells only once.
-            self._cells[name] = self.table.cells(name)
-        return self._cells[name]
+        return self.table.as_cells(self.derived[name], name) if name in self.derived else self.table.cells(name)
 
     def whole_numbers(self, name: str, minimum: int) -> Numbers:
         """Return a field's integers, with NaN for empty cells."""

@@ -120,17 +120,14 @@ class TraceTable(Table):
             column = self.written_frame.iloc[:, position]
             if heading in self.used or not column.notna().any():
                 continue
-            cells = self.as_cells(column, heading)
             name = heading or f"column_{position + 1}"
             while name in others:
                 name += "_"
+            cells = self.as_cells(column, heading)
             try:
-                is_number = not is_text(heading) and self._holds_numbers(position)
-                # A column that already has a numeric or boolean NumPy type is kept as it is.
-                is_typed = isinstance(column.dtype, np.dtype) and column.dtype.kind in "ifb" and not is_text(heading)
-                if is_typed:
+                if isinstance(column.dtype, np.dtype) and column.dtype.kind in "ifb" and not is_text(heading):
                     others[name] = column
-                elif is_number:
+                elif not is_text(heading) and self._holds_numbers(position):
                     others[name] = cells.numbers()
                 else:
                     others[name] = as_labels(cells)

@@ -232,3 +232,25 @@ def test_plain_heading_beside_a_usage_is_a_size_only_if_it_is_constant():
     assert usage(table).equals(usage({"workload": "web", "time": [0, 60], "cpu": 0.5}))
     with pytest.raises(InputError, match="could each be the usage"):
         usage(table | {"cpu": [4, 3]})
+
+
+def test_failures_before_the_start_are_skipped_unless_none_remains():
+    log = pd.DataFrame({"node": ["a", "b"], "at": ["2026-01-01 08:00", "2026-01-03 08:00"], "duration": "1h"})
+    (event,) = ListedFailures.from_file(log, start="2026-01-03").events  # Warnings are errors.
+    assert (event["node"], event["at"]) == ("b", 8 * 3600)
+    with pytest.raises(InputError, match=r"all failures ended before start=2026-02-01.*first is at 2026-01-01T08"):
+        ListedFailures.from_file(log, start="2026-02-01")
+
+
+def test_intensity_in_kilograms_is_refused():
+    with pytest.raises(InputError, match="Multiply kilograms by 1,000"):
+        read_carbon_intensity({"time": [0, 60], "carbon_intensity": [0.4, 0.3]})
+    grams = read_carbon_intensity({"time": [0, 60], "carbon_intensity": [0.4, 300]}).frame["grams_per_kwh"]
+    assert grams.tolist() == [0.4, 300]
+
+
+def test_table_without_the_argument_units_takes_the_form_of_its_dates_from_the_heading():
+    times = ["01/02/2026 08:00", "02/02/2026 08:00"]
+    with pytest.raises(InputError, match="the unit dmy in the heading"):
+        read_carbon_intensity({"time": times, "carbon_intensity": 300})
+    assert read_carbon_intensity({"time (dmy)": times, "carbon_intensity": 300}).frame["time_s"].diff()[1] == 86_400

@@ -10,7 +10,6 @@ from typing import Any
 
 import numpy as np
 
-from k8slab.datasets.tables.column import show_cell
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.units import counted
@@ -33,14 +32,10 @@ def skip_unreadable(table: Table, column: str, parse: Callable[[Any], object], e
     is_invalid = is_nested | np.isin(codes, unreadable)
     if not is_invalid.any():
         return
-    first = int(np.argmax(is_invalid))
     count = int(is_invalid.sum())
-    found = cells.iloc[first]
-    shown = show_cell(found if np.isscalar(found) else str(found))
+    found = table.cells(column).describe(int(np.argmax(is_invalid)))
     skipped = "the cell" if count == 1 else f"this and {counted(count - 1, 'more cell')}"
-    message = (
-        f"{table.origin}, {table.locate(first)}: {table.headings[column]} is {shown}; expected {expected}. "
-        f"Skipped {skipped}. Correct or empty such cells, or rename the column if it means something else."
-    )
+    remedy = "Correct or empty such cells, or rename the column if it means something else."
+    message = f"{found}; expected {expected}. Skipped {skipped}. {remedy}"
     table.notices.append(Notice("skipped-cells", message, count))
     table.frame[column] = cells.mask(is_invalid)

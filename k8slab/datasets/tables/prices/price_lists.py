@@ -127,7 +127,7 @@ def read_bursts(table: Table) -> list[bool]:
 
 def unpaired_columns(table: Table) -> list[str]:
     """Return the columns about network interfaces that give no pod limit, because another one is missing."""
-    found = [column for column in (_INTERFACES, _ADDRESSES_EACH, _ADDRESSES) if column in table.headings]
+    found: list[str] = [column for column in (_INTERFACES, _ADDRESSES_EACH, _ADDRESSES) if column in table.headings]
     return [] if _INTERFACES in found and len(found) > 1 else found
 
 
