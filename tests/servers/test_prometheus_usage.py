@@ -74,7 +74,7 @@ def simulation(usage):
 
 
 def test_queries_of_the_manual_give_what_the_source_fetches(server):
-    page = (ROOT / "docs/guides/usage.md").read_text()
+    page = (ROOT / "docs/reference/tables.md").read_text()
     cpu, memory = re.findall(r"(?m)^max by .*$", page)
     fetched = PrometheusSource(server.url()).usage("2d", END_S, selector='namespace="shop"')
     assert queried(server, cpu=cpu, memory=memory) == RecordedUsage(fetched)
