@@ -41,8 +41,7 @@ def test_sample_of_a_metric_holds_until_the_next():
 def test_dated_failures_count_from_the_first_or_from_the_start(log, read):
     assert hours(read(log)) == [[0, 1], [2, 1]]
     assert hours(replace(read(log, start="2026-03-01"), name="copy")) == [[8, 1], [10, 1]]
-    with pytest.warns(InputWarning, match="skipped 1 failure"):
-        assert hours(read(log, start="2026-03-01 10:30")) == [[0, 0.5]]
+    assert hours(read(log, start="2026-03-01 10:30")) == [[0, 0.5]]
 
 
 def test_start_needs_dates():

@@ -71,7 +71,7 @@ def inputs(seed, nodes, pods):
         DISK: draw.integers(-60, 60, pods).clip(0),
         "tolerations": draw.choice(["", "a=b:NoSchedule"], pods),
     }
-    return Cluster.from_frame(node_columns), Workload.from_frame(pod_columns)
+    return Cluster.from_frame(node_columns, units={"memory": "bytes"}), Workload.from_frame(pod_columns)
 
 
 def columns(cluster, workload):
@@ -170,7 +170,9 @@ def test_own_score_reads_many_resources_after_full_chunks():
     resources = ["cpu_milli", "memory_bytes", *(f"example.com/r{i}" for i in range(14))]
     size = np.ones(600, int)
     size[[550, 560]] = 9, 6
-    cluster = Cluster.from_frame({"node": [f"n{i}" for i in range(600)], **dict.fromkeys(resources, size)})
+    cluster = Cluster.from_frame(
+        {"node": [f"n{i}" for i in range(600)], **dict.fromkeys(resources, size)}, units={"memory": "bytes"}
+    )
     workload = Workload.from_frame({"pod": list("abc"), **{name: [5, 5, 5] for name in resources}})
     placement = k8slab.schedule(cluster, workload, tightest, path="scan", progress=False)
     assert placement.node_rows.tolist() == [560, 550, -1]

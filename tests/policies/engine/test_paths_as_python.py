@@ -61,7 +61,7 @@ def sized_tables(nodes, pods, *, priorities=1, gpus=False):
     if gpus:
         node_columns["gpu"] = draw.choice([0, 1, 2, 4], nodes)
         pod_columns["gpu_milli"] = draw.choice([0, 200, 300, 500, 700, 1000, 2000], pods)
-    return Cluster.from_frame(node_columns), Workload.from_frame(pod_columns)
+    return Cluster.from_frame(node_columns, units={"memory": "bytes"}), Workload.from_frame(pod_columns)
 
 
 def sized_inputs(nodes, pods, **options):

@@ -19,7 +19,7 @@ def cluster_of(rows, resource="gpu_milli", unit=1000):
         resource: [unit * n for n in devices],
         "label:gpu-model": [MODELS[m] for m in model],
     }
-    return Cluster.from_frame(pd.DataFrame(frame))
+    return Cluster.from_frame(pd.DataFrame(frame), units={"memory": "bytes"})
 
 
 def workload_of(shapes, pods, resource="gpu_milli", unit=1):
