@@ -137,9 +137,6 @@ def _shuffled(table: list[dict[str, str]]) -> Ints:
     return shape
 
 
-# -- the published CSVs ----------------------------------------------------
-
-
 def _file(folder: Path, prefix: str, name: str, suffix: str, what: str) -> Path:
     if name.endswith(".csv"):
         return Path(name) if Path(name).is_file() else folder / name

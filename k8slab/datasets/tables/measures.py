@@ -134,8 +134,9 @@ def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> Ch
     (time_s,), are_dates, _, _ = table.sample_times(pd.factorize(np.array(zones))[0])
     grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more")
     table.cells(column).reject(np.isnan(grams), "a number. Without this row, the previous value holds")
-    if grams.max() < _MIN_PLAUSIBLE_GRAMS:
-        table.cells(column).reject(grams > 0, "grams per kWh. Multiply kilograms by 1,000")
+    if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS:
+        message = f"{table.origin}: read at most {grams.max():g} grams per kWh. Multiply kilograms by 1,000."
+        table.notices.append(Notice("doubtful-unit", message))
     frame = pd.DataFrame({"zone": zones, "time_s": time_s, "is_date": are_dates, "grams_per_kwh": grams})
     is_conflict = frame.duplicated(["zone", "time_s"]) & ~frame.duplicated()
     table.cells(column).reject(is_conflict.to_numpy(), "one value for each time and zone")

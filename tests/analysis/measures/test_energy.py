@@ -216,8 +216,11 @@ def test_node_without_a_curve_or_an_intensity_is_an_error():
     ("arguments", "message"),
     [
         ({"power": {"node_type": ["a"], "watts": 1}}, "expected rows with node_type, idle_watts, max_watts"),
-        ({"power": LINEAR | {"max_watts": 50}}, "row 0: expected idle_watts, and max_watts of at least as much"),
-        ({"power": LINEAR | {"gpu_max_watts": 50}}, "expected gpu_idle_watts"),
+        (
+            {"power": LINEAR | {"max_watts": 50}},
+            "row 0: node_type is .*; expected a row with idle_watts, and max_watts of at least as much",
+        ),
+        ({"power": LINEAR | {"gpu_max_watts": 50}}, "expected a row with gpu_idle_watts"),
         ({"power": LINEAR | {"idle_watts": "1 kW"}}, "expected watts"),
         ({"power": LINEAR | {"node_type": ["a", "a"]}}, "one row for each node type"),
         ({"carbon": -1}, "0 or more"),

@@ -242,13 +242,6 @@ def test_failures_before_the_start_are_skipped_unless_none_remains():
         ListedFailures.from_file(log, start="2026-02-01")
 
 
-def test_intensity_in_kilograms_is_refused():
-    with pytest.raises(InputError, match="Multiply kilograms by 1,000"):
-        read_carbon_intensity({"time": [0, 60], "carbon_intensity": [0.4, 0.3]})
-    grams = read_carbon_intensity({"time": [0, 60], "carbon_intensity": [0.4, 300]}).frame["grams_per_kwh"]
-    assert grams.tolist() == [0.4, 300]
-
-
 def test_table_without_the_argument_units_takes_the_form_of_its_dates_from_the_heading():
     times = ["01/02/2026 08:00", "02/02/2026 08:00"]
     with pytest.raises(InputError, match="the unit dmy in the heading"):

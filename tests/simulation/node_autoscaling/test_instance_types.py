@@ -98,7 +98,7 @@ def test_saved_catalog_round_trips(tmp_path):
         ("a,0,16Gi,1,,,,,", r"line 2: instance type 'a': cpu='0'; expected more than 0"),
         ("a,4,16Gi,1,,,,spot,", r"line 2: instance type 'a', labels: 'spot'; expected key=value"),
         ("a,4,16Gi,1,,,,,\na,4,16Gi,1,,,,,", r"two instance types are named 'a'"),
-        ("", r"no instance types; expected at least one"),
+        ("", r"has 0 rows"),
     ],
 )
 def test_invalid_csv_row_is_reported_with_line_number(tmp_path, text, message):
@@ -139,7 +139,7 @@ def test_invalid_columns_and_files_are_rejected(tmp_path):
     with pytest.raises(InputError, match="unknown column 'prise_per_hour'; did you mean 'price_per_hour'"):
         InstanceCatalogue.load(file)
     file.write_text("instance_type,cpu,memory\n")
-    with pytest.raises(InputError, match="no column price_per_hour"):
+    with pytest.raises(InputError, match="expected rows with instance_type, price_per_hour"):
         InstanceCatalogue.load(file)
     with pytest.raises(InputError, match="no such file"):
         InstanceCatalogue.load(tmp_path / "none.csv")
