@@ -13,10 +13,9 @@ import numpy as np
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers
-from k8slab.datasets.tables.files import read_table
-from k8slab.datasets.tables.headings import HeadingPattern, Layout
+from k8slab.datasets.tables.files import open_table
+from k8slab.datasets.tables.headings import TIME_FIELD, Layout
 from k8slab.datasets.tables.table import Table
-from k8slab.datasets.tables.times import TIME_HEADINGS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
@@ -34,46 +33,41 @@ GPU_COLUMNS: Final = ("gpu_idle_watts", "gpu_max_watts")
 EMPTY_COLUMN: Final = "empty_watts"
 # Further headings for the two ends of a power curve, as alternatives of a regular expression.
 _OTHER_ENDS: Final = {0: f"|(?:idle|min){_WATTS}|instanceidle", 100: f"|(?:max|peak){_WATTS}"}
-# k8slab never saves these tables, so ("saved",) is only a placeholder for the `saved_columns` of each layout.
 _POWER: Final = Layout(
     "node type",
     "node_type",
-    ("instancetype", "machinetype", "nodegroup", "nodepool", "type", "node", "name"),
     {
+        "node_type": ("nodetype", "instancetype", "machinetype", "nodegroup", "nodepool", "type", "node", "name"),
         **{
             column: f"{_WATTS}(?:at)?{at}%?|(?:instance)?{at}%{_OTHER_ENDS.get(at, '')}"
             for at, column in CURVE_COLUMNS.items()
         },
         GPU_COLUMNS[0]: f"gpu(?:idle|min){_WATTS}",
         GPU_COLUMNS[1]: f"gpu(?:max|peak){_WATTS}",
+        EMPTY_COLUMN: f"empty{_WATTS}",
     },
-    ("saved",),
-    patterns=(HeadingPattern(EMPTY_COLUMN, f"empty{_WATTS}"),),
 )
 _INTENSITY: Final = "(?:(?:carbon|co2e?)?intensity)?(?:g(?:co[2₂](?:eq?)?)?(?:per)?kwh)?"
 _CARBON: Final = Layout(
     "carbon intensity",
     "time",
-    (),
     {
-        "time": TIME_HEADINGS,
+        "time": TIME_FIELD,
         "carbon_intensity": f"{_INTENSITY}(?:lca|lifecycle)?",
         "direct_intensity": f"{_INTENSITY}direct",
         "zone": "availabilityzone|az",
     },
-    ("saved",),
 )
 _TRAFFIC: Final = Layout(
     "flow",
     "source",
-    ("sourceworkload", "src", "from"),
     {
+        "source": ("source", "sourceworkload", "src", "from"),
         "destination": "destinationworkload|dst|to|target",
         "source_namespace": "sourceworkloadnamespace",
         "destination_namespace": "destinationworkloadnamespace",
         "bytes_per_second": "bytes(?:per)?s(?:ec|econd)?",
     },
-    ("saved",),
 )
 # A rate such as "5 kB/s" or "40 Mibit/s". Every part after the number is optional.
 _RATE: Final = re.compile(
@@ -100,7 +94,8 @@ def read_power_curves(source: TableSource) -> CheckedTable:
     """Return `node_type`, the `CURVE_COLUMNS` and `EMPTY_COLUMN` of the table, and `GPU_COLUMNS`. NaN is empty."""
     import pandas as pd
 
-    table = _open(source, _POWER, "the power table", ("node_type", "idle_watts", "max_watts"))
+    table = open_table(source, _POWER, "the power table")
+    table.require("node_type", "idle_watts", "max_watts")
     frame = pd.DataFrame({"node_type": _names(table, "node_type")})
     for column in (*CURVE_COLUMNS.values(), *GPU_COLUMNS, EMPTY_COLUMN):
         if column in table.headings:
@@ -119,9 +114,7 @@ def _check_curve_ends(table: Table, frame: pd.DataFrame, idle: str, peak: str, *
     is_valid = frame[idle] <= frame[peak]  # False for an empty cell, which is NaN.
     if may_be_empty:
         is_valid |= frame[idle].isna() & frame[peak].isna()
-    if not is_valid.all():
-        row = int(np.argmin(is_valid.to_numpy()))
-        raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
+    table.cells("node_type").reject(~is_valid.to_numpy(), f"a row with {idle}, and {peak} of at least as much")
 
 
 def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> CheckedTable:
@@ -133,11 +126,9 @@ def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> Ch
         if isinstance(source.index, pd.RangeIndex) and source.index.step == 1:
             raise InputError("the carbon intensity is indexed by row number; expected datetimes, timedeltas or seconds")
         source = {"time": source.index, "carbon_intensity": source.to_numpy()}
-    table = _open(source, _CARBON, "the carbon intensity", ("time",))
+    table = open_table(source, _CARBON, "the carbon intensity")
     column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
     table.require("time", column)
-    if column == "carbon_intensity" and "direct_intensity" in table.headings:
-        table.unknown.append(table.headings["direct_intensity"])
     zones = _names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
     table.mapping = replace(table.mapping, has_start=has_start)
     (time_s,), are_dates, _, _ = table.sample_times(pd.factorize(np.array(zones))[0])
@@ -157,7 +148,8 @@ def read_traffic(source: TableSource) -> CheckedTable:
     """Return `source`, `destination` and `bytes_per_second`. Names start with "NAMESPACE/" if the table has it."""
     import pandas as pd
 
-    table = _open(source, _TRAFFIC, "the traffic table", ("source", "destination", "bytes_per_second"))
+    table = open_table(source, _TRAFFIC, "the traffic table")
+    table.require("source", "destination", "bytes_per_second")
     frame = pd.DataFrame({end: _names(table, end) for end in ("source", "destination")})
     for end in ("source", "destination"):
         if f"{end}_namespace" in table.headings:
@@ -169,23 +161,8 @@ def read_traffic(source: TableSource) -> CheckedTable:
     return _finished(table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second.")
 
 
-def _open(source: TableSource, layout: Layout, what: str, required: tuple[str, ...]) -> Table:
-    import pandas as pd
-
-    source = as_pandas(source)
-    if isinstance(source, str | PathLike):
-        table = read_table(source, layout, what)
-    elif isinstance(source, pd.DataFrame) and isinstance(source.index, pd.DatetimeIndex):
-        table = Table(source.reset_index(names="time"), layout, what)
-    else:
-        table = Table(list(source) if isinstance(source, tuple) else source, layout, what)
-    table.require(*required)
-    return table
-
-
 def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
-    known = table.layout.key, *table.layout.fields, *(further.name for further in table.layout.patterns)
-    table.report_unused(known, remedy)
+    table.report_unused((), remedy)
     emit_warnings(table.notices)
     return CheckedTable(frame, tuple(table.notices))
 
