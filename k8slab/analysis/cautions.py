@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from k8slab.domain.notices import Notice
 
 # Every notice that is not listed here is a caution, so that a new kind of notice is not lost. The listed ones are
-# left out because `methods` states the changes to a trace, the note of a resampled table explains its unreliable
-# intervals, and no result depends on the skipped parts of a file.
+# left out because `methods` states the changes to a trace, a replay names its unreliable intervals
+# itself, and no result depends on the skipped parts of a file.
 _NOT_CAUTIONS: Final = (
     *CHANGE_CODES,
     "unreliable-interval",

@@ -98,7 +98,7 @@ def study(function, values, metric, seeds):
     ("function", "values", "metric", "catch"),
     [
         (quota, [0, 5], "cpu_requested_mean", "75 percentage points to the unserved replicas .* admission"),
-        (hanging, [3, 100], "restarts", r"\d\d percentage points to the unserved load"),
+        (hanging, [3, 100], "restarts", r"\d\d percentage points to the misrouted traffic"),
         (parallel_job, [8, 1], "cost", "28 more Job completions unfinished"),
         (members, [3, 1], "write_latency_median_ms", r"without a leader and adds .*\nNote: 30 writes .* unfinished"),
         (election_timeout, [150, 1200], "leaders_elected", "more of the time without a leader"),
@@ -133,7 +133,8 @@ def test_design_that_drops_work_has_its_catch(function, values, metric, catch):
 def test_honest_improvement_has_no_catch(function, values, metric):
     _, finding, *others = study(function, values, metric, seeds=7).text.splitlines()
     assert re.search(f"lower with (x=)?{values[1]}:", finding), finding
-    assert others == []
+    # Pods hang at random, so some run ends during a hang.
+    assert [line for line in others if not (function is hanging and "still recovering" in line)] == []
 
 
 @pytest.mark.long

@@ -96,9 +96,8 @@ def heading_unit(heading: str, known: Collection[str]) -> str:
     >>> [heading_unit(heading, ("ms", "hours")) for heading in ("t0_ms", "waitMilliSeconds", "Hour", "items")]
     ['ms', 'ms', 'hours', '']
     """
-    if (
-        "ms" in known and (joined := re.fullmatch(TIME_HEADINGS, heading.lower())) and joined[1] in known
-    ):  # as in "TIMEMS"
+    joined = re.fullmatch(TIME_HEADINGS, heading.lower())  # as in "TIMEMS"
+    if "ms" in known and joined and joined[1] in known:
         return joined[1]
     spaced = re.sub("(?<=[a-z]{2})(?=[A-Z])", " ", heading).lower()
     words: list[str] = re.findall(r"[^\W_]+", _PERCENTILE.sub(" 0 ", spaced)) or [""]
