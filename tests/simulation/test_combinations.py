@@ -286,3 +286,11 @@ def test_variants_share_a_setting():
 
     assert len(k8slab.sweep(run, {"queue": ["easy", "drf"]}, seeds=1, workers=1).means()) == 2
     assert "tenant weights" not in run("drf", 0).simulation.replaced(queue="easy").run("1m").methods()
+
+
+@pytest.mark.parametrize(("queue", "starts"), [(None, [0, 30, 60, 80]), ("sjf", [0, 60, 40, 30])])
+def test_replay_orders_the_jobs_that_kueue_admits(queue, starts):
+    node = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 2, "memory": "64Gi"})
+    trace = jobs({"arrival_s": [0, 1, 2, 3], "duration_s": [30, 30, 20, 10]})
+    result = k8slab.replay(trace, node, kueue=kueue(), **({"queue": queue} if queue else {}))
+    assert result.jobs["start_s"].tolist() == starts

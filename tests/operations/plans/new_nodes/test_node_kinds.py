@@ -85,8 +85,8 @@ def test_zone_that_the_catalog_does_not_know_gets_every_type(zones):
 
 
 def test_new_node_has_the_disk_of_its_pool_unless_the_catalog_states_one(zones):
-    offers = offered(zones, listed("plain"), listed("sized", more={DISK: 5}))
-    assert [offer.instance_type.amounts().get(DISK) for offer in offers] == [9, 5, None, 5]
+    offers = offered(zones, listed("plain"), listed("sized", more={DISK: "5Gi"}))
+    assert [offer.instance_type.amounts().get(DISK) for offer in offers] == [9, 5 * 2**30, None, 5 * 2**30]
 
 
 def test_machine_whose_gpus_have_no_price_is_not_offered(zones):
