@@ -9,6 +9,7 @@ from matplotlib.figure import Figure
 import k8slab
 from k8slab import raft
 from k8slab import simulation as sim
+from k8slab.simulation.runtime.ineffective import shared_settings
 from tests.support.simulation.jobs import job, nodes, trace
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -193,7 +194,8 @@ def test_methods_name_the_placement_policy_only_if_it_chose_nodes(names_nodes):
 
 def test_methods_of_a_backtest_omit_settings_without_effect():
     web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load(2))
-    simulation = k8slab.Simulation(nodes(8), web, gpu_model="pooled", load_factor=2)
+    with shared_settings():  # as for a scenario file
+        simulation = k8slab.Simulation(nodes(8), web, gpu_model="pooled", load_factor=2)
     variants = {"hpa": sim.HorizontalAutoscaler("web", 1, 4)}
     text = k8slab.backtest(simulation, variants, until="1m", seeds=1, **QUIET).methods()
     assert "included autoscalers (HorizontalAutoscaler)." in text

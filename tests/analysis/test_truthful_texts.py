@@ -8,6 +8,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.domain.study_metrics import SOURCES
+from k8slab.simulation.runtime.ineffective import shared_settings
 
 NODE = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 16, "memory": "32Gi"})
 PODS = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": 1, "memory": "1Gi", "submit_s": [0, 1], "duration_s": 9})
@@ -77,7 +78,8 @@ def test_setting_that_has_nothing_to_act_on_is_not_stated_as_used(tmp_path, undr
     assert k8slab.load(tmp_path / "run").methods() == run.methods()
     assert re.findall("pooled|ready from the start|a load factor|no effect", run.methods()) == ["a load factor"]
     gpus = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 4, "memory": "8Gi", "gpu": 1})
-    text = methods(sim.Deployment("web", {"cpu": 1}, startup=5), gpus, gpu_model="pooled", load_factor=2)
+    with shared_settings():  # as for a scenario file
+        text = methods(sim.Deployment("web", {"cpu": 1}, startup=5), gpus, gpu_model="pooled", load_factor=2)
     assert re.findall("pooled|ready from|a load factor|no effect", text) == ["pooled", "ready from", "no effect"]
 
 

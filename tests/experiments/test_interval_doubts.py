@@ -201,7 +201,7 @@ def test_doubts_are_saved_and_shown_in_the_report(night_jobs, tmp_path, undrawn)
     assert "(unreliable interval)" in report
     assert "lower in samples" in report
     assert loaded.ranking().equals(night_jobs.ranking())
-    assert report.count("Unreliable intervals") == 2  # in the text, and beside the table of intervals
+    assert report.count("Unreliable intervals") == 3  # in the text, beside the table of intervals, and in the methods
     assert [label.get_text() for label in night_jobs.plot.means("wait_mean").get_yticklabels()] == ["fcfs †", "sjf †"]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 import pandas as pd
@@ -25,7 +26,8 @@ def item_words(kind: str, name: str) -> str:
 
 def needed_items(frames: RunFrames) -> pd.DataFrame | None:
     """Return the built-in frame, or None. A custom reporter may have a frame of its name."""
-    items = frames._built_in(FRAME) if FRAME in frames else None
+    # In a pickled replay of release 0.4.0, the frames are no mapping.
+    items = frames._built_in(FRAME) if isinstance(frames, Mapping) and FRAME in frames else None
     return items if items is not None and {"pod", "kind", "outcome", "bound_s", "ready_s"} <= set(items) else None
 
 

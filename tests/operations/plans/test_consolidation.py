@@ -274,7 +274,7 @@ def test_usage_table_may_have_a_title_and_semicolons(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("row", "message"),
-    [("web,1,5", "line 2: the row has 3 cells"), ("web,much", "'much' is not"), ("web,n/a", "has no sample")],
+    [("web,1,5", "line 2: the row has 3 cells"), ("web,much", "cpu is 'much'; exp"), ("web,n/a", "has no sample")],
 )
 def test_decimal_comma_or_unknown_usage_is_an_error(tmp_path, row, message):
     path = tmp_path / "usage.csv"

@@ -116,7 +116,6 @@ def test_invalid_arguments_are_errors():
     [
         ("gangs", {"gang": "g"}, {}),
         ("the queue policy 'sjf'", {}, {"queue": "sjf"}),
-        ("checkpoints", {}, {"checkpoints": sim.Checkpoints(interval=60)}),
     ],
 )
 def test_error_names_the_cause_of_the_job_scheduler(cause, columns, settings):

@@ -26,6 +26,9 @@ RUNNING_POD = {
 }
 
 
+WITH_QUEUE = {"workload": [WEB, k8slab.Workload.from_frame({"pod": ["a"], "cpu": 0, "memory": "4Mi"})], "queue": "fcfs"}
+
+
 def simulate(workload=WEB, **settings):
     return k8slab.Simulation(NODES, workload, **settings).run("10m", progress=False)
 
@@ -35,7 +38,7 @@ def serving(run):
 
 
 @pytest.mark.mostly_long
-@pytest.mark.parametrize("settings", [{}, {"store": sim.Store()}, {"queue": "fcfs"}], ids=["plain", "store", "queue"])
+@pytest.mark.parametrize("settings", [{}, {"store": sim.Store()}, WITH_QUEUE], ids=["plain", "store", "queue"])
 def test_service_with_enough_replicas_is_never_overloaded_or_unavailable(settings):
     run = simulate(**settings)
     assert serving(run) == [[0, 4]]

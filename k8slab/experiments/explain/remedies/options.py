@@ -32,6 +32,7 @@ from k8slab.simulation.changes.schedulers import PACKING_POLICIES, all_cohorts, 
 from k8slab.simulation.distributions import table_of
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.simulation.runtime.settings import has_jobs
 from k8slab.simulation.schedulers import constant_ns
 from k8slab.units import counted, duration_ns, format_duration, joined, listed
 
@@ -522,7 +523,7 @@ def arrival_order(evidence: Evidence) -> list[Steps]:
 
 def _queues(evidence: Evidence, *names: str) -> list[Steps]:
     """Return one remedy for each of these queue policies, except the run's own, which switches to that policy."""
-    if not evidence.run.world.accepts_job_queue:
+    if not evidence.run.world.accepts_job_queue or not has_jobs(evidence.simulation):
         return []
     queue = evidence.simulation.queue
     others = [name for name in names if name != queue.name]

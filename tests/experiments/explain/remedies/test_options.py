@@ -24,6 +24,9 @@ def cluster(count=1, **columns):
     return k8slab.Cluster.from_frame({"node": names, "cpu": 4, "memory": "8Gi", "zone": "east", **columns})
 
 
+JOB = sim.Job("once", {"memory": "4Mi"}, durations="1s")
+
+
 def run_of(nodes, parts=WEB, **settings):
     return k8slab.Simulation(nodes, parts, **settings).run("30m")
 
@@ -60,7 +63,7 @@ def test_shares_count_second_causes_and_leave_out_small_ones():
 
 @pytest.mark.long
 def test_each_further_remedy_counts_half_and_equal_changes_are_tested_once():
-    run = run_of(cluster(2), replace(WEB, replicas=3), queue="fcfs")
+    run = run_of(cluster(2), [replace(WEB, replicas=3), JOB], queue="fcfs")
     full = candidates_of(run.diagnosis, moments("full", [2]), Cause.FULL, 40)
     fragmented = candidates_of(run.diagnosis, moments("fragmented", [2]), Cause.FRAGMENTED, 60)
     assert [(item.steps[0].label, item.cause, item.weight) for item in distinct([*full, *fragmented])] == [
@@ -222,13 +225,18 @@ def test_priority_cutoff_is_lowered():
     ],
 )
 def test_queue_remedies_exclude_the_present_queue(queue, cause, setting, expected):
-    found = first_labels(run_of(cluster(), queue=queue), cause, setting=setting)
+    found = first_labels(run_of(cluster(), [WEB, JOB], queue=queue), cause, setting=setting)
     assert [label for label in found if label != "1 more node"] == expected
 
 
 @pytest.mark.long
+def test_run_without_jobs_gets_no_other_queue():
+    assert first_labels(run_of(cluster()), Cause.OVERTAKEN, setting="priority") == ["equal priorities", "1 more node"]
+
+
+@pytest.mark.long
 def test_other_queue_keeps_the_topology():
-    run = run_of(cluster(), queue=k8slab.QueuePolicy(topology=k8slab.Topology(["zone"])))
+    run = run_of(cluster(), JOB, queue=k8slab.QueuePolicy(topology=k8slab.Topology(["zone"])))
     change = proposed(run, Cause.QUEUE_ORDER)[0].steps[0]
     assert change.arguments(run.simulation)["queue"].topology == run.simulation.queue.topology
 

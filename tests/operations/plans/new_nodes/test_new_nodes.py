@@ -229,7 +229,7 @@ def test_each_pool_has_its_own_disk_pod_limit_and_attach_limit(tmp_path):
         eks_node("b", zone="b", pods="30", **{"ephemeral-storage": "7"}),
     ]
     small, large = InstanceCatalogue.load(price_list(tmp_path, "m5.large", "m5.xlarge")).values()
-    large = replace(large, resources={**large.resources, "ephemeral-storage": 5})
+    large = replace(large, resources={**large.resources, "ephemeral-storage": "5Gi"})
     offers = Offers(settled([*nodes, limits("a", 31), limits("b", 20)]), InstanceCatalogue([small, large]), 0)
     amounts = [item.instance_type.amounts() for item in offers.kinds]
     assert [(item["ephemeral-storage"], item["pods"]) for item in amounts] == [(9, 29), (9, 58), (7, 29), (7, 30)]
