@@ -120,3 +120,16 @@ def test_total_row_added_to_a_saved_table_is_skipped(tmp_path):
     pods = Workload.load(file)
     assert list(pods.names) == ["a", "b"]
     assert "1 total row: line 5" in pods.notices[0].message
+
+
+@pytest.mark.parametrize(
+    ("heading", "cells"), [("ephemeral-storage,k8slab:rows=1", "100,1"), ("ephemeral-storage (bytes)", "100")]
+)
+def test_catalog_keeps_an_unlikely_amount_that_was_saved_or_has_a_unit(heading, cells, tmp_path):
+    path = tmp_path / "types.csv"
+    path.write_text(f"instance_type,cpu,memory,price_per_hour,{heading}\nm,2000000m,16Gi,1,{cells}\n")
+    amounts = InstanceCatalogue.load(path)["m"].amounts()
+    assert (amounts["cpu"], amounts["ephemeral-storage"]) == (2_000_000, 100)
+    path.write_text("instance_type,cpu,memory,price_per_hour,ephemeral-storage\nm,4,16Gi,1,100\n")
+    with pytest.raises(InputError, match="'100' means 100 B"):
+        InstanceCatalogue.load(path)

@@ -6,7 +6,7 @@ import difflib
 from contextlib import suppress
 from decimal import Decimal
 
-from k8slab.datasets.tables.amounts import read_quantities
+from k8slab.datasets.tables.amounts import is_implausible, read_quantities
 from k8slab.datasets.tables.cells import cell_text, split_price
 from k8slab.datasets.tables.headings import PRICE, SPOT_PRICE, quantity_resource, resource_named_by, squash
 from k8slab.datasets.tables.prices import price_lists
@@ -14,8 +14,10 @@ from k8slab.datasets.tables.prices.price_lists import Row
 from k8slab.datasets.tables.prices.spot_column import read_spot_prices
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
+from k8slab.domain.plausible_amounts import with_unit
 from k8slab.domain.resources import MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
+from k8slab.units import Quantity, parse_quantity
 
 
 def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
@@ -53,8 +55,9 @@ def _column_texts(table: Table) -> dict[str, list[str]]:
             fixed_suffix = "m" if unit_of(resource) == "milli" else ""
             suffix = table.suffixes.get(column) if column == resource else fixed_suffix
             table.frame[column] = table.frame[column].map(cell_text)
-            quantities = read_quantities(table, column, resource, suffix)
-            columns[resource] = [str(quantities[row] or "") for row in range(len(quantities))]
+            # A saved catalog has Kubernetes' quantities, whatever their size.
+            quantities = read_quantities(table, column, resource, (suffix or "") if table.stamp else suffix)
+            columns[resource] = [_confirmed(table, resource, quantities[row]) for row in range(len(quantities))]
         elif column == SPOT_PRICE:
             columns[column] = read_spot_prices(table)
         elif column in table.layout.fields:
@@ -62,6 +65,13 @@ def _column_texts(table: Table) -> dict[str, list[str]]:
     remedy = "Labels belong in the labels column, as key=value." + table.advice.for_overcommit(table.unknown)
     table.report_unused(columns.keys() - price_lists.unpaired_columns(table), remedy)
     return columns
+
+
+def _confirmed(table: Table, resource: str, quantity: Quantity | None) -> str:
+    """Return a quantity as text. An implausible one had a stated unit, so it gets one that `InstanceType` accepts."""
+    if quantity and is_implausible(table, resource, value := float(parse_quantity(quantity))):
+        return str(with_unit(resource, value * 1000 if unit_of(resource) == "milli" else value))
+    return str(quantity or "")
 
 
 def _check_columns(table: Table) -> None:
