@@ -248,7 +248,6 @@ INEFFECTIVE: dict[str, tuple[Any, dict[str, Any], dict[str, Any]]] = {
     "checkpoints": (k8slab.Checkpoints("10s"), {"workload": WEB}, {"workload": sim.Job("once", {"cpu": 1})}),
     "tenant_weights": ({"team": 2}, {"queue": "easy"}, {"queue": "drf"}),
     "load_factor": (2, {"workload": WEB}, {}),
-    "priority_classes": ({"high": 9}, {}, {"namespaces": [sim.Namespace(name="default")]}),
 }
 
 

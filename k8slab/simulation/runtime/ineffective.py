@@ -41,7 +41,6 @@ def ineffective_settings(inputs: RunInputs) -> dict[str, str]:
         "load_factor": inputs.load_factor != 1
         and not any(map(has_arrival_times, inputs.parts))
         and "no pod has an arrival time",
-        "priority_classes": inputs.priority_classes and not inputs.namespaces and "only quotas of namespaces read them",
     }
     return {name: reason for name, reason in reasons.items() if isinstance(reason, str) and reason}
 
