@@ -75,10 +75,12 @@ def completion_times(rows, start_ns, lifetime_ns, node, end_ns):
 def pop_before(heap, size, due_ns, before_ns, taken):
     """Pop all timers due before `before_ns`. Return the new heap size and the number that were not stale.
 
+    It also pops later entries while they are stale, so that a timer that was moved many times causes no idle steps.
+
     taken : int64[2, capacity]  output: the time and row of each such timer, in order
     """
     count = 0
-    while size > 0 and heap[0, 0] < before_ns:
+    while size > 0 and (heap[0, 0] < before_ns or due_ns[heap[1, 0]] != heap[0, 0]):
         at_ns, row = heap[0, 0], heap[1, 0]
         if due_ns[row] == at_ns:
             taken[0, count], taken[1, count], due_ns[row] = at_ns, row, NEVER

@@ -21,7 +21,8 @@ from k8slab.simulation.runtime.world import World
 class QueueOrder:
     """Sorts the pods of a `TimedScheduler`. Each job is one pod, and the pods of no job go first.
 
-    With `when_blocked="wait"`, a job blocks the later ones from its first failed attempt until its binding.
+    With `when_blocked="wait"`, a job whose attempt has failed blocks the later ones, as long as it would fit a node
+    once the running jobs have ended. So it blocks none while no job runs.
     """
 
     def __init__(

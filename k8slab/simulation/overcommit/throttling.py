@@ -27,7 +27,9 @@ _RELIEVING: Final = ("POD_ADDED", "UNBOUND", "FINISHED", "POD_REMOVED")
 
 
 class Throttling:
-    """The controller that gives the pods of jobs their speeds, through the kubelets or the `JobProgress`.
+    """The controller that gives the pods of jobs their speeds, through the `JobProgress` or else the kubelets.
+
+    A `JobProgress` would rule out the compiled loop of pods, so a run does not get one only for throttling.
 
     A node is read again when its pods change, when one of them starts or has a new sample, and once a minute if the run
     has loads. Only tight nodes, and nodes that have a slowed pod, are read.
@@ -102,8 +104,9 @@ class Throttling:
             self._due_ns.extend(added, NEVER)  # A node is due once it has a pod.
         if self._is_idle:
             self._due_ns.view[:] = self._next_ns = now_ns
+            self._seen = state.version
         slowed = []
-        for change in () if self._is_idle else state.changes(self._seen):
+        for change in state.changes(self._seen):
             pods = [row for row in change.pod_rows.tolist() if row >= 0]
             slowed += [row for row in pods if row in self._shares]
             nodes = {*change.node_rows.tolist(), *map(state.pod_last_node.item, pods)} - {-1}

@@ -58,8 +58,9 @@ class RunMeasurements:
             return at_ns
         starts_ns = self.state.pod_runs_ns[pod_rows]
         until_ns = int(starts_ns[starts_ns >= at_ns].min(initial=NEVER))
-        for resource in () if self._demand.series is None else self._demand.series.resources:
-            until_ns = int(self._demand.next_change_ns(pod_rows, resource, at_ns).min(initial=until_ns))
+        if (series := self._demand.series) is not None:
+            for resource in series.resources:
+                until_ns = int(self._demand.next_change_ns(pod_rows, resource, at_ns).min(initial=until_ns))
         return until_ns
 
     def for_loop(self, ending: Ints, starting: Ints, at_ns: int) -> UsageOffsets:

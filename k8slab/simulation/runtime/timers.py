@@ -25,7 +25,7 @@ class Timers:
 
     @property
     def next_ns(self) -> int | None:
-        """A lower bound on the next due time. Canceled and replaced timers stay in the heap until their time."""
+        """A lower bound on the next due time. It is exact after `take_before`, until a timer is changed."""
         return self._heap.item(0) if self._size else None
 
     def extend(self, count: int) -> None:

@@ -17,18 +17,17 @@ DUE = st.lists(st.tuples(st.sampled_from([0, 1, 5, 5, 9, 40, NEVER]), st.integer
 @pytest.mark.long
 @given(st.lists(st.tuples(DUE, st.sets(st.integers(0, 9)), st.sampled_from([0, 1, 5, 6, 50])), max_size=6))
 def test_latest_timer_per_row_fires_in_time_then_row_order(rounds):
-    timers, naive, ever = Timers(), {}, []
+    timers, naive = Timers(), {}
     timers.extend(10)
     for come, cancelled, before_ns in rounds:
         timers.put(*np.array(come, dtype=np.int64).reshape(-1, 2).T.copy())
         timers.cancel(np.array([*cancelled], dtype=np.int64))
         naive |= {row: at for at, row in come} | dict.fromkeys(cancelled, NEVER)
-        ever += [at for at, _ in come if at != NEVER]
-        assert timers.next_ns == min(ever, default=None)
+        assert (NEVER if timers.next_ns is None else timers.next_ns) <= min(naive.values(), default=NEVER)
         due = sorted((at, row) for row, at in naive.items() if at < before_ns)
         assert list(zip(*timers.take_before(before_ns), strict=True)) == due
         naive = {row: at for row, at in naive.items() if at >= before_ns}
-        ever = [at for at in ever if at >= before_ns]
+        assert timers.next_ns == min(set(naive.values()) - {NEVER}, default=None)
 
 
 @given(st.lists(st.tuples(st.sampled_from([0, 7, NEVER]), st.sampled_from([0, 5, NEVER]), st.integers(-1, 1))))

@@ -1,5 +1,6 @@
 """A job runs at the share of its current CPU demand that it gets."""
 
+import numpy as np
 import pandas as pd
 import pytest
 
@@ -82,6 +83,26 @@ def test_lost_work_of_a_throttled_job_is_work_and_not_time(checkpoints):
     run = k8slab.Simulation(nodes(2), jobs(cpu_limit=1), **settings).run("completion")
     assert run.frames.jobs["lost_work_s"].tolist() == [250]
     assert run.metrics["useful_work_percent"][0] == pytest.approx(100 * 1200 / (run.until_ns / 1e9))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_throttled_jobs_end_at_the_same_times_whether_or_not_the_run_tracks_progress(seed):
+    rng = np.random.default_rng(seed)
+    table = jobs(
+        24,
+        cpu=rng.integers(1, 3, 24),
+        memory="100Mi",
+        arrival_s=np.repeat(np.sort(rng.integers(0, 900, 12)), 2),
+        duration_s=rng.integers(60, 600, 24),
+        gang=[f"g{row // 2}" if row % 6 < 2 else None for row in range(24)],
+    )
+    cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 4, "memory": "8Gi"}).with_overcommit(cpu=2)
+    outage = sim.ListedFailures(events=[{"at": "7m", "duration": "2m", "node": "a"}])
+    plain = k8slab.Simulation(cluster, table, usage=sim.RandomUsage(cpu=1, memory=0.5), faults=[outage], seed=seed)
+    runs = plain.run("completion"), plain.replaced(speed=lambda job: 1).run("completion")
+    assert runs[0].metrics["cpu_throttled_percent"][0] > 5
+    for column in "end_s", "lost_work_s":
+        np.testing.assert_allclose(runs[0].frames.jobs[column], runs[1].frames.jobs[column], atol=1e-3)
 
 
 def test_throttled_job_works_on_while_its_node_is_cut_off():
