@@ -36,8 +36,6 @@ class JobInputs(OrderInputs):
     progress: JobProgress
     read_neighbors = False
     call_ns: int | None = None
-    # None in older pickles, which have the time of the last call instead.
-    _clock: ClockPort | None = None
 
     def __init__(
         self,
@@ -56,9 +54,7 @@ class JobInputs(OrderInputs):
     @property
     def now_ns(self) -> int:  # type: ignore[override]
         """The present, so that a job that is kept beyond a call stays up to date."""
-        if self.call_ns is not None:
-            return self.call_ns
-        return vars(self)["now_ns"] if self._clock is None else self._clock.now()
+        return self._clock.now() if self.call_ns is None else self.call_ns
 
 
 class ActiveJob(QueuedJob):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import NEVER
@@ -35,10 +35,6 @@ class CommitRecord:
     retries: list[int] = field(default_factory=list)
     journal_rows: list[range] = field(default_factory=list)
     waiting: dict[str, int] = field(default_factory=dict)
-
-    def __setstate__(self, attributes: dict[str, Any]) -> None:
-        # Older pickles lack them.
-        vars(self).update({"journal_rows": [range(0)] * len(attributes["writes"]), "waiting": {}, **attributes})
 
 
 class LeaderGatedController:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -62,8 +62,6 @@ class ReadyStart:
     # After the kubelets, which mark the pods on a node that is down as never ready.
     rank: int = Rank.KUBELET
     watches_nodes = False
-    # Only in older pickles: the workloads of which every pod that was bound at time 0 skipped its startup.
-    _owners: Sequence[int] = ()
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -84,11 +82,6 @@ class ReadyStart:
         self._seen_version = -1
         self._seen_pods = world.state.pod_count
 
-    def __setstate__(self, attributes: dict[str, Any]) -> None:
-        # Older pickles lack them.
-        vars(self).update(_unbound=set(), _skipped_ns={}, _last_turn_ns=-1)
-        vars(self).update(attributes)
-
     def expect(self, counts: Mapping[int, int]) -> None:
         """Add a number of initial replicas for each of some workloads."""
         self._uncreated.update(counts)
@@ -103,7 +96,6 @@ class ReadyStart:
     def has_skipped(self, rows: Ints, start_ns: Ints) -> Mask:
         """Return bool[n]: whether the container of each pod that started at this time skipped its startup."""
         skipped_ns = np.array([self._skipped_ns.get(row, NEVER) for row in rows.tolist()], dtype=np.int64)
-        skipped_ns[np.isin(self._state.pod_owner[rows], self._owners)] = 0
         return np.asarray(skipped_ns == start_ns)
 
     def is_setting_up(self, now_ns: int) -> bool:
