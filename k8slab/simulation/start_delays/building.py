@@ -35,7 +35,7 @@ def build_start_delays(world: World, inputs: RunInputs) -> None:
             for name, row in _initial_copies(world, setting):
                 caches.put(needs.item(name), delays.node(row), 0, is_permanent=isinstance(needs, FileNeeds))
     delays.adopt(np.flatnonzero(state.pod_node >= 0), 0)
-    world.start_delays = state.start_delays = world.kubelets.start_delays = delays
+    world.start_delays = state.__k8slab_start_delays__ = world.kubelets.start_delays = delays
     world.calendar.add(delays)
     if isinstance(world.scheduler, JobScheduler):
         world.scheduler.parts.start_delays = delays

@@ -50,7 +50,7 @@ class StoredPod(NamedTuple):
         return None if column is None else column[self.row]
 
     def number(self, key: str) -> float:
-        return self.state.pod_number(key, self.row)
+        return self.state.__k8slab_pod_number__(key, self.row)
 
     @property
     def spec(self) -> PodSpec:
