@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sized
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import numpy as np
 
@@ -90,9 +90,6 @@ class NodeManager:
         self._on_change = on_change
         # Node row -> the controller that deleted its object, and when the garbage collector deletes its pods.
         self._deletions: dict[int, tuple[str, int]] = {}
-
-    def __setstate__(self, attributes: dict[str, Any]) -> None:
-        vars(self).update({"_on_change": None, "_deletions": {}, **attributes})  # Older pickles lack them.
 
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:

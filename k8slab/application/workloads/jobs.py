@@ -10,7 +10,7 @@ import math
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
@@ -53,10 +53,6 @@ class _Progress:
     failure: str = ""
     lost: list[int] = field(default_factory=list)
     predecessors: dict[int, int] = field(default_factory=dict)
-
-    def __setstate__(self, attributes: dict[str, Any]) -> None:
-        # Older pickles lack them.
-        vars(self).update({"lost": [], "predecessors": {}, **attributes})
 
 
 class Jobs(Reconciler):
