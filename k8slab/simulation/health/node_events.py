@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -20,7 +20,6 @@ from k8slab.errors import InputError
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import DELETE, NOT_READY, PARTITION, TAINT, FaultTimes
 from k8slab.simulation.health.faults import ListedFailures
-from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.kubelets import Kubelets
 
 HANDLED_EFFECTS: Final = frozenset({PARTITION, NOT_READY, TAINT, DELETE})
@@ -44,9 +43,9 @@ class _Change(NamedTuple):
     condition: _Condition
 
 
-def check_partitions(world: World, effects: Container[int]) -> None:
-    """Raise InputError for a partition in a run whose jobs are finished by `JobProgress`, which cannot defer that."""
-    if PARTITION in effects and world.parts.progress is not None:
+def refuse_partitions(faults: Sequence[Fault]) -> None:
+    """Raise InputError for a partition. A `JobProgress` cannot defer the report of a completion until it ends."""
+    if PARTITION in listed_effects(faults):
         raise InputError(
             'the effect "partition" is not modeled with checkpoints, speeds, elastic jobs or a preemptive queue. '
             'Use "silent" or "down".'

@@ -27,12 +27,10 @@ def has_size_ranges(part: Part) -> bool:
 
 def with_elastic_pods(parts: Sequence[Part]) -> tuple[Part, ...]:
     """Return the parts with each elastic job as a gang of equal pods. Raises InputError for an invalid range."""
-    return tuple(_expanded(part) if has_size_ranges(part) else part for part in parts)
+    return tuple(_expanded(part) if isinstance(part, Workload) and has_size_ranges(part) else part for part in parts)
 
 
-def _expanded(part: Part) -> Workload:
-    if not isinstance(part, Workload):
-        raise InputError(f"stream {part.name!r} has a range of sizes, but only the jobs of a Workload can be elastic")
+def _expanded(part: Workload) -> Workload:
     job = job_numbers(part.columns(part.schema))
     count = np.bincount(job)
     first = np.unique(job, return_index=True)[1]

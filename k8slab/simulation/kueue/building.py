@@ -43,8 +43,6 @@ def build_kueue(world: World, settings: Kueue) -> None:
     template, templates = _templates(pods, world.jobs.bare, settings.config)
     watcher = None
     if settings.config.topologies:
-        if world.scheduler.parts.topology is not None:
-            raise InputError("both Kueue and the queue policy have a topology; expected only one of them")
         if isinstance(world.scheduler.placer, PlacementService):
             world.scheduler.placer.expect_assigned_nodes()
         watcher = NodeWatcher(world.state, world.scheduler.parts.table, settings.config)

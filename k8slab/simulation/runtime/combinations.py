@@ -9,6 +9,7 @@ from k8slab.simulation.jobs.building import needs_job_scheduler
 from k8slab.simulation.jobs.elastic import has_size_ranges
 from k8slab.simulation.runtime.settings import RunInputs
 from k8slab.simulation.schedulers import is_timed
+from k8slab.simulation.workloads.specs import PodStream
 
 
 def job_queue_cause(inputs: RunInputs) -> str:
@@ -38,6 +39,12 @@ def pod_scheduler_cause(inputs: RunInputs) -> str:
     return "schedulers with a count above 1 or a decision time" if _takes_time(inputs) else ""
 
 
+def tracks_progress(inputs: RunInputs) -> bool:
+    """Return whether a `JobProgress` finishes the run's jobs."""
+    settings = inputs.checkpoints, inputs.speed, inputs.queue.preemption, inputs.queue.allocate
+    return any(settings) or any(map(has_size_ranges, inputs.parts))
+
+
 def check_combination(inputs: RunInputs) -> None:
     """Raise InputError for two settings that exclude each other."""
     if (subject := pod_scheduler_cause(inputs)) and (cause := job_queue_cause(inputs)):
@@ -48,6 +55,17 @@ def check_combination(inputs: RunInputs) -> None:
         )
     if inputs.kueue is not None and any(map(has_size_ranges, inputs.parts)):
         raise InputError("elastic jobs are not modeled under Kueue. Remove their size ranges")
+    for part in inputs.parts:
+        if isinstance(part, PodStream) and has_size_ranges(part):
+            raise InputError(
+                f"stream {part.name!r} has a range of sizes, but only the jobs of a Workload can be elastic"
+            )
+    if inputs.kueue is not None and inputs.kueue.config.topologies and inputs.queue.topology is not None:
+        raise InputError("both Kueue and the queue policy have a topology; expected only one of them")
+    if inputs.faults and tracks_progress(inputs):
+        from k8slab.simulation.health.node_events import refuse_partitions
+
+        refuse_partitions(inputs.faults)
     if len(inputs.autoscalers) > 1:
         from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
         from k8slab.simulation.node_autoscaling.karpenter import Karpenter
