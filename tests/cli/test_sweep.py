@@ -1,6 +1,7 @@
 """`k8slab sweep` over the keys of a scenario."""
 
 import json
+import re
 import tomllib
 
 import pytest
@@ -8,6 +9,7 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.cli import app
+from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.runtime.scenario import parse_scenario
 from k8slab.experiments.sweeps.scenario_grid import parse_settings, scenario_plan
 
@@ -28,6 +30,7 @@ requests = { cpu = "1" }
 name = "db"
 requests = { cpu = "1" }
 """
+ONLY_WEB = SCENARIO[: SCENARIO.index("[[stream]]")] + SCENARIO[SCENARIO.index("[[deployment]]") :]
 
 
 @pytest.fixture
@@ -39,6 +42,30 @@ def sweep(tmp_path, monkeypatch):
     (tmp_path / "scenario.toml").write_text(SCENARIO)
     (tmp_path / "nodes.csv").write_text("node,cpu,memory\na,8,16Gi\n")
     return lambda *options: CliRunner().invoke(app, ["sweep", "scenario.toml", "-s", "2", "--workers", "1", *options])
+
+
+@pytest.mark.parametrize("values", ["load_factor=1,2", "tenant_weights.default=1,2"])
+def test_setting_that_no_combination_uses_is_refused_before_the_first_run(sweep, tmp_path, values):
+    (tmp_path / "scenario.toml").write_text(ONLY_WEB if "load" in values else SCENARIO)
+    done = sweep("--set", values)
+    assert done.exit_code == 2
+    assert f"scenario.toml: {re.split('[.=]', values)[0]} has no effect" in done.output
+    assert not (tmp_path / "sweep").exists()
+
+
+@pytest.mark.usefixtures("sweep")
+def test_setting_that_one_combination_uses_is_accepted():
+    table = tomllib.loads("tenant_weights = { default = 2 }" + SCENARIO)
+    assert len(scenario_plan(table, "scenario.toml", None, {"queue": ["easy", "drf"]}, 1).arguments) == 2
+    with pytest.raises(InputError, match="tenant_weights has no effect"):
+        scenario_plan(table, "scenario.toml", None, {"queue": ["easy", "fcfs"]}, 1)
+
+
+@pytest.mark.usefixtures("sweep")
+def test_single_scenario_opens_with_a_setting_without_effect():
+    with pytest.warns(InputWarning, match="queue has no effect, because the run has no jobs"):
+        assert parse_scenario('queue = "easy"' + ONLY_WEB).simulation.queue.name == "easy"
+    assert parse_scenario('queue = "easy"' + SCENARIO).simulation.queue.name == "easy"
 
 
 @pytest.mark.long

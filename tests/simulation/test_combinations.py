@@ -287,6 +287,41 @@ def test_variants_share_a_setting():
     assert "tenant weights" not in run("drf", 0).simulation.replaced(queue="easy").run("1m").methods()
 
 
+def weighted_run(queue, seed):
+    return k8slab.Simulation(NODES, TENANTS, queue=queue, tenant_weights={"team": 2}, seed=seed).run("1m").metrics
+
+
+def weighted_copy(queue, seed):
+    base = k8slab.Simulation(NODES, TENANTS, tenant_weights={"team": 2}, seed=seed)
+    return base.replaced(queue=queue).run("1m")
+
+
+def weighted_replay(queue, seed):
+    return k8slab.replay(TENANTS, NODES, queue=queue, tenant_weights={"team": 2}, seed=seed, workers=1)
+
+
+def nested_sweep(queue, seed):
+    return k8slab.sweep(weighted_run, {"queue": [queue]}, seeds=[seed], workers=1)
+
+
+@pytest.mark.parametrize("function", [weighted_run, weighted_copy, weighted_replay, nested_sweep])
+def test_sweep_refuses_a_setting_only_if_no_combination_uses_it(function):
+    with pytest.raises(InputError, match="tenant_weights has no effect, because the queue") as refusal:
+        k8slab.sweep(function, {"queue": ["easy", "fcfs"]}, seeds=50, workers=1)
+    assert refusal.value.partial.frame["seed"].tolist() == [0, 0]
+    for queues in (["easy", "drf"], ["drf", "easy"]):
+        assert k8slab.sweep(function, {"queue": queues}, seeds=1, workers=1).failures.empty
+
+
+def test_sweep_refuses_a_setting_that_only_later_combinations_give(tmp_path):
+    def run(factor, seed):
+        return k8slab.Simulation(NODES, WEB, load_factor=factor, seed=seed).run("10s")
+
+    for _ in range(2):  # The second call finds all runs in the folder.
+        with pytest.raises(InputError, match="load_factor has no effect"):
+            k8slab.sweep(run, {"factor": [1, 2]}, seeds=1, workers=1, out=tmp_path)
+
+
 @pytest.mark.parametrize(("queue", "starts"), [(None, [0, 30, 60, 80]), ("sjf", [0, 60, 40, 30])])
 def test_replay_orders_the_jobs_that_kueue_admits(queue, starts):
     node = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 2, "memory": "64Gi"})

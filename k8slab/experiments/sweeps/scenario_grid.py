@@ -19,7 +19,9 @@ from k8slab.experiments.runtime.scenario_files import protect_named_files
 from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.sweeps.grid import checked_grid, queue_parameter
 from k8slab.experiments.sweeps.sweep import Plan
+from k8slab.simulation.runtime.ineffective import Reasons, refuse_unused, shared_settings
 from k8slab.simulation.runtime.run_length import check_default_length
+from k8slab.validation import error_context
 
 
 def parse_settings(settings: Iterable[str]) -> dict[str, list[Any]]:
@@ -60,6 +62,7 @@ def scenario_plan(
     protect_named_files(table, folder or Path())  # No combination names the files that the grid replaces.
     scenarios: list[Scenario] = []
     datasets: dict[str, Any] = {}
+    reasons: list[Reasons] = []
     for labels in product(*values.values()):
         combination = dict(zip(values, labels, strict=True))
         changed = copy.deepcopy(dict(table))
@@ -68,12 +71,16 @@ def scenario_plan(
                 _assign(changed, key, values[key][label])
             # As in `k8slab simulate`, a file on the command line is relative to the working directory.
             files = {key: changed[key] for key in ("policy", "queue") if key in combination}
-            scenarios.append(_sharing_datasets(build_scenario(changed, source, folder=folder, **files), datasets))
+            with shared_settings() as found:
+                scenarios.append(_sharing_datasets(build_scenario(changed, source, folder=folder, **files), datasets))
+            reasons.append(found)
             check_default_length(scenarios[-1].simulation, scenarios[-1].until)
         except InputError as error:
             if not combination:
                 raise
             raise InputError(f"with {describe_combination(combination)}: {error}") from error
+    with error_context(source):
+        refuse_unused(reasons)
     first_seed = scenarios[0].simulation.seed
     return Plan(
         name=Path(source).name,
