@@ -72,7 +72,6 @@ def sweep_command(
     A key is a path in the scenario file, with dots between its parts. A table
     in a list, such as a stream or a fault, is chosen by its name, kind or index.
     Each run is stored as it finishes, and the same command resumes after Ctrl-C.
-    The saved result keeps --metric only together with --baseline or --better.
 
     [bold]Examples[/bold]
 

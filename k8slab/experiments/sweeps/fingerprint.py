@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterable
+from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -38,6 +39,19 @@ def package_digest() -> str:
     """Return a hash of k8slab's source and of NumPy's version, which determines the random numbers."""
     files = sorted(Path(k8slab.__file__).parent.rglob("*.py"))
     return fingerprint.hash_of([k8slab.__version__, np.__version__, *(file_digest(file) for file in files)])
+
+
+def installed_packages() -> dict[str, str]:
+    """Return a hash of each installed package, by name. It also changes if other code keeps the same version."""
+    digests: dict[str, str] = {}
+    for package in metadata.distributions():  # In the order of sys.path.
+        # Scripts, whose paths begin with "..", contain the path of the environment.
+        records = (package.read_text("RECORD") or "").splitlines()
+        modules = sorted(line for line in records if ".py," in line and not line.startswith(".."))
+        headers = package.metadata
+        if "Name" in headers and "Version" in headers:  # An interrupted installation can leave neither.
+            digests.setdefault(headers["Name"], fingerprint.hash_of([headers["Version"], *modules]))
+    return digests
 
 
 def file_digest(path: str | Path) -> str:

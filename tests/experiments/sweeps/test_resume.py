@@ -1,6 +1,7 @@
 """A sweep with `out` stores its runs, resumes, and repeats those whose code or inputs have changed."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -170,6 +171,35 @@ def test_foreign_or_newer_journal_is_left_unchanged(header, message, tmp_path):
     with pytest.raises(InputError, match=message):
         k8slab.sweep(counting([]), {"x": [1]}, 1, out=tmp_path, workers=1, resume=True)
     assert (tmp_path / "runs.jsonl").read_text() == header
+
+
+def install(folder, name, version, checksum):
+    """Write the files in which pip records a package."""
+    for earlier in folder.glob(f"{name}-*"):
+        shutil.rmtree(earlier)
+    info = folder / f"{name}-{version}.dist-info"
+    info.mkdir(parents=True)
+    (info / "METADATA").write_text(f"Name: {name}\nVersion: {version}\n")
+    (info / "RECORD").write_text(f"{name}.py,sha256={checksum},1\n")
+
+
+@pytest.mark.usefixtures("undrawn")
+@pytest.mark.parametrize(("version", "checksum"), [("2.0", "first"), ("1.0", "second")])
+def test_runs_are_repeated_only_after_an_installed_package_has_changed(version, checksum, tmp_path, monkeypatch):
+    def stored_runs():
+        k8slab.sweep(define(), {"x": [1, 2]}, 1, out=tmp_path / "out", workers=1, resume=True)
+        return journal_runs(tmp_path / "out")
+
+    packages = tmp_path / "packages"
+    install(packages, "solver", "1.0", "first")
+    monkeypatch.syspath_prepend(packages)
+    assert stored_runs() == 2
+    install(packages, "unrelated", "1.0", "first")
+    assert stored_runs() == 2
+    install(packages, "solver", version, checksum)
+    with pytest.warns(InputWarning, match="Repeating 2 stored runs, because the package solver changed"):
+        assert stored_runs() == 4
+    assert stored_runs() == 4
 
 
 KILLED = f"""{NOTEBOOK}
