@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.cli import app
+from k8slab.domain.pod_spec import RESTART_ALL_FEATURE
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.runtime.scenario import parse_scenario
 from k8slab.experiments.sweeps.scenario_grid import parse_settings, scenario_plan
@@ -42,6 +43,25 @@ def sweep(tmp_path, monkeypatch):
     (tmp_path / "scenario.toml").write_text(SCENARIO)
     (tmp_path / "nodes.csv").write_text("node,cpu,memory\na,8,16Gi\n")
     return lambda *options: CliRunner().invoke(app, ["sweep", "scenario.toml", "-s", "2", "--workers", "1", *options])
+
+
+@pytest.mark.usefixtures("sweep")
+def test_combinations_share_only_inputs_that_are_equal_in_all_parts(tmp_path):
+    for size, features in ((1, []), (2, [RESTART_ALL_FEATURE])):
+        container = {"name": "main", "resources": {"requests": {"memory": "1Gi"}, "limits": {"memory": f"{size}Gi"}}}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {"containers": [container]}}
+        status = {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "9"}, "declaredFeatures": features}
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}, "status": status}
+        (tmp_path / f"pod{size}.json").write_text(json.dumps(pod))
+        (tmp_path / f"node{size}.json").write_text(json.dumps(node))
+    grid = {"cluster.file": ["node1.json", "node2.json"], "trace.file": ["pod1.json", "pod2.json"]}
+    plan = scenario_plan({"until": "10m", "trace": [{}]}, "scenario.toml", None, grid, 1)
+    clusters = [simulation.cluster for simulation, _ in plan.arguments]
+    traces = [simulation.parts[0] for simulation, _ in plan.arguments]
+    assert [dict(trace.manifest_limits[0])["memory"] / 2**30 for trace in traces] == [1, 2, 1, 2]
+    assert [RESTART_ALL_FEATURE in str(list(cluster.labels)) for cluster in clusters] == [False, False, True, True]
+    assert clusters[0] is clusters[1]
+    assert traces[0] is traces[2]
 
 
 @pytest.mark.parametrize("values", ["load_factor=1,2", "tenant_weights.default=1,2"])

@@ -13,6 +13,7 @@ import numpy as np
 import k8slab
 from k8slab._user_code import fingerprint
 from k8slab.datasets import Cluster, Workload
+from k8slab.domain.pod_spec import FEATURE_LABEL_PREFIX
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.saved.ownership import checksum
 
@@ -25,13 +26,16 @@ class Fingerprinter(fingerprint.Fingerprinter):
         self.sources: set[str] = set()
 
     def _parts(self, value: Any) -> Iterable[str]:
-        if isinstance(value, Cluster | Workload):
+        # Each `content_hash` omits a few parts that a run can read.
+        if isinstance(value, Workload):
             self.sources.add(value.source)
-            pods = value if isinstance(value, Workload) else value.bound
-            unhashed = (
-                [] if pods is None else [repr(item) for item in (pods.__k8slab_origin__, pods.__k8slab_files__) if item]
-            )
-            return [value.content_hash(), self.digest(None if pods is None else pods.manifest_limits), *unhashed]
+            omitted = value.manifest_limits, value.__k8slab_origin__, value.__k8slab_files__
+            return [value.content_hash(), self.digest(omitted)]
+        if isinstance(value, Cluster):
+            self.sources.add(value.source)
+            features = {key: column for key, column in value.labels.items() if key.startswith(FEATURE_LABEL_PREFIX)}
+            limits = None if value.bound is None else value.bound.manifest_limits
+            return [value.content_hash(), self.digest((features, limits))]
         return [self.digest(value.manifest())] if isinstance(value, Run) else super()._parts(value)
 
 

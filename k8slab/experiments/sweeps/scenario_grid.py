@@ -17,6 +17,7 @@ from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.scenario import Scenario, build_scenario
 from k8slab.experiments.runtime.scenario_files import protect_named_files
 from k8slab.experiments.seeds import seed_list
+from k8slab.experiments.sweeps.fingerprint import Fingerprinter
 from k8slab.experiments.sweeps.grid import checked_grid, queue_parameter
 from k8slab.experiments.sweeps.sweep import Plan
 from k8slab.simulation.runtime.ineffective import Reasons, refuse_unused, shared_settings
@@ -101,13 +102,9 @@ def _run_scenario(simulation: Any, until: str | float, seed: int) -> Run:
 def _sharing_datasets(scenario: Scenario, known: dict[str, Any]) -> Scenario:
     """Replace the cluster and the traces with equal ones from earlier scenarios, so that workers get each once."""
     simulation = scenario.simulation
-    cluster = known.setdefault(simulation.cluster.content_hash(), simulation.cluster)
-    parts = [
-        known.setdefault(f"{part.content_hash()} {part.__k8slab_origin__} {part.__k8slab_files__}", part)
-        if isinstance(part, Workload)
-        else part
-        for part in simulation.parts
-    ]
+    digest = Fingerprinter().digest
+    cluster = known.setdefault(digest(simulation.cluster), simulation.cluster)
+    parts = [known.setdefault(digest(part), part) if isinstance(part, Workload) else part for part in simulation.parts]
     return replace(scenario, simulation=simulation.replaced(cluster=cluster, workload=parts))
 
 
