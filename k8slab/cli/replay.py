@@ -426,7 +426,7 @@ def replay_command(
                 tenant_weights=weights,
                 seeds=chosen_seeds,
                 resample=resample is not None,
-                block=_optional_time(block),
+                block=parse_time(block),
                 metric=metric or None,
                 baseline=_queue_name(baseline, queue or []),
                 better=better,
@@ -479,15 +479,11 @@ def _read_queues(texts: list[str] | None, *, has_kueue: bool) -> list[QueuePolic
 def _read_checkpoints(interval: str | None, restart_cost: str | None, cost: str | None) -> Checkpoints | None:
     from k8slab.application.jobs.progress import Checkpoints
 
-    interval_time = _optional_time(interval)
-    restart_time = _optional_time(restart_cost)
+    interval_time = parse_time(interval)
+    restart_time = parse_time(restart_cost)
     if interval_time is None and restart_time is None and cost is None:
         return None
-    return Checkpoints(interval_time, restart_time or 0, cost=_optional_time(cost) or 0)
-
-
-def _optional_time(text: str | None) -> str | float | None:
-    return None if text is None else parse_time(text)
+    return Checkpoints(interval_time, restart_time or 0, cost=parse_time(cost) or 0)
 
 
 def _read_kueue(

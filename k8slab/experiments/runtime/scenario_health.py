@@ -56,8 +56,7 @@ def read_health(reader: _Reader, settings: Table, cluster: Cluster, parts: Seque
         _check_name(reader, f"[health.probes.{name}]", "workload", name, names)
     arguments["budgets"] = tuple(_budgets(reader, settings, names))
     arguments["drains"] = tuple(_drains(reader, settings, cluster))
-    result: Health = reader.checked("[health]", Health, **arguments)
-    return result
+    return reader.checked("[health]", Health, **arguments)
 
 
 def check_faults(
@@ -72,7 +71,7 @@ def check_faults(
 def _budgets(reader: _Reader, settings: Table, names: Sequence[str]) -> list[DisruptionBudget]:
     results = []
     for table, where in reader.tables(settings, "budget"):
-        budget: DisruptionBudget = reader.build(DisruptionBudget, table, where)
+        budget = reader.build(DisruptionBudget, table, where)
         if budget.workload:
             _check_name(reader, f"{where}, workload", "workload", budget.workload, names)
         results.append(budget)
@@ -82,7 +81,7 @@ def _budgets(reader: _Reader, settings: Table, names: Sequence[str]) -> list[Dis
 def _drains(reader: _Reader, settings: Table, cluster: Cluster) -> list[Drain]:
     results = []
     for table, where in reader.tables(settings, "drain"):
-        drain: Drain = reader.build(Drain, table, where)
+        drain = reader.build(Drain, table, where)
         _check_name(reader, f"{where}, node", "node", drain.node, list(cluster.names))
         results.append(drain)
     return results
@@ -121,5 +120,4 @@ def _probes(reader: _Reader, value: Any, where: str) -> Probes:
             arguments[key] = reader.checked(f"{where}, {key}", Probe, ProbeKind(key), **item)
         else:
             arguments[key] = raw
-    result: Probes = reader.checked(where, Probes, **arguments)
-    return result
+    return reader.checked(where, Probes, **arguments)
