@@ -7,10 +7,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
-from rich.console import Console
-from rich.table import Table
 
-from k8slab.cli.console import plain, print_json, print_message, report_spinner, show_answer
+from k8slab.cli.console import print_json, print_message, print_table, report_spinner, show_answer
 from k8slab.cli.options import (
     JsonOption,
     NoReportOption,
@@ -147,13 +145,8 @@ def reproduce_command(
 def _print_summary(result: Reproduction, report: Path | None) -> None:
     from k8slab.experiments.fgd.reproduction import short_name
 
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    policies = result.results["policy"].unique().tolist()
-    table.add_column("unallocated GPUs (%)", no_wrap=True)
-    for policy in policies:
-        table.add_column(plain(short_name(policy)), justify="right", no_wrap=True)
-    means = result.results.groupby(["trace", "policy"], sort=False)["alloc_100"].mean()
-    for trace in result.results["trace"].unique():
-        table.add_row(plain(trace), *(f"{100 - means[trace, policy]:.2f}" for policy in policies))
-    Console().print(table)
+    runs = result.results
+    means = runs.groupby(["trace", "policy"])["alloc_100"].mean().unstack()
+    cells = (100 - means.loc[runs["trace"].unique(), runs["policy"].unique()]).map("{:.2f}".format)
+    print_table(cells.rename(columns=short_name).reset_index(names="unallocated GPUs (%)"))
     show_answer(result.answer(), report)

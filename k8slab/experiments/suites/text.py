@@ -15,6 +15,7 @@ from k8slab.analysis.trials.question import question_of
 from k8slab.application.jobs.papers import paper_sentences
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.study_metrics import SUITE_SOURCES, direction_of
+from k8slab.experiments.suites.aggregates import differ_in_scale
 from k8slab.units import comment, counted, joined
 
 if TYPE_CHECKING:
@@ -112,12 +113,8 @@ def worst_first(result: SuiteComparison, policy: str) -> pd.DataFrame:
     return result.by_input(policy).sort_values(["ratio", "lead"], ascending=[False, True], ignore_index=True)
 
 
-def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) -> str:
-    """Give the wins, the aggregates and the cautions.
-
-    differ_in_scale : whether the inputs differ so much in scale that the geometric mean ratio is the main figure
-    is_unclear      : whether the interquartile mean and the geometric mean ratio have different leaders
-    """
+def answer(result: SuiteComparison) -> str:
+    """Give the wins, the aggregates and the cautions."""
     name = result.subject
     rows = list(result.summary().itertuples())
     subject = next(row for row in rows if row.policy == name)
@@ -135,7 +132,8 @@ def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) 
         f"{'higher' if result.higher_is_better else 'lower'} is better."
     )
     # If the winner is unclear, a caution names both leaders and gives their ratios.
-    ratios = _ratio_sentence(heading, subject, others) if differ_in_scale and not is_unclear else ""
+    is_clear = result._normalized_leader == result.ranked()[0]
+    ratios = _ratio_sentence(heading, subject, others) if is_clear and differ_in_scale(result._means) else ""
     worst = "" if cautions else worst_sentence(result)
     return paragraph(wins, ratios, interquartile, worst, trade_off(result), _realism_sentence(result), *cautions)
 
@@ -144,7 +142,7 @@ def leaders(result: SuiteComparison) -> list[Favored]:
     """Return the leaders by either aggregate, and the subject if it wins on any input."""
     rows = result.summary().set_index("policy")
     names = [result.subject] if rows["wins"][result.subject] else []
-    names += [result.ranked()[0], str(rows["geomean_ratio"].round(9).idxmin())]
+    names += [result.ranked()[0], result._normalized_leader]
     return Pairing.by_name(result.trials, result.manifest()["baseline"]).favoring(map(result.policies.index, names))
 
 
