@@ -54,7 +54,7 @@ def generated_suite(name: str) -> k8slab.datasets.Suite:
 def slowdowns(file: str) -> pd.Series:
     """Return each queue's geometric mean of the mean bounded slowdown, over weeks of a log at 80 % load."""
     log = k8slab.datasets.load_trace(data_path("traces", file))
-    weeks = k8slab.datasets.window_suite({"log": log}, "7d", load=0.8, part="all")
+    weeks = k8slab.datasets.window_suite({"log": log}, "7d", load=0.8, part="all", warmup=0)
     names = list(weeks.inputs)
     chosen = [names[int((week + 0.5) * len(names) / WEEKS)] for week in range(WEEKS)]
     weeks = replace(weeks, inputs={name: weeks.inputs[name] for name in chosen})

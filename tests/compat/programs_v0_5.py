@@ -296,7 +296,7 @@ def suite_of(read):
 
 
 def windows():
-    suite = k8slab.datasets.window_suite({"log": log()}, "1h", part="all", gpus=8)
+    suite = k8slab.datasets.window_suite({"log": log()}, "1h", part="all", gpus=8, warmup=0)
     parts = {part: list(suite.select(part).inputs) for part in ("tune", "report")}
     return {**parts, **of_suite(run_suite(suite, metric="wait_max"))}
 

@@ -49,7 +49,7 @@ def window_suite(
     load: float | None = None,
     *,
     part: str = REPORT,
-    warmup: Span = 0,
+    warmup: Span | None = None,
     cluster: Cluster | None = None,
     processors: int | None = None,
     gpus: int | None = None,
@@ -70,10 +70,10 @@ def window_suite(
         then left out. By default, windows are not scaled.
     part : str, default "report"
         "report", "tune", "all", or the name of one log or window.
-    warmup : str or float, default 0
+    warmup : str or float, optional
         The jobs of this period before each window fill the machine, and are left out of the metrics. They count
-        toward `load`. Without them, a window starts on an empty machine. `replay` warns if a log's windows reach less
-        than 80 % of their load, and proposes a warm-up.
+        toward `load`. By default it is as long as a window, and with 0, a window starts on an empty machine. `replay`
+        warns if a log's windows reach less than 80 % of their load, and proposes a longer warm-up.
     cluster : Cluster, optional
         The nodes for all logs. By default, all windows of a log run on that log's pool; see `Trace.pool`.
     processors, gpus : int, optional
@@ -99,11 +99,12 @@ def window_suite(
     --------
     >>> from k8slab.datasets import example_trace
     >>> list(window_suite({"example": example_trace()}, "2d", load=0.8).inputs)
-    ['example/3', 'example/4', 'example/5']
+    ['example/3', 'example/4']
     """
     if cluster is not None and not isinstance(cluster, Cluster):
         raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
     windowing = Windowing.of(window, load)
+    warmup = window if warmup is None else warmup
     sizes = {name: size for name, size in (("processors", processors), ("gpus", gpus)) if size is not None}
     named = _named_logs(logs)
     inputs: dict[str, SuiteInput] = {}

@@ -18,7 +18,7 @@ def jobs(submits=SUBMITS):
 
 
 def suite_of(submits=SUBMITS, window=100, load=None, **options):
-    return window_suite({"log": load_trace(jobs(submits))}, window, load, **{"processors": 2, **options})
+    return window_suite({"log": load_trace(jobs(submits))}, window, load, **{"processors": 2, "warmup": 0, **options})
 
 
 def submit_times(suite):
@@ -50,7 +50,7 @@ def test_each_window_is_scaled_to_the_load():
 def test_jobs_larger_than_the_machine_add_no_load():
     log = load_trace(jobs([0, *SUBMITS]))
     with pytest.warns(InputWarning, match="left out 1 job larger than the machine"):
-        suite = window_suite({"log": log}, 100, 0.5, processors=1, part="log/1")
+        suite = window_suite({"log": log}, 100, 0.5, processors=1, part="log/1", warmup=0)
     assert submit_times(suite) == {"log/1": [0, 40]}
 
 
@@ -63,14 +63,14 @@ def test_warm_up_precedes_each_window():
 
 def test_windows_run_on_the_pool_of_the_whole_log():
     log = jobs().drop(columns="duration").assign(start=SUBMITS, end=[submit + 10 for submit in SUBMITS])
-    suite = window_suite({"log": load_trace(log)}, 100, None)
+    suite = window_suite({"log": load_trace(log)}, 100, None, warmup=0)
     assert suite.inputs["log/4"].options == {"processors": 2}
 
 
 def test_load_on_a_cluster_counts_its_gpus():
     cluster = k8slab.Cluster.from_frame(pd.DataFrame({"node": ["a", "b"], "cpu": 64, "memory": "64Gi", "gpu": 2}))
     trace = load_trace(pd.DataFrame({"submit": SUBMITS, "duration": 10, "gpus": 1}))
-    suite = window_suite(trace, 100, 0.5, cluster=cluster)
+    suite = window_suite(trace, 100, 0.5, cluster=cluster, warmup=0)
     assert list(submit_times(suite).values()) == [[0, 10], [0, 10]]
     assert suite.seeds == 16
 
@@ -87,14 +87,16 @@ def test_many_jobs_in_the_incomplete_window_are_reported():
 
 
 def test_only_generated_logs_count_as_synthetic():
-    suite = window_suite({"made": example_trace(200), "mine": load_trace(jobs([0, 3e4, 6e4]))}, "8h", processors=128)
+    suite = window_suite(
+        {"made": example_trace(200), "mine": load_trace(jobs([0, 3e4, 6e4]))}, "8h", processors=128, warmup=0
+    )
     assert {item.log: item.is_synthetic for item in suite.inputs.values()} == {"made": True, "mine": False}
 
 
 @pytest.mark.long
 def test_logs_are_named_after_their_files():
     jobs().to_csv("site-2.1.csv.gz", index=False)
-    assert list(window_suite("site-2.1.csv.gz", 200, processors=2).inputs) == ["site-2.1/2"]
+    assert list(window_suite("site-2.1.csv.gz", 200, processors=2, warmup=0).inputs) == ["site-2.1/2"]
     with pytest.raises(InputError, match="expected distinct names"):
         window_suite(["site-2.1.csv.gz"] * 2, 200)
 
@@ -119,7 +121,7 @@ def test_invalid_argument_is_refused(options, message):
 @pytest.mark.long
 def test_file_gives_the_windows_of_the_call():
     from_file = load_suite(f"{write_file()}:log/3")
-    from_call = window_suite({"log": "jobs.csv"}, 100, 0.5, processors=2)
+    from_call = window_suite({"log": "jobs.csv"}, 100, 0.5, processors=2, warmup=0)
     assert list(from_file.inputs) == ["log/3"]
     assert from_file.digest("log/3") == from_call.digest("log/3")
 
@@ -151,3 +153,10 @@ def test_log_with_a_part_has_all_its_windows_in_it(selection, names):
 def test_invalid_file_is_refused(head, extra, message):
     with pytest.raises(InputError, match=message):
         load_suite(write_file(head, extra))
+
+
+def test_each_window_follows_a_warm_up_of_its_own_length_by_default():
+    log = {"log": load_trace(jobs(range(0, 400, 10)))}
+    for options, sizes in (({}, [20, 20, 20]), ({"warmup": 0}, [10, 10, 10, 10])):
+        suite = window_suite(log, 100, part="all", processors=2, **options)
+        assert [len(suite.load(name, 0)[1]) for name in suite.inputs] == sizes

@@ -16,7 +16,7 @@ def replayed(count=18, gap_h=1, column="processors", **options):
     """Replay windows of four jobs of eight hours. At one job per hour, eight of ten processors would be busy."""
     log = load_trace(pd.DataFrame({"submit": np.arange(count) * gap_h * HOUR, "duration": 8 * HOUR, column: 1}))
     machine = {} if "cluster" in options else {column: 10}
-    suite = window_suite({"log": log}, 4 * gap_h * HOUR, part="log/1", **machine, **options)
+    suite = window_suite({"log": log}, 4 * gap_h * HOUR, part="log/1", **machine, **{"warmup": 0, **options})
     return k8slab.replay(suite=suite, queues=["fcfs", "easy"], seeds=1, workers=1)
 
 

@@ -330,7 +330,7 @@ def test_windows_of_a_log_are_ranked_by_a_given_metric_and_repeated():
     submits = [start + offset for start in (0, 1000, 2000) for offset in (0, 1, 2, 3)] + [3000, 3300, 3600, 3950]
     log = load_trace(pd.DataFrame({"submit": submits, "duration": [10, 200, 10, 10] * 4, "processors": 1}))
     log = replace(log, jobs=log.jobs.assign(estimate_s=[10.0, 300.0, 20.0, 20.0] * 4))
-    suite = window_suite({"log": log}, 1000, processors=1)
+    suite = window_suite({"log": log}, 1000, processors=1, warmup=0)
     with pytest.warns(InputWarning, match="No job waits in log/4, which decides nothing"):
         result = k8slab.replay(suite=suite, queues=["fcfs", "sjf"], metric="wait_mean", **QUIET)
     assert result.by_input()["mean"].tolist() == [(9 + 208 + 217) / 4, (8 + 17 + 29) / 4, 0, 0]
