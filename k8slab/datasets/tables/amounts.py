@@ -25,12 +25,13 @@ LIMIT: Final = 2**53  # float64 counts exactly up to here, and no cluster has 8 
 
 
 def read_quantities(
-    table: Table, column: str, resource: str, suffix: str | None, rows: Ints | None = None
+    table: Table, column: str, resource: str, suffix: str | None, rows: Ints | None = None, *, is_saved: bool = False
 ) -> Codes[Quantity]:
     """Return the valid quantity of each row; code -1 marks a cell without a value.
 
     `suffix` is the Kubernetes suffix of the unit that the heading states: "Gi" for "Memory (GiB)", and "" for
     "Memory (bytes)". It is None if the heading states no unit. With `rows`, the other cells count as empty.
+    With `is_saved`, an implausible amount is no error.
 
     Raises QuantityError with the row of an unreadable cell.
     """
@@ -55,7 +56,7 @@ def read_quantities(
         try:
             quantity = _quantity(table, column, cell, resource, suffix)
             value = float(parse_quantity(quantity))
-            if is_implausible(table, resource, value):
+            if is_implausible(table, resource, value) and not is_saved:
                 _check_unit(table, column, resource, cell, value, suffix)
         except InputError as error:
             problem = f"{column_cells.locate(int(np.argmax(codes == code)))}, column {column_cells.heading}: {error}"

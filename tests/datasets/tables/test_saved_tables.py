@@ -8,7 +8,7 @@ import pandas as pd
 import pytest
 
 from k8slab import Cluster, Workload
-from k8slab.errors import InputError, OutputError
+from k8slab.errors import InputError, InputWarning, OutputError
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
 NAMES = ["=1+1", "'=x", "+a", "-b", "@c", "\td", "-5", " e ", "#1", "---", "pod", 'a,"b"\nc', "Total"]
@@ -122,12 +122,21 @@ def test_total_row_added_to_a_saved_table_is_skipped(tmp_path):
     assert "1 total row: line 5" in pods.notices[0].message
 
 
+@pytest.mark.parametrize(("heading", "cell"), [("k8slab:rows=1", "1"), ("launch_failure,limit,labels,taints", "0,,,")])
 @pytest.mark.parametrize(
-    ("heading", "cells"), [("ephemeral-storage,k8slab:rows=1", "100,1"), ("ephemeral-storage (bytes)", "100")]
+    ("cpu", "memory", "amounts"), [(2000, "1Gi", (2_000_000, 2**30)), (2, 100, (2000, 100)), (2, "512m", (2000, 1))]
 )
-def test_catalog_keeps_an_unlikely_amount_that_was_saved_or_has_a_unit(heading, cells, tmp_path):
+def test_saved_catalog_keeps_an_unlikely_amount_with_a_warning(heading, cell, cpu, memory, amounts, tmp_path):
     path = tmp_path / "types.csv"
-    path.write_text(f"instance_type,cpu,memory,price_per_hour,{heading}\nm,2000000m,16Gi,1,{cells}\n")
+    path.write_text(f"instance_type,cpu,memory,price_per_hour,{heading}\nm,{cpu},{memory},1,{cell}\n")
+    with pytest.warns(InputWarning, match=r"types.csv, line 2, .* means"):
+        found = InstanceCatalogue.load(path)["m"].amounts()
+    assert (found["cpu"], found["memory"]) == amounts
+
+
+def test_catalog_keeps_an_unlikely_amount_only_with_a_unit(tmp_path):
+    path = tmp_path / "types.csv"
+    path.write_text("instance_type,cpu,memory,price_per_hour,ephemeral-storage (bytes)\nm,2000000m,16Gi,1,100\n")
     amounts = InstanceCatalogue.load(path)["m"].amounts()
     assert (amounts["cpu"], amounts["ephemeral-storage"]) == (2_000_000, 100)
     path.write_text("instance_type,cpu,memory,price_per_hour,ephemeral-storage\nm,4,16Gi,1,100\n")

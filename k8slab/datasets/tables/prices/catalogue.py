@@ -14,10 +14,10 @@ from k8slab.datasets.tables.prices.price_lists import Row
 from k8slab.datasets.tables.prices.spot_column import read_spot_prices
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
-from k8slab.domain.plausible_amounts import with_unit
+from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, from_manifest, with_unit
 from k8slab.domain.resources import MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
-from k8slab.units import Quantity, parse_quantity
+from k8slab.units import parse_quantity
 
 
 def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
@@ -55,9 +55,7 @@ def _column_texts(table: Table) -> dict[str, list[str]]:
             fixed_suffix = "m" if unit_of(resource) == "milli" else ""
             suffix = table.suffixes.get(column) if column == resource else fixed_suffix
             table.frame[column] = table.frame[column].map(cell_text)
-            # A saved catalog has Kubernetes' quantities, whatever their size.
-            quantities = read_quantities(table, column, resource, (suffix or "") if table.stamp else suffix)
-            columns[resource] = [_confirmed(table, resource, quantities[row]) for row in range(len(quantities))]
+            columns[resource] = _quantity_texts(table, column, resource, suffix)
         elif column == SPOT_PRICE:
             columns[column] = read_spot_prices(table)
         elif column in table.layout.fields:
@@ -67,11 +65,22 @@ def _column_texts(table: Table) -> dict[str, list[str]]:
     return columns
 
 
-def _confirmed(table: Table, resource: str, quantity: Quantity | None) -> str:
-    """Return a quantity as text. An implausible one had a stated unit, so it gets one that `InstanceType` accepts."""
-    if quantity and is_implausible(table, resource, value := float(parse_quantity(quantity))):
-        return str(with_unit(resource, value * 1000 if unit_of(resource) == "milli" else value))
-    return str(quantity or "")
+def _quantity_texts(table: Table, column: str, resource: str, suffix: str | None) -> list[str]:
+    """Return the quantities of a column. An implausible one that passes gets a unit that `InstanceType` accepts."""
+    # Like a manifest, a saved catalog has Kubernetes' quantities, whatever their size.
+    is_saved = suffix is None and (table.stamp is not None or table.layout.is_saved(table.written))
+    quantities = read_quantities(table, column, resource, suffix, is_saved=is_saved)
+    texts = []
+    for row, quantity in enumerate(quantities.to_array().tolist()):
+        value = float(parse_quantity(quantity or 0))
+        if not is_implausible(table, resource, value):
+            texts.append(str(quantity or ""))
+        elif is_saved:
+            where = table.cells(column).locate(row)
+            texts.append(str(from_manifest(resource, quantity, where, MAX_PLAUSIBLE_NODE_CORES)))
+        else:
+            texts.append(str(with_unit(resource, value * 1000 if unit_of(resource) == "milli" else value)))
+    return texts
 
 
 def _check_columns(table: Table) -> None:
