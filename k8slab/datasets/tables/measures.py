@@ -74,7 +74,7 @@ _RATE: Final = re.compile(
     r"(?P<number>.*?) ?(?:(?P<prefix>[kKMGT])(?P<binary>i)?)?(?P<unit>B|bit|b)?(?:/s|ps)?", re.DOTALL
 )
 _RATE_POWERS: Final = {None: 0, "k": 1, "K": 1, "M": 2, "G": 3, "T": 4}
-# No grid stays below this many grams per kWh, but most do in kilograms.
+# Only the direct emissions of a grid without fossil fuels stay below this many grams per kWh. All do in kilograms.
 _MIN_PLAUSIBLE_GRAMS: Final = 2
 
 
@@ -125,23 +125,32 @@ def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> Ch
     if isinstance(source, pd.Series):
         if isinstance(source.index, pd.RangeIndex) and source.index.step == 1:
             raise InputError("the carbon intensity is indexed by row number; expected datetimes, timedeltas or seconds")
-        source = {"time": source.index, "carbon_intensity": source.to_numpy()}
+        heading = str(source.name) if _states_grams(str(source.name)) else "carbon_intensity"
+        source = {"time": source.index, heading: source.to_numpy()}
     table = open_table(source, _CARBON, "the carbon intensity")
     column = table.first("carbon_intensity", "direct_intensity") or "carbon_intensity"
     table.require("time", column)
     zones = _names(table, "zone") if "zone" in table.headings else [""] * len(table.frame)
     table.mapping = replace(table.mapping, has_start=has_start)
-    (time_s,), are_dates, _, _ = table.sample_times(pd.factorize(np.array(zones))[0])
+    times = table.sample_times(pd.factorize(np.array(zones))[0])
     grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more")
     table.cells(column).reject(np.isnan(grams), "a number. Without this row, the previous value holds")
-    if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS:
-        message = f"{table.origin}: read at most {grams.max():g} grams per kWh. Multiply kilograms by 1,000."
-        table.notices.append(Notice("doubtful-unit", message))
-    frame = pd.DataFrame({"zone": zones, "time_s": time_s, "is_date": are_dates, "grams_per_kwh": grams})
+    if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS and not _states_grams(table.headings[column]):
+        raise InputError(
+            f"{table.origin}: the highest value, {grams.max():g}, is too low for grams per kWh. Multiply kilograms by "
+            "1,000. For a grid that is this clean, pass a table with the columns time and gCO2/kWh"
+        )
+    frame = pd.DataFrame(
+        {"zone": zones, "time_s": times.seconds[0], "is_date": times.are_dates, "grams_per_kwh": grams}
+    )
     is_conflict = frame.duplicated(["zone", "time_s"]) & ~frame.duplicated()
     table.cells(column).reject(is_conflict.to_numpy(), "one value for each time and zone")
     frame = frame.drop_duplicates().sort_values(["zone", "time_s"], ignore_index=True)
     return _finished(table, frame, f"The intensity is read from {table.headings[column]}.")
+
+
+def _states_grams(heading: str) -> bool:
+    return _CARBON.knows(heading) and "kwh" in heading.lower()
 
 
 def read_traffic(source: TableSource) -> CheckedTable:

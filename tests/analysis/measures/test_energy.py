@@ -233,9 +233,24 @@ def test_invalid_input_is_rejected(arguments, message):
         Energy(**{"power": LINEAR} | arguments)
 
 
-def test_kilograms_are_doubted():
-    with pytest.warns(InputWarning, match="Multiply kilograms"):
-        Energy(LINEAR, carbon=0.4)
+@pytest.mark.parametrize("carbon", [0.4, {"time": [0, 60], "carbon_intensity": [0.2, 1.1]}])
+def test_kilograms_are_refused(carbon):
+    with pytest.raises(InputError, match=r"Multiply kilograms.*time and gCO2/kWh"):
+        Energy(LINEAR, carbon=carbon)
+
+
+@pytest.mark.parametrize(
+    ("carbon", "grams"),
+    [
+        ({"time": [0], "gCO2/kWh": [0.4]}, [0.4]),
+        ({"time": [0], "Carbon Intensity gCO₂eq/kWh (direct)": [0.4]}, [0.4]),
+        (pd.Series([0.4], index=[0.0], name="gCO2/kWh"), [0.4]),
+        ({"time": [0, 60], "carbon_intensity": [0.4, 2]}, [0.4, 2]),
+        ({"time": [0], "carbon_intensity": [0]}, [0]),
+    ],
+)
+def test_clean_grid_is_read_in_grams(carbon, grams):
+    assert Energy(LINEAR, carbon=carbon).carbon.frame["grams_per_kwh"].tolist() == grams
 
 
 @pytest.mark.long
