@@ -84,6 +84,7 @@ _ZONES: Final = {
 }  # fmt: skip
 _HALVES: Final = {"a": 0, "p": 12}
 _ISO_DATE: Final = re.compile(r"(?:\d{4}-\d\d-\d\d(?:[T ]|$)|\d{8}T\d)[\d:.]*(?:Z| ?[-+][\d:]+)?")
+_STATES_ZONE: Final = re.compile(rf"(?i):\d\d(?:[.,]\d+)?(?: ?[ap]m)? ?(?:[-+]\d|{'|'.join(filter(None, _ZONES))})")
 _SERIAL_1970: Final = 25_569
 _SERIAL_RANGE: Final = (36_526, 51_136)  # the years 2000 to 2039
 _EXPECTED_DATE: Final = "a date such as 2024-01-31 14:05:00"
@@ -122,11 +123,9 @@ def read_times(
             if not _holds_dates(cells):
                 cells.reject(~np.isnan(cells.numbers(expected=_EXPECTED_DATE)), f"a date, as in {dated[0].heading}")
         dates = _read_dates(columns, unit)
-        return (
-            dates
-            if series is None
-            else dates._replace(seconds=[_past_repeated_hour(columns[0], dates.seconds[0], series, unit)])
-        )
+        if series is None:
+            return dates
+        return dates._replace(seconds=[_past_repeated_hour(columns[0], dates.seconds[0], series, unit)])
     if unit not in TIME_UNITS and (unit == CLOCK or _are_days(columns[0].days) or all(map(_holds_clock, columns))):
         return _read_times_of_day(columns, unit, series)
     numbers = [read_durations(cells, unit if unit in TIME_UNITS else "") for cells in columns]
@@ -249,6 +248,8 @@ def _past_repeated_hour(cells: Cells, seconds: Numbers, series: Ints, unit: str)
     falls_so_far = pd.Series(is_fall).groupby(series).cumsum().to_numpy()
     if falls_so_far.max() != 1 or not is_at_night.all() or np.ptp(before) > 3600:
         return seconds
+    if _STATES_ZONE.search(str(cells.values.iloc[int(is_fall.argmax())])):
+        return seconds  # Only a local clock falls back.
     if unit != CLOCK:
         ended = (
             "write the times in UTC"

@@ -48,6 +48,15 @@ def test_end_of_daylight_saving_time_is_refused_until_the_call_confirms_it():
     assert load(pd.DataFrame(table).sort_values("time")).cpu_milli[0] == 3000
 
 
+@pytest.mark.parametrize("zone", [":00Z", ":00+00:00", " UTC", "typed"])
+@pytest.mark.parametrize("units", [None, {"time": "clock"}])
+def test_times_with_a_zone_are_only_out_of_order(zone, units):
+    times = pd.to_datetime(AUTUMN, utc=True) if zone == "typed" else [time + zone for time in AUTUMN]
+    usage = RecordedUsage(pd.DataFrame({"pod": "a", "time": times, "cpu": [1, 2, 3, 4]}), units=units)
+    assert (usage.frame["time_s"] / 60).tolist() == [0, 7, 46, 53]
+    assert usage.frame["cpu"].tolist() == [3, 4, 1, 2]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("order", ["pod", "row"])
 def test_end_of_daylight_saving_time_shifts_all_series(order):
