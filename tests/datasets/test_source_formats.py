@@ -80,6 +80,14 @@ def test_containers_in_the_columns_of_kubectl_are_added_up():
     assert requests("1,5    1,5Gi") == [1500, 1.5 * 2**30]
     with pytest.raises(InputError, match="containers of a pod"):
         requests("1,1    1Gi")
+    assert requests("100m,500u    100Ki,200Ki") == [101, 300 * 2**10]
+    with pytest.raises(InputError, match="line 2, column CPU: '100m,1x'"):
+        requests("100m,1x    1Gi,1Gi")
+
+
+def test_gpus_of_containers_in_the_columns_of_kubectl_are_added_up():
+    pods = k8slab.Workload.load(io.StringIO("NAME   CPU    MEMORY    nvidia.com/gpu\nweb    1,1    1Gi,1Gi   1,2\n"))
+    assert pods.requests[0, pods.schema.index("nvidia.com/gpu")] == 3
 
 
 NODE = {

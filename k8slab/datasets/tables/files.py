@@ -19,6 +19,7 @@ from k8slab.datasets.tables.stamp import STAMP_KEY, Stamp
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.notices import Notice
+from k8slab.domain.plausible_amounts import with_unit
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.extras import require
@@ -30,11 +31,12 @@ from k8slab.files.kubectl_text import DUMP_COMMAND, TOP_USAGE, is_top_output, re
 from k8slab.files.output import output_file
 from k8slab.files.text import TextSource, read_bytes, source_name
 from k8slab.limits import PODS
-from k8slab.units import counted, parse_quantity
+from k8slab.units import amount, counted
 
 if TYPE_CHECKING:
     import pandas as pd
 
+_QUANTITY: Final = r"\d+(?:\.\d+)?(?:[umkMGT]|[KMGT]i)?"
 _EMPTY_LABEL: Final = "''"  # a label's value may be empty, and an empty cell means that the label is absent
 _TABLE_NAME: Final = re.compile(r"(?:[^.]*|.*\.(?:csv|tsv|tab|txt|psv|parquet|xlsx|xlsm))(?:\.gz)?", re.IGNORECASE)
 # For each kind of table, the words by which the title of its sheet is recognized in a workbook.
@@ -185,20 +187,28 @@ def _strip_added_rows(frame: pd.DataFrame, saved_column: int) -> tuple[pd.DataFr
 
 def _add_up_containers(table: Table) -> None:
     """Add up cells such as "100m,1", in which the custom columns of kubectl list the containers of a pod."""
-    columns = [name for name in table.headings if quantity_resource(name.removesuffix("_limit")) or "/" in name]
     texts = " ".join(map(str, table.frame.to_numpy().ravel().tolist()))
     is_kubectl = re.search(r"<none>|\d(?:m|[KMGT]i?),\d", texts) is not None
-    for column in [name for name in columns if not name.startswith(LABEL)]:
+    has_decimal_commas = re.search(r"\b0,\d|,\d+ ?[KMGT]", texts) is not None
+    for column in table.headings:
+        resource = resource_named_by(column) if "/" in column else quantity_resource(column.removesuffix("_limit"))
+        if resource is None:
+            continue
         cells = table.cells(column)
-        is_list = cells.values.astype(str).str.fullmatch(r"[\d.]+[a-zA-Z]*(?:,[\d.]+[a-zA-Z]*)+", na=False)
-        if is_kubectl:
-            sums = [sum(map(parse_quantity, text.split(","))) for text in cells.values[is_list]]
-            table.frame.loc[is_list, column] = [f"{total * 1000}m" if total < 2**20 else str(total) for total in sums]
-        elif column == CPU and not re.search(r"\b0,\d|,\d+ ?[KMGT]", texts):
-            is_unclear = (
-                cells.values.astype(str).str.fullmatch(r"\d+,\d\d?|\d\d?,\d+m", na=False).to_numpy(dtype=np.bool_)
-            )
+        written = cells.values.astype(str)
+        # kubectl prints the quantities of the manifests, so a column in another unit has no lists.
+        if is_kubectl and not table.suffixes.get(column) and column not in table.scales:
+            is_list = written.str.fullmatch(f"{_QUANTITY}(?:,{_QUANTITY})+", na=False)
+            if is_list.any():
+                table.frame.loc[is_list, column] = [_total(resource, text) for text in written[is_list]]
+        elif column == CPU and not (is_kubectl or has_decimal_commas):
+            is_unclear = written.str.fullmatch(r"\d+,\d\d?|\d\d?,\d+m", na=False).to_numpy(dtype=np.bool_)
             cells.reject(is_unclear, "a number with a decimal point. If it lists the containers of a pod, add them up")
+
+
+def _total(resource: str, listed: str) -> str:
+    """Return the sum of quantities that are separated by commas."""
+    return str(with_unit(resource, sum(amount(resource, quantity) for quantity in listed.split(","))))
 
 
 def _restore_empty_labels(table: Table) -> None:
