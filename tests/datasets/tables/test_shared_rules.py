@@ -120,6 +120,8 @@ def test_name_of_a_field_is_that_field_unless_it_holds_classes():
     assert (pods.arrival_ns.item(), pods.duration_ns.item()) == (60e9, 5e9)
     assert k8slab.Workload.from_frame({**POD, "duration": 1, "runtime_s": 60}).duration_ns.item() == 60e9
     assert k8slab.Workload.from_frame({**POD, "duration": "long", "runtime": "containerd"}).duration_ns is None
+    assert k8slab.Workload.from_frame({**POD, "runtime": "python3.12"}).duration_ns is None
+    assert k8slab.Workload.from_frame({**POD, "runtime": "PT1M"}).duration_ns.tolist() == [60 * 10**9]
 
 
 def test_each_unit_for_an_impossible_amount_works():
