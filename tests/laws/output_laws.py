@@ -49,7 +49,9 @@ def text(x):
 def export(x):
     for name, frame in x.frames.items():
         yield f"{name} as Parquet", frames_differ(pd.read_parquet(io.BytesIO(frame.to_parquet())), frame)
-        yield f"{name} as CSV", frames_differ(pd.read_csv(io.StringIO(frame.to_csv(index=False))), frame)
+        # Labels are texts. CSV cannot say so, and pandas would turn the ratios "1" and "1.5" into 1.0 and 1.5.
+        labels = {column: str for column in frame if column.startswith("label:")}
+        yield f"{name} as CSV", frames_differ(pd.read_csv(io.StringIO(frame.to_csv(index=False)), dtype=labels), frame)
         yield f"{name} as pickle", frames_differ(pickle.loads(pickle.dumps(frame)), frame)
         for key in sorted({"pod", "node"} & set(frame)):
             yield f"{name} joins", fails(frame[[key]].merge, x.frames[f"{key}s"])
