@@ -190,8 +190,9 @@ class SeriesTable:
         time_unit = mapping.units.get("time", time_unit)
         if time_unit and time_unit not in INSTANT_UNITS:
             raise UnknownName("time unit", time_unit, INSTANT_UNITS, likely=same_time_unit(time_unit, INSTANT_UNITS))
-        frame, header, self.notices, name = read_series_frame(content, name, mapping)
+        frame, header, notices, name = read_series_frame(content, name, mapping)
         self.name = name
+        self.notices = notices
         self.separator = header.separator if header else ""
         self.time_unit = time_unit
         self.mapping = mapping
@@ -321,10 +322,9 @@ class SeriesTable:
             times = np.split(seconds.loc[cells.index].to_numpy(), ends)
             for name, own_values, own_times in zip(names, np.split(values, ends), times, strict=True):
                 found[name] = pd.Series(own_values, index=own_times, name=name)
-        for name in columns if parse is None and self.scale is None and not self.has_cpu_per_unit else ():
-            cells = replace(self._cells(columns[name], common), advice="")
-            remedy = f"Pass {cells.unit_call(PERCENT)} for shares of one core, or the CPU of 100 % as cpu_per_unit"
-            cells.reject(has_percent_sign(cells.values), f"a share of a known size. {remedy}")
+        if parse is None and self.scale is None and not self.has_cpu_per_unit:
+            for column in columns.values():
+                _refuse_percentages(self._cells(column, common))
         return {name: found[name] for name in columns}
 
     def combined(
@@ -489,6 +489,11 @@ class SeriesTable:
             advice += self.log_advice
         found = Cells(cells, str(cells.name), lambda row: f"{self.name}, {where} {cells.index[row]}", numbers)
         return replace(found, advice=advice, unit_call=self.advice.unit_call(field))
+
+
+def _refuse_percentages(cells: Cells) -> None:
+    remedy = f"Pass {cells.unit_call(PERCENT)} for shares of one core, or the CPU of 100 % as cpu_per_unit"
+    replace(cells, advice="").reject(has_percent_sign(cells.values), f"a share of a known size. {remedy}")
 
 
 def _time_columns(

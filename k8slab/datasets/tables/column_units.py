@@ -172,11 +172,9 @@ def percent_amount(text: str, numbers: NumberFormat, resource: str, scale: Fract
 
 def format_quantity(resource: str, value: float) -> str:
     """Return cores, bytes or GPUs with their unit."""
-    return (
-        format_bytes(round(value))
-        if unit_of(resource) == "bytes"
-        else f"{value:,g} {'cores' if resource == CPU else 'GPUs'}"
-    )
+    if unit_of(resource) == "bytes":
+        return format_bytes(round(value))
+    return f"{value:,g} {'cores' if resource == CPU else 'GPUs'}"
 
 
 def unit_choices(resource: str, number: float, unit_call: Callable[[str], str]) -> str:

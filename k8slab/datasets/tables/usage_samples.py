@@ -190,8 +190,9 @@ def _sample_times(table: Table, column: str, key: str, series: Ints) -> tuple[Nu
             table.notices.append(Notice(READ_AS, message))
         return seconds, "run"
     # The times of a job count from its first sample anyway.
-    (seconds,), are_dates, _, _ = table.sample_times(series, keeps_start=key == "job" or is_elapsed)
-    return seconds, "date" if are_dates or seconds.min() >= MIN_UNIX_SECONDS else "run"
+    times = table.sample_times(series, keeps_start=key == "job" or is_elapsed)
+    (seconds,) = times.seconds
+    return seconds, "date" if times.are_dates or seconds.min() >= MIN_UNIX_SECONDS else "run"
 
 
 def _refuse_counter(table: Table) -> None:

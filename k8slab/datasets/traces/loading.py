@@ -246,10 +246,10 @@ class _Reader:
         headings = [str(heading) for heading in frame.columns]
         if self._choose_format(headings) == "workload":
             return read_listed(Table(frame, _pod_layout(headings), self.file, mapping=self.mapping))
-        totals = [(len(frame) - 1, str(label)) for label in frame.iloc[1:, :1].tail(1).to_numpy().ravel()]
-        totals = [(row, label) for row, label in totals if is_total_label(label)]
-        frame = frame.iloc[: len(frame) - len(totals)]
-        notices = skipped_rows(self.file, "total", totals)
+        notices = []
+        if len(frame) > 1 and headings and is_total_label(label := str(frame.iloc[-1, 0])):
+            frame = frame.iloc[:-1]
+            notices = skipped_rows(self.file, "total", [(len(frame), label)])
         return TraceTable(frame, JobRows(self.file, np.arange(len(frame)), "row", notices=notices))
 
     def _from_folder(self, folder: Path) -> TraceTable | Trace:

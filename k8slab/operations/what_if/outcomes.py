@@ -132,7 +132,9 @@ def given_up_pods(steady: SteadyState) -> list[Outcome]:
 def finalizer_outcomes(dump: Dump, steady: SteadyState) -> Iterator[Outcome]:
     """Yield the pods of the dump whose finalizers block the drains of a run. The simulation has no finalizers."""
     drained = _node_names(steady, steady.drained)
-    for pod in held_by_finalizers(dump) if drained else ():
+    if not drained:
+        return
+    for pod in held_by_finalizers(dump):
         if (node := pod.spec.text("nodeName")) in drained:
             text = (
                 f"it stays Terminating until its finalizers are removed: {', '.join(pod.metadata.texts('finalizers'))}"

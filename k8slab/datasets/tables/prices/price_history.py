@@ -63,7 +63,7 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
     types, prices = table.cells("instance_type"), table.cells(PRICE)
     labels = [column for column in ("instance_type", "zone", "zone_id") if column in table.headings]
     series = table.frame.groupby(labels, sort=False, dropna=False, observed=True).ngroup().to_numpy()
-    (time_s,), are_dates, _, _ = table.sample_times(series)
+    times = table.sample_times(series)
     table.report_unused(_LAYOUT.fields, "Prices are read by time, instance type and zone.")
     amounts = prices.numbers(lambda text: float(text.removeprefix("$")), "a price")
     prices.reject(~(amounts >= 0), "a price of 0 or more")
@@ -72,7 +72,7 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
         {
             "instance_type": table.texts("instance_type"),
             "zone": table.texts("zone" if "zone" in table.headings else "zone_id"),
-            "time_s": time_s,
+            "time_s": times.seconds[0],
             PRICE: amounts,
         }
     )
@@ -80,7 +80,7 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
     # A row may be repeated exactly, but not with another price.
     prices.reject((rows.duplicated(keys) & ~rows.duplicated()).to_numpy(), "one price for each type, zone and time")
     rows = rows.drop_duplicates().sort_values(keys, ignore_index=True)
-    return PriceHistory(rows, are_dates, table.notices)
+    return PriceHistory(rows, times.are_dates, table.notices)
 
 
 def _file_table(source: str | PathLike[str]) -> Table:
