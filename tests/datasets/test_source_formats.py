@@ -90,6 +90,21 @@ def test_gpus_of_containers_in_the_columns_of_kubectl_are_added_up():
     assert pods.requests[0, pods.schema.index("nvidia.com/gpu")] == 3
 
 
+def test_dated_tables_of_one_workload_share_a_clock(tmp_path):
+    def table(name, arrival):
+        (tmp_path / name).write_text(f"pod,cpu,memory,arrival_s\n{name},1,1Gi,{arrival}\n")
+        return tmp_path / name
+
+    nodes = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 4, "memory": "8Gi"})
+    files = [table("late", "2025-03-04 09:00"), table("early", "2025-03-03 09:00"), table("undated", 5)]
+    _, pods = k8slab.read_inputs(nodes, files)
+    assert (pods.arrival_ns / 1e9).tolist() == [86_400, 0, 5]
+    assert (pods.with_times(start="2025-03-03T08:00").arrival_ns / 1e9).tolist() == [90_000, 3600, 3605]
+
+    stated = k8slab.Workload.load(files[0]).with_times(start="2025-03-04T09:00")
+    assert k8slab.read_inputs(nodes, [stated, files[1]])[1].arrival_ns.tolist() == [0, 0]
+
+
 NODE = {
     "apiVersion": "v1",
     "kind": "Node",
