@@ -19,6 +19,7 @@ from k8slab.errors import InputError
 from k8slab.files.chunks import ChunkStream
 from k8slab.files.csv_writer import quoted_line
 from k8slab.limits import PODS
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -235,7 +236,8 @@ def check_extra_cells(frame: pd.DataFrame, name: str, header: Header) -> None:
         line = extra.idxmax()
         raise InputError(
             f"{name}, line {line}: the row has {frame.loc[line].last_valid_index() + 1} cells, but the header has "
-            f"{len(header.cells)} columns. Add the missing heading, or quote cells that contain {header.separator!r}."
+            f"{counted(len(header.cells), 'column')}. Add the missing heading, or quote cells that contain "
+            f"{header.separator!r}."
         )
 
 

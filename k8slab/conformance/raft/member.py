@@ -18,8 +18,8 @@ from k8slab.conformance.raft.codec import (
     decode_change,
     decode_data,
     decode_entries,
-    decode_membership,
     decode_message,
+    decode_snapshot,
     decode_state,
     encode_message,
     encode_state,
@@ -27,7 +27,7 @@ from k8slab.conformance.raft.codec import (
     override_state,
 )
 from k8slab.conformance.raft.outcome import Case, CaseResult, changed_fields, compare_exactly, differences
-from k8slab.domain.raft import Raft, Snapshot, follower, replication
+from k8slab.domain.raft import Raft, follower, replication
 from k8slab.domain.raft.messages import NO_MEMBER, Message
 
 DROPPED = "raft proposal dropped"
@@ -212,7 +212,7 @@ def _handle(raft: Raft, arg: Json) -> None:
 
 
 def _restore(raft: Raft, arg: Json) -> bool:
-    return follower.restore(raft, Snapshot(arg["index"], arg["term"], decode_membership(arg["conf"])))
+    return follower.restore(raft, decode_snapshot(arg))
 
 
 def _apply_change(raft: Raft, arg: Json) -> None:

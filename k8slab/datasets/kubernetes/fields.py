@@ -254,6 +254,13 @@ class Fields:
         entries = self._objects(key)
         return [Fields(self.owner, item, f"{self.path}.{key}[{number}]") for number, item in enumerate(entries)]
 
+    def true_condition(self, name: str) -> Fields | None:
+        """Return a condition of a status if it is true."""
+        for condition in self.items("conditions"):
+            if condition.text("type") == name and condition.get("status") in ("True", True):
+                return condition
+        return None
+
     def first_of_type(self, key: str, wanted: str) -> Fields | None:
         """Return the first object of a list, such as the conditions, whose field `type` has this value."""
         for number, item in enumerate(self._objects(key)):

@@ -108,10 +108,8 @@ def termination_code(pod: ApiObject) -> int:
     if not pod.metadata.get("deletionTimestamp"):
         return _NOT_TERMINATING
     # Like kube-scheduler, use only the first DisruptionTarget condition.
-    targets = [
-        condition for condition in pod.status.items("conditions") if condition.text("type") == "DisruptionTarget"
-    ]
-    preempted = targets and (targets[0].text("status"), targets[0].text("reason")) == ("True", "PreemptionByScheduler")
+    target = pod.status.first_of_type("conditions", "DisruptionTarget")
+    preempted = target and (target.text("status"), target.text("reason")) == ("True", "PreemptionByScheduler")
     return _PREEMPTED if preempted else _DELETED
 
 

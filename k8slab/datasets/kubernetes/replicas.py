@@ -140,10 +140,7 @@ def strategy_fields(controller: ApiObject) -> dict[str, Any]:
 
 
 def _has_condition(controller: ApiObject, *types: str) -> bool:
-    conditions = controller.status.items("conditions")
-    return any(
-        condition.text("type") in types and condition.get("status") in ("True", True) for condition in conditions
-    )
+    return any(controller.status.true_condition(name) is not None for name in types)
 
 
 def _replica_count(spec: Fields, key: str) -> int:

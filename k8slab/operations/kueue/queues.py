@@ -21,7 +21,6 @@ from k8slab.domain.resources import PODS
 from k8slab.limits import MAX_INT32
 from k8slab.operations.kueue.dump_nodes import held_nodes, read_nodes
 from k8slab.operations.kueue.workloads import (
-    condition_of,
     holds_quota,
     is_active,
     job_title,
@@ -71,7 +70,7 @@ class DumpQueues:
         created_ns = obj.metadata.timestamp_ns("creationTimestamp") or self.now_ns
         level = obj.spec.integer("priority", -MAX_INT32 - 1, MAX_INT32, 0)
         workload = self.submit(obj, job_title(obj), queue, level, created_ns, pod_sets)
-        reserved = condition_of(obj, "QuotaReserved")
+        reserved = obj.status.true_condition("QuotaReserved")
         admitted_ns = (reserved and reserved.timestamp_ns("lastTransitionTime")) or created_ns
         self.now_ns = max(self.now_ns, created_ns, admitted_ns)
         if is_admitted:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.limits import MAX_INT32
 
 # Each kind can own the later ones.
@@ -24,23 +24,17 @@ def job_title(workload: ApiObject) -> str:
     return next(iter(owners_of(workload)), workload.title)
 
 
-def condition_of(workload: ApiObject, name: str) -> Fields | None:
-    """Return a condition of a Workload if it is true."""
-    for condition in workload.status.items("conditions"):
-        if condition.text("type") == name and condition.get("status") in ("True", True):
-            return condition
-    return None
-
-
 def is_active(workload: ApiObject) -> bool:
     """Return whether a Workload is neither deactivated nor finished."""
     is_deactivated = workload.spec.get("active") is not None and not workload.spec.flag("active")
-    return not is_deactivated and not condition_of(workload, "Finished")
+    return not is_deactivated and not workload.status.true_condition("Finished")
 
 
 def holds_quota(workload: ApiObject) -> bool:
     """Return whether a Workload has an admission that Kueue has not revoked."""
-    return is_active(workload) and bool(workload.status.get("admission")) and not condition_of(workload, "Evicted")
+    return (
+        is_active(workload) and bool(workload.status.get("admission")) and not workload.status.true_condition("Evicted")
+    )
 
 
 def pod_counts(workload: ApiObject) -> dict[str, int]:

@@ -35,7 +35,7 @@ from k8slab.operations.kueue.changes import Applied, applied_objects, report_uns
 from k8slab.operations.kueue.gating import MANAGED_LABEL
 from k8slab.operations.kueue.job_pods import Admitted, resume, stop_pods, suspend
 from k8slab.operations.kueue.queues import DumpQueues
-from k8slab.operations.kueue.workloads import condition_of, holds_quota, is_active, job_title, owners_of
+from k8slab.operations.kueue.workloads import holds_quota, is_active, job_title, owners_of
 from k8slab.units import counted, format_amount, joined
 
 ADMITTED: Final = "admitted"
@@ -170,7 +170,7 @@ class _Admission:
                 queue = old.status.inside("admission").text("clusterQueue")
                 self._decisions.append(Decision(job_title(old), queue, EVICTED, reason=reason))
                 stop_pods(old, self._dump, keep_job=False)
-            elif not condition_of(obj, "Finished"):
+            elif not obj.status.true_condition("Finished"):
                 self._add_workload(obj, is_applied=obj is not old, could_be_admitted=old in could_be_admitted)
         for obj in changed.values():
             self._check_local_queue(obj, obj.spec.text("queueName"))
