@@ -11,6 +11,7 @@ from k8slab.application.jobs.table import JobTable, gang_keys
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.state_codes import FAILED
@@ -25,6 +26,7 @@ class BarePods(NamedTuple):
 
     rows, arrival_ns  : int64[n]
     table, table_rows : for a trace, all its pods, and the positions among them of the pods of the run, int64[n]
+    manifest_limits   : as in `Workload`
     """
 
     rows: Ints
@@ -33,6 +35,7 @@ class BarePods(NamedTuple):
     imputed_resources: tuple[str, ...] = ()
     table: Workload | None = None
     table_rows: Ints | None = None
+    manifest_limits: Codes[tuple[tuple[str, int], ...]] | None = None
 
 
 class JobSources:

@@ -94,6 +94,8 @@ def test_studies_of_a_run_inherit_its_default():
     with pytest.raises(InputError, match=REFUSAL):
         simulation.run().counterfactual(workload=week)
     with pytest.raises(InputError, match=REFUSAL):
+        simulation.start().fork().finish().counterfactual(workload=week)
+    with pytest.raises(InputError, match=REFUSAL):
         k8slab.backtest(simulation.run(), {"long": scaled_by(7 * DAY_S)})
     assert simulation.run("1d").counterfactual(workload=week).other.until_ns == DAY_S * 10**9
 

@@ -4,13 +4,36 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError
-from k8slab.simulation import Deployment, LimitRange, Namespace, Quota
+from k8slab.simulation import Deployment, LimitRange, Namespace, PodStream, Quota, Replay
 from tests.support.simulation.overcommit import nodes
 
 
 def cpu_limits(simulation):
     usage = simulation.run(10).pod_usage()
     return dict(zip(usage["workload"].fillna(usage["pod"]), usage["cpu_available_milli"], strict=True))
+
+
+def manifest(name, *limits, **spec):
+    containers = [
+        {"name": f"c{number}", "resources": {"requests": {"cpu": "500m"}, "limits": limit}}
+        for number, limit in enumerate(limits)
+    ]
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": containers, **spec}}
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+@pytest.mark.parametrize("source", ["table", "stream", "bound"])
+@pytest.mark.parametrize(("limits", "expected"), [([{"cpu": 1}, {"cpu": "500m"}], 1500), ([{"cpu": 1}, {}], 4000)])
+def test_limit_in_a_manifest_holds_if_every_container_has_one(source, limits, expected):
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a"}}
+    node["status"] = {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "10"}}
+    node["status"]["conditions"] = [{"type": "Ready", "status": "True"}]
+    pod = manifest("one", *limits, **({"nodeName": "a"} if source == "bound" else {}))
+    cluster = k8slab.Cluster.from_kubernetes([node, pod])
+    parts = [] if source == "bound" else k8slab.Workload.from_kubernetes([pod])
+    if source == "stream":
+        parts = PodStream("stream", parts, Replay([0]), k8slab.simulation.Fixed("1h"))
+    assert list(cpu_limits(k8slab.Simulation(cluster, parts, usage="workloads")).values()) == [expected]
 
 
 def test_missing_request_defaults_to_the_limit():
