@@ -187,9 +187,9 @@ def test_refused_pair_raises(pair):
     assert isinstance(caught.value.__cause__ if acts else caught.value, InputError)
 
 
-def stream_of(shapes: k8slab.Workload) -> k8slab.Run:
+def stream_of(shapes: k8slab.Workload) -> k8slab.Simulation:
     stream = sim.PodStream("batch", shapes, sim.Poisson("10s"), sim.Exponential("10s"))
-    return k8slab.Simulation(NODES, stream).run("1m")
+    return k8slab.Simulation(NODES, stream)
 
 
 def replay(**settings: Any) -> k8slab.QueueComparison:
@@ -199,7 +199,7 @@ def replay(**settings: Any) -> k8slab.QueueComparison:
 # A call for each row of the table "Refused settings", and a part of its message.
 SETTINGS: dict[str, tuple[Callable[[], object], str]] = {
     "`policy.with_order` in a simulation": (
-        lambda: simulate({"policy": k8slab.policy("first-fit").with_order(lambda pods: pods.cpu_milli)}),
+        lambda: simulation({"policy": k8slab.policy("first-fit").with_order(lambda pods: pods.cpu_milli)}),
         "order",
     ),
     "backfilling with `preemption`": (
@@ -211,7 +211,7 @@ SETTINGS: dict[str, tuple[Callable[[], object], str]] = {
         "backfill",
     ),
     "a topology in both kueue and the queue policy": (
-        lambda: simulate(
+        lambda: simulation(
             {
                 "kueue": kueue(topologyName="nodes", nodeLabels={"pool": "main"}),
                 "queue": k8slab.QueuePolicy(topology=k8slab.Topology(["pool"])),
@@ -221,7 +221,14 @@ SETTINGS: dict[str, tuple[Callable[[], object], str]] = {
     ),
     "gangs in a `podstream`": (lambda: stream_of(jobs(**FEATURES["gangs"])), "gang"),
     "elastic jobs in a `podstream`": (lambda: stream_of(jobs(**FEATURES["elastic jobs"])), "elastic"),
-    "overcommit without `usage`": (lambda: simulate({"cluster": NODES.with_overcommit(cpu=2)}), "need the argument"),
+    "a partition with checkpoints, speeds, elastic jobs, or a queue that preempts or allocates": (
+        lambda: simulation(
+            FEATURES["`speed`"],
+            {"faults": [sim.ListedFailures(events=[{"at": 5, "node": "b", "effect": "partition"}])]},
+        ),
+        "partition",
+    ),
+    "overcommit without `usage`": (lambda: simulation({"cluster": NODES.with_overcommit(cpu=2)}), "need the argument"),
     "a batch policy in `replay` with its default queues": (lambda: replay(policy=first_node), "batch"),
     "`schedulers` in `replay` with its default queues": (lambda: replay(**FEATURES["`schedulers`"]), "schedulers"),
     "`resample` with recorded usage": (
