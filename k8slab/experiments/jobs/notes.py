@@ -78,8 +78,12 @@ def _unfinished(result: QueueComparison) -> str:
     if not counts.any() or completion_metric(result.trials) != "jct_mean":
         return ""
     fewest = "Up to " if counts.min() < counts.max() else ""
-    rule = "A job that a time limit cut off counts with its earliest possible end."
-    return paragraph(f"{fewest}{counted(int(counts.max()), 'job')} did not complete.", "" if STRANDED in runs else rule)
+    may_be_cut_off = STRANDED not in runs and (counts > runs["jobs_too_large"]).any()
+    return paragraph(
+        f"{fewest}{counted(int(counts.max()), 'job')} did not complete.",
+        "The times leave out a job that is too large for the cluster." if runs["jobs_too_large"].any() else "",
+        "A job that a time limit cut off counts with its earliest possible end." if may_be_cut_off else "",
+    )
 
 
 def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding, *, is_asked: bool) -> Finding:
