@@ -50,3 +50,9 @@ def completion_metric(trials: Trials) -> str:
     """Return the column with which a replay leads: the mean completion time of its workflows, or else of its jobs."""
     column = trials.column(WORKFLOW_JCT)
     return column if column and trials.built_runs[column].notna().any() else "jct_mean"
+
+
+def leading_times(trials: Trials, *waits: str) -> list[str]:
+    """Return the means of completion times, waits and slowdown that a replay ranks and checks, with further `waits`."""
+    metrics = [completion_metric(trials), "jct_mean", FIRST_WAIT, *waits, "bounded_slowdown_mean"]
+    return with_total_wait(dict.fromkeys(metrics), trials.built_runs)

@@ -91,12 +91,12 @@ class Trials:
         names: Sequence[str],
         metrics: Iterable[str],
         exact: int | Sequence[bool],
-        records: Mapping[str, Metric] | None = None,
+        **fields: Any,
     ) -> Trials:
-        """Return the trials of variants that are named in the column `key`."""
+        """Return the trials of variants that are named in the column `key`. `fields` are the optional ones."""
         variants = pd.Index(list(names)).get_indexer(runs[key])
         seeds = runs["seed"].unique().tolist()
-        return cls(pd.DataFrame({key: list(names)}), seeds, list(metrics), runs, variants, exact, records=records or {})
+        return cls(pd.DataFrame({key: list(names)}), seeds, list(metrics), runs, variants, exact, **fields)
 
     def share_statistics(self, other: Trials) -> None:
         """Use the cached statistics of trials with the same runs and records. Their added columns may differ."""
@@ -538,3 +538,8 @@ def with_keys(keys: pd.DataFrame, values: pd.DataFrame) -> pd.DataFrame:
     """Join two frames side by side. A key with the name of a value column gets the suffix "_parameter"."""
     renamed = keys.rename(columns={name: f"{name}_parameter" for name in keys if name in values})
     return pd.concat([renamed, values], axis="columns")
+
+
+def stacked(frames: Mapping[str, pd.DataFrame], key: str = "queue") -> pd.DataFrame:
+    """Concatenate the frames of several variants, with the name of the variant in the first column `key`."""
+    return pd.concat(frames, names=[key, None]).reset_index(level=key).reset_index(drop=True)

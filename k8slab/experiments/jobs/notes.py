@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from k8slab.analysis.trials.contrast import Contrast
     from k8slab.experiments.jobs.comparison import QueueComparison
 
-WARNED_METRICS: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
 _EQUAL_SEEDS: Final = (
     "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
     "--resample 20."

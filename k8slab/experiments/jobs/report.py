@@ -14,7 +14,7 @@ from k8slab._typography import typeset
 from k8slab.analysis import style
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.jobs import job_plots
-from k8slab.analysis.jobs.shown_waits import completion_metric, waits_again, with_total_wait
+from k8slab.analysis.jobs.shown_waits import completion_metric, leading_times, waits_again
 from k8slab.analysis.kueue.reporter import kueue_sections
 from k8slab.analysis.methods.paragraphs import seeds_text
 from k8slab.analysis.page import embed_plot, folded, section
@@ -23,6 +23,7 @@ from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.pairing import DOUBT_MARK, OWN
 from k8slab.analysis.trials.question import question_of, study_of
+from k8slab.analysis.trials.trials import stacked
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.run_metrics import WORKFLOW_JCT
 from k8slab.experiments.jobs.ranking import format_ratio
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 
 _GANTT_JOBS: Final = 100
 _LONGEST_WAITS: Final = 3
-_RANKED: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
 
 
 class ReplayPlots(TrialPlots):
@@ -113,7 +113,7 @@ def _result_sections(comparison: QueueComparison) -> list[dict[str, Any]]:
     names = list(dict.fromkeys(["jobs_completed", *comparison.main_metrics, *comparison._table_metrics()]))
     sections = [section("Metrics", _metrics_text(comparison), table=metric_table(comparison, names))]
     if comparison.trials.blocks:
-        shown = _with_lead(comparison, ["jct_mean", "wait_mean", "wait_p50", "bounded_slowdown_mean"])
+        shown = leading_times(comparison.trials, "wait_p50")
         legend = f"Means over the samples, with 95 % confidence intervals. {comparison._table_note(shown)}"
         ranking = [_ranking(comparison)] if len(comparison.runs) > 1 else []
         sections = [*ranking, *sections, section("Intervals", legend, table=comparison._printed_table(shown))]
@@ -151,15 +151,11 @@ def _ranking(comparison: QueueComparison) -> dict[str, Any]:
             format_ratio(rank.own_ratio),
             f"in doubt ({rank.doubt})" if rank.doubt else "stands",
         ]
-        for metric in question_of(comparison).metrics or _with_lead(comparison, _RANKED)
+        for metric in question_of(comparison).metrics or leading_times(comparison.trials)
         for rank in comparison.ranking(metric=metric).itertuples()
     ]
     columns = ["queue", "metric", "lower in samples", "ratio", f"ratio, {OWN}", "order"]
     return section("Ranking", text, table=pd.DataFrame(rows, columns=columns))
-
-
-def _with_lead(comparison: QueueComparison, metrics: Iterable[str]) -> list[str]:
-    return with_total_wait(dict.fromkeys([completion_metric(comparison.trials), *metrics]), comparison.built_frame)
 
 
 def _inputs(comparison: QueueComparison, source: str, settings: Iterable[InputRow]) -> dict[str, Any]:
@@ -193,7 +189,7 @@ def _waits(comparison: QueueComparison) -> list[dict[str, Any]]:
     }
     return [
         causes_section({name: causes for name, (causes, _) in tables.items()}, "job", scope),
-        longest_section(pd.concat(parts, names=["queue", None]).reset_index(level="queue")),
+        longest_section(stacked(parts)),
     ]
 
 

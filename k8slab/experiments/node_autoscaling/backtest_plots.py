@@ -14,9 +14,9 @@ from k8slab.analysis.plot_names import lines_needed, wrap_name
 from k8slab.analysis.plot_namespace import bind
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, draw_steps, time_unit
 from k8slab.analysis.trials.text import omission_marks
+from k8slab.domain.directions import ZERO
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.node_autoscaling.backtest_axes import default_x, drawbacks, elasticity_reporters
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.result_report import differences_sections, means_section, page
 from k8slab.units import counted, format_duration, joined
@@ -52,7 +52,7 @@ def render(result: Backtest) -> str:
         ("wait time SLO", format_duration(result.slo_ns)),
     ]
     # Without a drawback, there is no trade-off to show.
-    lead = _embedded_pareto(result, default_x(result)) if drawbacks(result) else None
+    lead = _embedded_pareto(result, result._default_x) if set(result._effects) - {result.cost_metric} else None
     means = means_section(result, metrics)
     if zeros:
         means["text"] += f" Omitted because they are 0 in every run: {joined(_name(result, name) for name in zeros)}."
@@ -114,7 +114,7 @@ def pareto(result: Backtest, x: str | None = None, y: str = "cost", ax: Axes | N
     UnknownName
         If a metric is unknown.
     """
-    x = x or default_x(result)
+    x = x or result._default_x
     front = result.pareto(x, y)
     x, y = (result.cost_metric if metric == "cost" else metric for metric in (x, y))
     ax = style.new_axes(ax, 7.6, 4.6)
@@ -188,6 +188,17 @@ def timeline(result: Backtest, column: str = "replicas", ax: Axes | None = None)
     return style.finish(ax, f"{_CURVES[column]} over time", f"Simulated time ({unit})", _CURVES[column], note=note)
 
 
+def _elasticity_reporters(result: Backtest) -> list[str]:
+    """Return the names of the `Elasticity` reporters whose metrics a backtest has."""
+    names = [
+        column.removesuffix("_jitter")
+        for column in result.trials.metrics
+        if result.trials.record(column).direction == ZERO
+    ]
+    # A user's own reporter may have a metric that ends in "_jitter", but not the other metrics of `Elasticity`.
+    return [name for name in names if {f"{name}_under_timeshare", f"{name}_over_accuracy"} <= set(result.built_frame)]
+
+
 def elasticity(result: Backtest, name: str | None = None) -> Figure:
     """Plot the mean of each elasticity metric by autoscaler, with its 95 % confidence interval.
 
@@ -210,7 +221,7 @@ def elasticity(result: Backtest, name: str | None = None) -> Figure:
     """
     import matplotlib.pyplot as plt
 
-    names = elasticity_reporters(result)
+    names = _elasticity_reporters(result)
     if not names:
         raise InputError(
             "the backtest has no Elasticity reporter. Pass Simulation(reporters=[analysis.Elasticity(NAME)])"

@@ -24,8 +24,8 @@ def example_code(comparison: Comparison, recipe: str | None) -> str:
 
     The report lacks the code of the user's own policies, so the example runs without them.
     """
-    current = _current_names(comparison)
-    built_in = [current[name] for name in comparison.ranked() if name in _built_in_names(comparison)]
+    current = _built_in_names(comparison)
+    built_in = [current[name] for name in comparison.ranked() if name in current]
     best = json.dumps(built_in[0] if built_in else _DEFAULT_POLICY)
     return f"""\
 import numpy as np
@@ -50,32 +50,25 @@ k8slab.compare(cluster, workload, [{best}, custom]).to_html("custom.html")
 """
 
 
-def _built_in_names(comparison: Comparison) -> list[str]:
-    """Return the names of the built-in policies. A user's policy may have the name of one, but not its summary too."""
-    return [
-        item.name
+def _built_in_names(comparison: Comparison) -> dict[str, str]:
+    """Map the name of each built-in policy to its current name, which differs for least-stranded of 0.2.0.
+
+    A user's policy may have the name of a built-in one, but not its summary too.
+    """
+    return {
+        item.name: "least-stranded-0.2" if item.name == "least-stranded" and has_earlier_score(item) else item.name
         for item in comparison.policies
         if item.name in ALL_POLICY_NAMES
         and (has_earlier_score(item) or is_built_in(item.arguments()) or item.summary == as_policy(item.name).summary)
-    ]
-
-
-def _current_names(comparison: Comparison) -> dict[str, str]:
-    """Map each policy's name to its current name. The two differ only for least-stranded in results of 0.2.0."""
-    names = {policy.name: policy.name for policy in comparison.policies}
-    for policy in comparison.policies:
-        if policy.name == "least-stranded" and has_earlier_score(policy):
-            names[policy.name] = "least-stranded-0.2"
-    return names
+    }
 
 
 def _compare_call(comparison: Comparison) -> str:
     """The call to compare(), with the options that differ from their defaults."""
-    current = _current_names(comparison)
-    known = _built_in_names(comparison)
-    built_in = [current[name] for name in known] or [_DEFAULT_POLICY]
+    current = _built_in_names(comparison)
+    built_in = list(current.values()) or [_DEFAULT_POLICY]
     lines = textwrap.wrap(f"policies = {json.dumps(built_in)}", 96, subsequent_indent=" " * 12, break_on_hyphens=False)
-    custom = [name for name in current if name not in known]
+    custom = [policy.name for policy in comparison.policies if policy.name not in current]
     if custom:
         lines.append(comment(f"add your own policies: {', '.join(custom)}"))
     arguments = ["cluster", "workload", "policies"]
