@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING, Final
 import pandas as pd
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.plots.time_axis import scale_time_axis
-from k8slab.domain.arrays import Floats
-from k8slab.domain.instants import SECOND_NS
+from k8slab.analysis.runtime.plots.time_axis import bin_edges
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -17,15 +15,9 @@ if TYPE_CHECKING:
 _BARS: Final = 10
 
 
-def _edges(frame: pd.DataFrame) -> tuple[Floats, str]:
-    """Return the edges of a frame's time bins, and the label of their axis."""
-    edges, unit = scale_time_axis(frame["start_s"].to_numpy() * SECOND_NS, frame["end_s"].to_numpy() * SECOND_NS)
-    return edges, f"Simulated time ({unit})"
-
-
 def plot_response_times(frame: pd.DataFrame, goal_ms: float, ax: Axes) -> None:
     """Draw the mean and the percentiles over time, and shade the bins with failed requests."""
-    edges, label = _edges(frame)
+    edges, unit = bin_edges(frame)
     for position, name in enumerate(("p99", "p95", "mean")):
         ax.stairs(frame[f"{name}_ms"], edges, baseline=None, color=style.color(position), label=name)
     ax.axhline(goal_ms, color="gray", linestyle="--", label="goal")
@@ -33,26 +25,26 @@ def plot_response_times(frame: pd.DataFrame, goal_ms: float, ax: Axes) -> None:
         height = ax.get_xaxis_transform()
         ax.stairs(1.0 * has_failed, edges, fill=True, color="gray", alpha=0.3, transform=height, label="no response")
     ax.set_yscale("log")
-    style.finish(ax, "Response times", label, "Response time (ms)")
+    style.finish(ax, "Response times", f"Simulated time ({unit})", "Response time (ms)")
     style.legend(ax)
 
 
 def plot_utilization(frame: pd.DataFrame, checked_percent: float, ax: Axes) -> None:
     """Draw the load as a share of the CPU that the serving replicas can get."""
-    edges, label = _edges(frame)
+    edges, unit = bin_edges(frame)
     ax.stairs(frame["utilization_percent"], edges, baseline=None, color=style.color(0), label="all replicas")
     ax.axhline(checked_percent, color="gray", linestyle="--", label="end of the checked range")
     ax.set_ylim(bottom=0)
-    style.finish(ax, "Utilization of the serving replicas", label, "Load (% of available CPU)")
+    style.finish(ax, "Utilization of the serving replicas", f"Simulated time ({unit})", "Load (% of available CPU)")
     style.legend(ax)
 
 
 def plot_power(frame: pd.DataFrame, ax: Axes) -> None:
     """Draw the mean power of all nodes over time."""
-    edges, label = _edges(frame)
+    edges, unit = bin_edges(frame)
     ax.stairs(frame["power_kw"], edges, baseline=None, color=style.color(0))
     ax.set_ylim(bottom=0)
-    style.finish(ax, "Power of all nodes", label, "Power (kW)")
+    style.finish(ax, "Power of all nodes", f"Simulated time ({unit})", "Power (kW)")
 
 
 def plot_largest(amounts: pd.DataFrame, title: str, label: str, ax: Axes) -> None:

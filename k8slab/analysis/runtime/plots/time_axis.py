@@ -12,6 +12,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
+    import pandas as pd
     from matplotlib.axes import Axes
 
     from k8slab.analysis.runtime.record import RunRecord
@@ -35,6 +36,22 @@ def scale_time_axis(start_ns: np.ndarray, end_ns: np.ndarray, ax: Axes | None = 
     if ax is not None:
         unit = _UNIT_OF_AXES[ax] = _UNIT_OF_AXES.get(ax, unit) if ax.has_data() else unit
     return edges / UNIT_SECONDS[unit], unit
+
+
+def bin_edges(bins: pd.DataFrame, ax: Axes | None = None) -> tuple[np.ndarray, str]:
+    """Return `scale_time_axis` of a frame with `start_ns` and `end_ns`, or else with `start_s` and `end_s`."""
+    times_ns = bins[["start_ns", "end_ns"]] if "start_ns" in bins else bins[["start_s", "end_s"]] * SECOND_NS
+    start_ns, end_ns = times_ns.to_numpy().T
+    return scale_time_axis(start_ns, end_ns, ax)
+
+
+def finish_over_time(ax: Axes, title: str, unit: str, y: str, note: str, at_least: float = 0.0) -> Axes:
+    """`finish` a plot of amounts over simulated time. Its y axis reaches from zero to the data, or to `at_least`."""
+    from k8slab.analysis import style
+
+    style.start_at_zero(ax.yaxis, at_least)
+    ax.margins(x=0.0)
+    return style.finish(ax, title, f"Simulated time ({unit})", y, note=note)
 
 
 def run_caption(run: RunRecord) -> str:
