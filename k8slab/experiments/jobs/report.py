@@ -195,16 +195,15 @@ def _waits(comparison: QueueComparison) -> list[dict[str, Any]]:
 
 def _distributions(comparison: QueueComparison) -> list[dict[str, str]]:
     """Return the plots of distributions, starting with that of the leading completion time."""
-    frames = {name: run.built_frames for name, run in comparison.runs.items()}
-    draw = partial(job_plots.cdf_of_runs, frames, has_workflows=bool(comparison.trials.column(WORKFLOW_JCT)))
+
+    def draw(metric: str, ax: Axes) -> None:
+        comparison.cdf(metric, ax=ax)
+
     wait = "total_wait" if waits_again(comparison.built_frame) else "wait"
     labels = {"jct": "job completion time", wait: "wait time", "bounded_slowdown": "bounded slowdown"}
     if completion_metric(comparison.trials) != "jct_mean":
         labels = {job_plots.WORKFLOW_CDF: "workflow completion time", **labels}
-    return [
-        embed_plot(partial(draw, name, comparison.warmup_ns), 3.4, f"Distribution of {label}")
-        for name, label in labels.items()
-    ]
+    return [embed_plot(partial(draw, name), 3.4, f"Distribution of {label}") for name, label in labels.items()]
 
 
 def _sections(comparison: QueueComparison, distributions: list[dict[str, str]]) -> list[dict[str, Any]]:

@@ -6,6 +6,7 @@ import pytest
 
 import k8slab
 from k8slab import Cluster, Simulation, Workload
+from k8slab.domain.job_columns import DUE_IN_S
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 CLUSTER = Cluster.from_frame(pd.DataFrame({"name": ["node"], "cpu": ["8"], "memory": ["32Gi"]}))
@@ -22,7 +23,7 @@ def jobs(cores):
     [
         (jobs([8] * 6), "The p95 wait time was 47m"),
         (jobs([8, 16]), "too large"),
-        (jobs([8] * 6).with_arrays(deadline=np.full(6, 700.0)), "deadline"),
+        (jobs([8] * 6).with_arrays(**{DUE_IN_S: np.full(6, 700.0)}), "deadline"),
     ],
     ids=["waits", "oversized job", "deadlines"],
 )

@@ -175,14 +175,8 @@ def policy_comparison(comparison: Comparison, metric: str | None = None, ax: Axe
     _mark_baseline(ax, comparison.baseline, rows)
     if comparison.current and metric in comparison.current:
         line = ax.axvline(comparison.current[metric], color=style.color(1), linestyle="--", label=comparison.CURRENT)
-        ax.legend(
-            handles=[line],
-            loc="lower right",
-            bbox_to_anchor=(1, 1),
-            borderaxespad=0,
-            frameon=False,
-            fontsize=style.text_size(ax, 9),
-        )
+        place = {"loc": "lower right", "bbox_to_anchor": (1, 1), "borderaxespad": 0}
+        style.plain_legend(ax, [line], [comparison.CURRENT], style.text_size(ax, 9), **place)
     for height, mean in enumerate(rows["mean"]):
         style.label_row(ax, height, number(metric, mean))
     names = [f"{name} (impossible)" if name in impossible else name for name in rows["policy"]]
