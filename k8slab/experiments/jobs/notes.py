@@ -10,6 +10,8 @@ import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+import numpy as np
+
 from k8slab.analysis.jobs.shown_waits import completion_metric, mean_wait, omitted_wait_sentence
 from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.overcommit import reporter as overcommit
@@ -77,10 +79,11 @@ def _unfinished(result: QueueComparison) -> str:
     if not counts.any() or completion_metric(result.trials) != "jct_mean":
         return ""
     fewest = "Up to " if counts.min() < counts.max() else ""
-    may_be_cut_off = STRANDED not in runs and (counts > runs["jobs_too_large"]).any()
+    too_large = runs.get("jobs_too_large", 0)
+    may_be_cut_off = STRANDED not in runs and (counts > too_large).any()
     return paragraph(
         f"{fewest}{counted(int(counts.max()), 'job')} did not complete.",
-        "The times leave out a job that is too large for the cluster." if runs["jobs_too_large"].any() else "",
+        "The times leave out a job that is too large for the cluster." if np.any(too_large) else "",
         "A job that a time limit cut off counts with its earliest possible end." if may_be_cut_off else "",
     )
 
