@@ -10,6 +10,8 @@ import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+import numpy as np
+
 from k8slab.analysis.jobs.shown_waits import completion_metric, mean_wait, omitted_wait_sentence
 from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.analysis.overcommit import reporter as overcommit
@@ -25,7 +27,6 @@ if TYPE_CHECKING:
     from k8slab.analysis.trials.contrast import Contrast
     from k8slab.experiments.jobs.comparison import QueueComparison
 
-WARNED_METRICS: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
 _EQUAL_SEEDS: Final = (
     "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
     "--resample 20."
@@ -78,8 +79,13 @@ def _unfinished(result: QueueComparison) -> str:
     if not counts.any() or completion_metric(result.trials) != "jct_mean":
         return ""
     fewest = "Up to " if counts.min() < counts.max() else ""
-    rule = "A job that a time limit cut off counts with its earliest possible end."
-    return paragraph(f"{fewest}{counted(int(counts.max()), 'job')} did not complete.", "" if STRANDED in runs else rule)
+    too_large = runs.get("jobs_too_large", 0)
+    may_be_cut_off = STRANDED not in runs and (counts > too_large).any()
+    return paragraph(
+        f"{fewest}{counted(int(counts.max()), 'job')} did not complete.",
+        "The times leave out a job that is too large for the cluster." if np.any(too_large) else "",
+        "A job that a time limit cut off counts with its earliest possible end." if may_be_cut_off else "",
+    )
 
 
 def with_ranking(result: QueueComparison, contrast: Contrast, finding: Finding, *, is_asked: bool) -> Finding:
