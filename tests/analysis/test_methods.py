@@ -20,6 +20,7 @@ JOBS = pd.DataFrame(
     {"submit": [0, 100, 200, 300, 400, 500], "duration": [90, 300, 0, 50, 70, 20], "processors": [4, 2, 1, 4, 2, 1]}
 )
 TRACE = load_trace(JOBS)
+STARTED = load_trace(JOBS.assign(started=JOBS["submit"]), columns={"start": "started"})
 CLUSTER = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": [8, 4], "memory": "64Gi", "gpu": 2})
 PODS = k8slab.Workload.from_frame({"pod": ["p", "q", "r"], "cpu": [1, 2, 3], "memory": "1Gi"})
 
@@ -93,7 +94,7 @@ OF_PLACEMENTS = {
 }
 OF_SIMULATIONS = {
     **INPUTS,
-    "load factor": {"load_factor": 2},
+    "load factor": {"workload": PODS.with_times([0, 1, 2]), "load_factor": 2},
     "rare faults": {"faults": [sim.NodeFailures(mtbf="2d")]},
     "frequent faults": {"faults": [sim.NodeFailures(mtbf="1d")]},
     "queue": {"queue": "fcfs"},
@@ -113,7 +114,7 @@ VARIANTS = {
         "sample 2": {"trace": TRACE.resample(2, block=84)},
         "unit": {"trace": load_trace(JOBS, units={"duration": "ms"})},
         "pool": {"processors": 8},
-        "assumed pool": {"processors": None},
+        "assumed pool": {"trace": STARTED, "processors": None},
         "cluster": {"cluster": CLUSTER},
         "load factor": {"load_factor": 2},
         "warm-up": {"warmup": 100},

@@ -259,7 +259,7 @@ def draw_overcommit(rng, study):
 def draw_large(rng, seed):
     """A year of 10,000 replicas in a few events. Sums of nanoseconds over its pods exceed int64."""
     day = 86_400
-    machine = {"name": "big", "resources": {"cpu": 1000, "memory": "4Ti", "pods": 1000}, "price_per_hour": 40}
+    machine = {"name": "big", "resources": {"cpu": "1000000m", "memory": "4Ti", "pods": 1000}, "price_per_hour": 40}
     groups = [
         {"name": zone, "zone": zone, "instance_type": machine, "initial": rng.pick(10, 11), "max_size": 11}
         for zone in "ab"

@@ -2,6 +2,7 @@
 
 import pandas as pd
 
+from k8slab.units import parse_quantity
 from tests.laws.building import services
 from tests.laws.evidence import differ, exceeds
 from tests.laws.facts import AMOUNTS, Large
@@ -76,7 +77,9 @@ def usage(x):
     for part in services(x.study):
         if "limits" in part and "actions" not in x.study and not len(x.frames.get("right_sizing", ())):
             own = pods[pods.workload == part["name"]]
-            yield "CPU within the limit", exceeds(own.cpu_used_milli, own.cpu_requested_milli, 0.5)
+            # An update of the requests keeps the stated limit, unless the new request is above it.
+            limit = own.cpu_requested_milli.clip(lower=float(1000 * parse_quantity(part["limits"]["cpu"])))
+            yield "CPU within the limit", exceeds(own.cpu_used_milli, limit, 0.5)
         yield (
             "serving_s",
             differ(
