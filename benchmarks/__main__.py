@@ -110,9 +110,7 @@ def main() -> None:
     if options.update:
         # pytest-benchmark describes the machine only if a benchmark has used its fixture.
         machine = pytest_benchmark_generate_machine_info() | {name: version(name) for name in ("numpy", "numba")}
-        table.update_pages(
-            read_results(results) | {"machine_info": machine}, table.PAGE, len(collected("-m", "published"))
-        )
+        table.update_pages(read_results(results) | {"machine_info": machine}, table.PAGE)
     elif missing := not_passed(collected("-m", "published"), results):
         print(f"{len(missing)} published benchmarks have not passed, so the pages are unchanged. {resume}")
     else:

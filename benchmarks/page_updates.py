@@ -28,9 +28,9 @@ def with_rows(part: str, heading: str, table: str) -> str:
 
 
 def updated(
-    parts: tuple[str, str], figures: Sequence[Figure], outcomes: Mapping[str, str], machine: str, published: int
+    parts: tuple[str, str], figures: Sequence[Figure], outcomes: Mapping[str, str], machine: str
 ) -> tuple[str, str]:
-    """Return the generated parts of the two pages after a run of some of the `published` benchmarks.
+    """Return the generated parts of the two pages after a run of some of the published benchmarks.
 
     If the last full run was on another machine, the new rows are marked, and a note names theirs.
     """
@@ -53,8 +53,6 @@ def updated(
         else:
             details = with_rows(details, figure.question, marked(pages.table_of([figure])))
     details = _with_failures(details, outcomes, figures)
-    failed = (for_users + details).count(pages.MISS) + len(re.findall(r"(?m)^\| `test_\w+\.py::", details))
-    details = re.sub(r"Of \d+ published .*", pages.verdict_of(published, published - failed), details)
     return _with_notes(f"{for_users}{machines['']}\n", machines), _with_notes(details, machines)
 
 

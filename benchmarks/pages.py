@@ -35,17 +35,6 @@ def table_of(figures: Sequence[Figure]) -> str:
     return _table([_cells(figure) for figure in figures])
 
 
-def verdict(outcomes: Mapping[str, str]) -> str:
-    """Return a sentence that counts the benchmarks that passed."""
-    passed = sum(outcome == PASSED for outcome in outcomes.values())
-    return verdict_of(len(outcomes), passed) if outcomes else ""
-
-
-def verdict_of(published: int, passed: int) -> str:
-    """Return the sentence of `verdict` for given counts."""
-    return f"Of {published} published benchmarks, {passed} gave the expected answer within their limits."
-
-
 def failures(outcomes: Mapping[str, str], figures: Sequence[Figure]) -> str:
     """Return a section on the benchmarks that did not pass, except for those whose row already shows the miss."""
     shown = {PASSED, *(figure.miss for figure in figures if figure.miss)}

@@ -74,7 +74,7 @@ def write_pages(results: dict[str, Any], page: Path) -> None:
     outcomes = results.get("outcomes", {})
     for_users = [figure for figure in figures if pages.is_for_users(figure)]
     others = [figure for figure in figures if not pages.is_for_users(figure)]
-    details = f"{pages.verdict(outcomes)}\n{pages.sections(others)}{pages.failures(outcomes, figures)}"
+    details = f"{pages.sections(others)}{pages.failures(outcomes, figures)}"
     parts = {
         page: f"{pages.headlines(for_users)}{pages.sections(for_users)}\n{machine(results)}",
         page.parent / DETAILS: details,
@@ -84,13 +84,13 @@ def write_pages(results: dict[str, Any], page: Path) -> None:
         path.write_text(text, encoding="utf-8")
 
 
-def update_pages(results: dict[str, Any], page: Path, published_count: int) -> None:
-    """Like `write_pages`, but keep the rows that the results lack. `published_count` counts all benchmarks."""
+def update_pages(results: dict[str, Any], page: Path) -> None:
+    """Like `write_pages`, but keep the rows that the results lack."""
     paths = page, page.parent / DETAILS
     texts = [path.read_text(encoding="utf-8") for path in paths]
     headlines, details = (text.partition(f"{BEGIN}\n")[2].partition(END)[0] for text in texts)
     figures = [published.Figure(*values) for values in results["figures"]]
-    parts = page_updates.updated((headlines, details), figures, results["outcomes"], machine(results), published_count)
+    parts = page_updates.updated((headlines, details), figures, results["outcomes"], machine(results))
     for path, text, part in zip(paths, texts, parts, strict=True):
         path.write_text(replace_figures(text, part.removesuffix("\n")), encoding="utf-8")
 

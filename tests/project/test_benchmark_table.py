@@ -202,7 +202,6 @@ def test_run_records_the_value_of_a_miss_and_counts_no_skip_or_crash_as_passed(t
 def test_page_lists_the_benchmarks_that_did_not_pass_unless_their_row_shows_it():
     slow = DURATION._replace(limit=1)
     outcomes = {"benchmarks/a.py::b": "Drain: 3 s", "benchmarks/a.py::c": PASSED, "benchmarks/a.py::d": slow.miss}
-    assert re.findall(r"\d+", pages.verdict(outcomes)) == ["3", "1"]
     assert pages.failures(outcomes, [slow]).splitlines()[5:] == ["| `a.py::b` | Drain: 3 s |"]
 
 
@@ -229,21 +228,20 @@ def test_readme_has_the_headline_speed_of_the_page():
     assert re.findall(r"([\d.]+ m?s) with", readme) == distinct
 
 
-def test_update_replaces_only_the_measured_rows_and_counts_the_misses():
+def test_update_replaces_only_the_measured_rows_and_marks_the_misses():
     growth = Figure(Question.GROWTH, "b", 3.0, 1.0, 2)
     old = [growth._replace(case="a", limit=5), growth, Figure(Question.PEER, "c", 1.0, 2.0, 1, "NumPy", headline=1)]
     outcomes = {"benchmarks/test_x.py::test_d": "too slow"}
     machine = "Measured on: one."
-    details = f"{pages.verdict_of(4, 2)}\n{pages.sections(old)}{pages.failures(outcomes, old)}\n"
+    details = f"{pages.sections(old)}{pages.failures(outcomes, old)}\n"
     parts = f"{pages.headlines(old)}\n{machine}\n", details
-    assert page_updates.updated(parts, old, outcomes, machine, 4) == parts
+    assert page_updates.updated(parts, old, outcomes, machine) == parts
 
     new = [growth._replace(seconds=1.5), growth._replace(case="e")]
     passed = dict.fromkeys(outcomes, "passed")
-    headlines, details = page_updates.updated(parts, new, passed, "Measured on: two.", 5)
+    headlines, details = page_updates.updated(parts, new, passed, "Measured on: two.")
     assert headlines == parts[0]
-    assert details.splitlines()[0] == pages.verdict_of(5, 4)
-    assert details.splitlines()[6:] == [
+    assert details.splitlines()[5:] == [
         "| a | 1 s | 3 s | 3.0 |",
         "| b | 1 s † | 1.5 s | 1.5 |",
         "| e | 1 s † | 3 s (**misses** its limit of 2 s) | 3.0 |",
@@ -254,10 +252,10 @@ def test_update_replaces_only_the_measured_rows_and_counts_the_misses():
 
 def test_update_gives_each_machine_one_mark_on_both_pages():
     own = Figure(Question.OWN_ALGORITHM, "A score", 0.5, 0.2, 4, "A loop")
-    details = f"{pages.verdict_of(3, 3)}\n{pages.sections([DURATION])}\n"
+    details = f"{pages.sections([DURATION])}\n"
     parts = f"{pages.headlines([MILLION])}\nMeasured on: one.\n", details
-    parts = page_updates.updated(parts, [DURATION], {}, "Measured on: two.", 3)
-    parts = page_updates.updated(parts, [own], {}, "Measured on: three.", 3)
+    parts = page_updates.updated(parts, [DURATION], {}, "Measured on: two.")
+    parts = page_updates.updated(parts, [own], {}, "Measured on: three.")
     assert [line for line in parts[0].splitlines()[2:] if line and "---" not in line] == [
         "| A million | 12 ms | NumPy | 2 s |",
         "## Your own algorithm",
@@ -268,7 +266,7 @@ def test_update_gives_each_machine_one_mark_on_both_pages():
     ]
     assert parts[1].endswith("| A week | 40 s † |\n\n† Measured on: two.\n")
 
-    for_users, details = page_updates.updated(parts, [own], {}, "Measured on: two.", 3)
+    for_users, details = page_updates.updated(parts, [own], {}, "Measured on: two.")
     assert for_users.endswith("| A score | 0.5 s † | A loop | 2.5 |\n\nMeasured on: one.\n\n† Measured on: two.\n")
     assert details == parts[1]
 
@@ -276,7 +274,7 @@ def test_update_gives_each_machine_one_mark_on_both_pages():
 def test_update_refuses_a_machine_for_which_no_mark_is_left():
     notes = "".join(f"{mark} Measured on: {number}.\n" for number, mark in enumerate(page_updates.MARKS))
     with pytest.raises(ValueError, match="too many machines"):
-        page_updates.updated((notes, ""), [], {}, "Measured on: another.", 1)
+        page_updates.updated((notes, ""), [], {}, "Measured on: another.")
 
 
 def test_full_run_writes_own_algorithms_on_the_page_for_users(tmp_path):
