@@ -13,14 +13,31 @@ from tests.support.bad_designs import QUIET, nodes, pods
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 
-# Each design has its catch, and a word of the heading that a table must have.
+
+def finding(metric, worse, better):
+    """Return the pattern of a sentence that compares a metric, whichever variant is the baseline."""
+    higher = f"higher with [^.]*[ (]{worse} against {better}"
+    lower = f"lower with [^.]*[ (]{better} against {worse}"
+    return rf"{metric} is [^.]*({higher}|{lower})\b"
+
+
+ONE_JOB_MORE = "|".join(
+    ["1 more job unfinished", finding("(failed jobs|jobs unfinished)", 1, 0), finding("jobs unfinished", 4, 3)]
+)
+# Each design has its catch, as a trade-off or as a finding, and a word of the heading that a table must have.
 CATCHES = {
-    "refusing": (r"4 more pods (unplaced|unscheduled)|good places all pods", "placed|never scheduled"),
-    "evicting": (r"evicts 4 more running pods", "evict"),
+    "refusing": (
+        f"4 more pods (unplaced|unscheduled)|good places all pods|{finding('pods never scheduled', 4, 0)}",
+        "placed|never scheduled",
+    ),
+    "evicting": (f"evicts 4 more running pods|{finding('pods evicted', 4, 0)}", "evict"),
     "overfilling": (r"placement is impossible", "overfilled"),
-    "starving": (r"1 more job unfinished", "unfinished"),
-    "rejecting": (r"1 more job unfinished", "unfinished"),
-    "never scaling": (r"[89]\d percentage points to the unserved load", "overload|above requests|unserved load"),
+    "starving": (ONE_JOB_MORE, "unfinished"),
+    "rejecting": (ONE_JOB_MORE, "unfinished"),
+    "never scaling": (
+        r"[89]\d percentage points to the (unserved load|CPU demand above requests)",
+        "overload|above requests|unserved load",
+    ),
 }
 POLICIES = {"refusing": bad.REFUSING, "evicting": bad.EVICTING, "overfilling": bad.OVERFILLING}
 QUEUES = {"starving": (bad.STARVING, bad.one_wide_job), "rejecting": (bad.REJECTING, bad.two_tenants)}

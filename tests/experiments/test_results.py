@@ -110,8 +110,20 @@ def test_text_names_no_internal_keys(result, tmp_path):
     assert (tmp_path / "table.tex").read_text() == latex
     for text in (visible_text(result._repr_html_()), latex.replace("\\_", "_"), result.methods(), result.answer()):
         assert [name for name in (*internal, " told") if name in text] == []
-    assert result.table().iloc[0, 1] in result._repr_html_().replace("&nbsp;", "\u00a0")
     assert "3 seeds (0 to 2)" in result.methods()
+
+
+@pytest.mark.long
+@pytest.mark.ci_cases(1)
+def test_notebook_shows_the_values_of_the_table(result):
+    def numbers(text):
+        return [float(number.replace(",", "")) for number in re.findall(r"\d[\d,.]*", text)]
+
+    cell = result.table().iloc[0, 1]
+    shown = " ".join(visible_text(result._repr_html_()).replace("&nbsp;", " ").split())
+    intervals = re.findall(r"[\d,.]+ \([\d,.]+ to [\d,.]+\)", shown)
+    # The notebook rounds a mean to the digits of its difference.
+    assert " ".join(cell.split()) in shown or pytest.approx(numbers(cell), rel=0.005) in map(numbers, intervals)
 
 
 @pytest.mark.long

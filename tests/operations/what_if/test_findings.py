@@ -88,7 +88,7 @@ def test_lowest_number_of_ready_replicas_is_given_for_every_change(objects, chan
 )
 def test_finding_has_a_cause_and_a_tested_remedy(objects, change, finding, remedy):
     (row,) = what_if(*objects).change(**change).findings.to_dict("records")
-    assert (row["finding"], row["fails"]) == (finding, finding not in ("outage", "deleted"))
+    assert (row["finding"], row["fails"]) == (finding, finding != "outage")
     assert row["cause"]
     assert remedy in row["remedy"] if remedy else row["remedy"] == ""
 

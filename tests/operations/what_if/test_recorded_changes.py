@@ -33,7 +33,9 @@ def question(steps):
 
 
 def was_safe(case):
-    """Return whether the real change left nothing blocked, stuck, or worse off than before."""
+    """Return whether the real change left nothing blocked, stuck, deleted for good, or worse off than before."""
+    if set(case["before"].get("bare_pods", ())) - set(case["outcome"].get("bare_pods", ())):
+        return False
     only_adds_nodes = all(step["op"] == "add_nodes" for step in case["change"])
     for name, new in case["outcome"]["workloads"].items():
         old = {"pending": 0, "missing": 0, "rollout": None, **case["before"]["workloads"].get(name, {})}
