@@ -16,7 +16,7 @@ RELEASES = tuple(COMMITS)[list(COMMITS).index("v0_13") :]
 
 
 def require(condition, reason):
-    """Skip the test, except in CI, whose long tests run on Python 3.11."""
+    """Skip the test, except in CI, whose stage `oldest` runs it on Python 3.11."""
     if not condition:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
 
@@ -25,7 +25,7 @@ def require(condition, reason):
 def test_each_release_has_pickles_for_the_python_of_ci(release):
     expected = pickled_code.expected_of(release)
     assert expected["k8slab"].startswith(release[1:].replace("_", ".") + ".")
-    assert f"--channel conda-forge python={expected['python']}\n" in (ROOT / ".ci/run").read_text("utf-8")
+    assert f"\noldest_python={expected['python']}\n" in (ROOT / ".ci/run").read_text("utf-8")
     assert {file.stem for file in pickled_code.folder_of(release).glob("*.pickle")} == set(expected["cases"])
 
 
