@@ -5,21 +5,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.analysis.trials.amounts import gap_number
 from k8slab.application.scheduling.decisions import CONFLICT
+from k8slab.domain.arrays import Floats
 from k8slab.domain.run_metrics import BUSY, CONFLICTS
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
 
-def work_sentence(conflicts: npt.ArrayLike, busy_percent: npt.ArrayLike) -> str:
+def work_sentence(conflicts: float | Floats, busy_percent: float | Floats) -> str:
     """Give the conflicts and the busy share of one run, or their ranges over variants. NaN stands for no schedulers."""
     count, share = (
-        " to ".join(dict.fromkeys(gap_number(end(values), is_whole=is_count) for end in (np.nanmin, np.nanmax)))
+        " to ".join(dict.fromkeys(gap_number(end, is_whole=is_count) for end in (np.nanmin(values), np.nanmax(values))))
         for values, is_count in ((conflicts, True), (busy_percent, False))
     )
     noun = "conflict" if count == "1" else "conflicts"

@@ -132,7 +132,7 @@ def _prices(
 
     classes, weights = _sample(sizes, counts)
     sample = sizes[classes]
-    group_of, class_of = np.nonzero([group.fits(sample) for group in groups])
+    group_of, class_of = np.nonzero(np.array([group.fits(sample) for group in groups]))
     # The columns of the variables: the pods of each class and group, the used share of each group, the missing pods.
     placed = np.arange(len(class_of))
     used = len(placed) + np.arange(len(groups))

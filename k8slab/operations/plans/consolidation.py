@@ -289,7 +289,7 @@ class Consolidation:
         supply = np.ascontiguousarray(np.hstack([supply, self._reserves.cron_jobs.supply()]))
         room = np.maximum(problem.room, 0) @ model.scale
         pods = np.bincount(model.home, minlength=nodes)
-        preference = _PREFER_LARGE * room / max(room.max(), TOLERANCE) + _PREFER_BUSY * pods / max(pods.max(), 1)
+        preference = _PREFER_LARGE * room / max(room.max(), TOLERANCE) + _PREFER_BUSY * pods / pods.max(initial=1)
         return Fleet(
             cost=self._cost,
             guide=self._cost * (1 - (preference / _WEAKER_WITH_PRICES if self._has_prices else preference)),

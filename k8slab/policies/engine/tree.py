@@ -102,7 +102,8 @@ def _has_range_bounds(problem: EncodedProblem) -> bool:
 
     is_bounded = not np.delete(problem.scoring.plugin_weight, BOUNDED).any()
     is_large = problem.nodes * len(problem.pod_class) > _FEW_PAIRS
-    return is_large and is_bounded and problem.max_score < 2**31 - 1 and problem.scoring.resource_weight.sum() > 0
+    has_weights = bool(problem.scoring.resource_weight.sum() > 0)
+    return is_large and is_bounded and problem.max_score < 2**31 - 1 and has_weights
 
 
 def _frequent_classes(problem: EncodedProblem, ties: Ties) -> Ints:

@@ -139,7 +139,7 @@ class IndexState:
             return None
         allowed, class_bonus, cross_node = static_results(policy, snapshot, self.samples)
         if len(self.index.class_bonus):
-            holds_scores = class_bonus.min(initial=0) + self.score_offset >= 0
+            holds_scores = bool(class_bonus.min(initial=0) + self.score_offset >= 0)
         else:
             holds_scores = not class_bonus.any()  # The index was built without room for static scores.
         # A class whose scores now depend on other nodes must already be left to the fallback.

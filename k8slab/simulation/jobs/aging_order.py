@@ -71,7 +71,7 @@ def _holds_for_single_jobs(program: Program, order: Order, table: JobTable, work
     now_ns = int(table.submit_ns[: table.count].max()) + SECOND_NS
     inputs = OrderInputs(table, now_ns, lambda: np.ones(len(table.tenants)))
     # Any values serve for the work left, as long as they differ.
-    inputs.work_left_us = 1e6 * np.arange(1, workflow.max(initial=-1) + 3)
+    inputs.work_left_us = 1e6 * np.arange(1, workflow.max(initial=-1) + 3, dtype=np.float64)
     # `registers` has one row per instruction, and one column per job that is evaluated.
     for job in np.linspace(0, table.count - 1, _CHECKED_JOBS).astype(np.int64):
         single_job = np.array([job])

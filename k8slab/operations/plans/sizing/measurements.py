@@ -84,8 +84,8 @@ class Measurements:
     def times_ns(self) -> Ints:
         """The times from the first sample of the history to its last, one step apart."""
         assert self.history is not None
-        first_ns = min(track.at_ns.min() for track in self.history._tracks.values())
-        last_ns = max(track.at_ns.max() for track in self.history._tracks.values())
+        first_ns = min(int(track.at_ns.min()) for track in self.history._tracks.values())
+        last_ns = max(int(track.at_ns.max()) for track in self.history._tracks.values())
         step_ns = min(item.step_ns for item in self.sampling.values() if item.step_ns)
         return np.arange(first_ns, last_ns + 1, max(step_ns, (last_ns - first_ns) // _MAX_TIMES))
 
