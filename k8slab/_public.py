@@ -84,8 +84,9 @@ def _declared_names(module: str) -> list[str]:
     if _file(module, ".pyi").exists():
         return [name for _, name in stub_imports(module) if name != "*"]
     for statement in ast.parse(_file(module, ".py").read_bytes()).body:
-        if isinstance(statement, ast.Assign) and ast.unparse(statement.targets[0]) == "__all__":
-            return list(ast.literal_eval(statement.value))
+        match statement:
+            case ast.Assign(targets=[ast.Name("__all__")], value=names):
+                return list(ast.literal_eval(names))
     raise ImportError(f"the public module {module} has neither a stub file nor `__all__`")
 
 

@@ -43,7 +43,7 @@ def demand_tables(workload: Any, exponent: float = 0.125, scarcity: float = 1.0)
     cells = np.ravel_multi_index((*steps, size + 1), shape)
     by_model = [np.bincount(cells, accepted * weights, math.prod(shape)) for accepted in accepts.T]
     fitting = np.reshape(by_model, (-1, *shape)).cumsum(1).cumsum(2).cumsum(3)
-    up_to, sharing = counts.cumsum(), max(float(counts[sizes < 1].sum()), 1.0)
+    up_to, sharing = counts.cumsum(), max(counts[sizes < 1].sum(), 1)
     per_idle = 1 / max(weights[gpus <= 1].sum(), weights[gpus > 1].sum(), 1.0)
     by_size = np.append(0.0, np.where(sizes < 1, (up_to / sharing) ** exponent / up_to, per_idle))
     prices = 1.0 + scarcity * _model_load(gpus, accepts, workload.model_capacity)

@@ -67,8 +67,15 @@ class AxisRow {
     this.view = view;
     this.container = document.querySelector("#axis .plot");
     this.plot = barePlot(view.range, pixelRange(1));
+    // Bokeh would keep every label that `major_label_overrides` has ever held.
+    class Labels extends Bokeh.BasicTickFormatter {
+      doFormat(ticks) {
+        return ticks.map((at) => view.axis.tick(at));
+      }
+    }
     this.axis = new Bokeh.LinearAxis({
       ticker: view.ticker,
+      formatter: new Labels(),
       axis_line_color: null,
       major_tick_in: 0,
       major_tick_out: 3,
@@ -82,10 +89,6 @@ class AxisRow {
   draw() {
     const { scale, axis, ticker, theme } = this.view;
     ticker.ticks = scale.ticks(axis);
-    this.axis.setv({
-      major_label_overrides: new Map(ticker.ticks.map((at) => [at, axis.tick(at)])),
-      major_label_text_color: theme.faint,
-      major_tick_line_color: theme.faint,
-    });
+    this.axis.setv({ major_label_text_color: theme.faint, major_tick_line_color: theme.faint });
   }
 }
