@@ -16,7 +16,7 @@ RELEASES = tuple(COMMITS)[list(COMMITS).index("v0_13") :]
 
 
 def require(condition, reason):
-    """Skip the test, except in CI, whose stage `oldest` runs it on Python 3.11."""
+    """Skip the test, except in CI, whose stage `pickles` runs it on Python 3.11."""
     if not condition:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
 

@@ -208,6 +208,8 @@ def test_keys_move_the_range_and_the_totals_follow(page, show):
     expect(totals).to_have_text(
         "In view: 6m 40sNode hours0.111CPU requested63 %Pod hours0.0833Total wait of pods10mtoo large67 %full33 %"
     )
+    labels = drawn(page, "view.axisRow.axis.formatter.v_compute(view.ticker.ticks)")
+    assert labels[drawn(page, "view.ticker.ticks.indexOf(300)")] == "5m"
     steps = [
         ("ArrowRight", [280, 680]),
         ("a", [200, 600]),
