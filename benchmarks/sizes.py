@@ -6,12 +6,10 @@ answer to `check_answer`, and fails unless small_answers.json holds the same one
 
 import hashlib
 import os
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
-
-T = TypeVar("T")
 
 # `--small` sets this variable, so that the processes that a benchmark starts have the same size.
 SMALL: Final = os.environ.get("K8SLAB_SMALL_BENCHMARKS") == "1"
@@ -20,7 +18,7 @@ ANSWER: Final[list[str]] = []
 UNNAMED_LIMIT: Final = "a limit or an answer of the full size does not hold"
 
 
-def sized(full: T, small: T) -> T:
+def sized[T](full: T, small: T) -> T:
     """Return the value for this run's size."""
     return small if SMALL else full
 

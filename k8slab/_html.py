@@ -5,14 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import wraps
 from html import escape
-from typing import ParamSpec
 
 from k8slab._typography import typeset_html
 
-P = ParamSpec("P")
 
-
-def without_math(render: Callable[P, str]) -> Callable[P, str]:
+def without_math[**P](render: Callable[P, str]) -> Callable[P, str]:
     """Typeset the HTML that a function returns, and keep a notebook from reading formulas between its dollar signs."""
 
     @wraps(render)

@@ -17,10 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from types import FrameType
-from typing import Final, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Final
 
 # How long Ctrl-C waits for a clean stop. This leaves a second for the rest of a call.
 GRACE_S: Final = 1.0
@@ -178,7 +175,7 @@ def time_limit(end_s: Callable[[], float]) -> Iterator[None]:
         raise OutOfTime from None
 
 
-def call_in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def call_in_thread[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Make a long call of a library. Ctrl-C ends only the wait, at once, and the call finishes in the background."""
     # Another thread would hang if it needed the module that this one is importing.
     if threading.current_thread() is not threading.main_thread() or is_importing():

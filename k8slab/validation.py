@@ -83,7 +83,7 @@ def check_custom_metrics(metrics: Any) -> None:
     """Raise InputError unless the argument `metrics` is None, or holds functions by name."""
     try:
         is_valid = all(map(callable, dict(metrics or {}).values()))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         is_valid = False
     if not is_valid:
         raise InputError(

@@ -45,7 +45,7 @@ class Place:
         """Return the present value, or None if it has been deleted."""
         try:
             return self.get(self.holder, self.key)
-        except (KeyError, AttributeError, ValueError):
+        except KeyError, AttributeError, ValueError:
             return None
 
 
@@ -87,7 +87,9 @@ def differ(first: Any, second: Any) -> bool:
     if first is second:
         return False
     if type(first) is type(second) is tuple:
-        return len(first) != len(second) or (not all(map(is_, first, second)) and any(map(differ, first, second)))
+        return len(first) != len(second) or (
+            not all(map(is_, first, second, strict=False)) and any(map(differ, first, second, strict=False))
+        )
     return type(first) is not type(second) or not isinstance(first, SCALARS) or bool(first != second)
 
 

@@ -249,7 +249,7 @@ def _groups(table: pd.DataFrame) -> list[tuple[str, _Columns]]:
 
 def _group_points(columns: _Columns) -> float:
     """Estimate the width of some columns with their padding."""
-    texts = ([name, *map(str.__add__, _indents(cells), cells)] for name, cells in columns.items())
+    texts = ([name, *map(str.__add__, _indents(cells), cells, strict=False)] for name, cells in columns.items())
     return sum(max(map(_points, column)) + 2 * _CELL_PADDING for column in texts)
 
 

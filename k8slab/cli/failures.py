@@ -11,7 +11,7 @@ import traceback
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, redirect_stdout, suppress
-from typing import Any, ParamSpec, TextIO
+from typing import Any, TextIO
 
 import typer
 
@@ -19,10 +19,8 @@ from k8slab._interrupts import watching_interrupts
 from k8slab.cli.console import print_message, warn
 from k8slab.errors import K8slabError, OutputError
 
-P = ParamSpec("P")
 
-
-def errors_in_one_line(command: Callable[P, None]) -> Callable[P, None]:
+def errors_in_one_line[**P](command: Callable[P, None]) -> Callable[P, None]:
     """Wrap a command so that warnings and errors are printed without a traceback."""
 
     @functools.wraps(command)
@@ -36,7 +34,7 @@ def errors_in_one_line(command: Callable[P, None]) -> Callable[P, None]:
             ):
                 warnings.showwarning = warn
                 command(*args, **kwargs)
-        except (typer.Exit, typer.BadParameter):
+        except typer.Exit, typer.BadParameter:
             raise
         except BrokenPipeError:  # the reader closed the pipe, as in `-o /dev/stdout | head`
             raise SystemExit(0) from None

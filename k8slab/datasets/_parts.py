@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Hashable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -17,11 +17,8 @@ from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.units import format_amount
 
-T = TypeVar("T", bound=Hashable)
-S = TypeVar("S", bound=np.generic)
 
-
-def read_only(array: npt.ArrayLike, dtype: type[S]) -> npt.NDArray[S]:
+def read_only[S: np.generic](array: npt.ArrayLike, dtype: type[S]) -> npt.NDArray[S]:
     """Return a contiguous read-only array of `dtype`, copying only if necessary."""
     out = np.ascontiguousarray(array, dtype=dtype)
     if out.flags.writeable:
@@ -30,13 +27,13 @@ def read_only(array: npt.ArrayLike, dtype: type[S]) -> npt.NDArray[S]:
     return out
 
 
-def freeze(array: npt.NDArray[S]) -> npt.NDArray[S]:
+def freeze[S: np.generic](array: npt.NDArray[S]) -> npt.NDArray[S]:
     """Make a newly created array read-only in place, which avoids the copy in `read_only`."""
     array.flags.writeable = False
     return array
 
 
-def read_only_codes(column: Codes[T], name: str, count: int) -> Codes[T]:
+def read_only_codes[T: Hashable](column: Codes[T], name: str, count: int) -> Codes[T]:
     """Return a read-only column. Raises InputError unless it is valid for `count` rows."""
     return Codes(read_only(checked_codes(column, name, count), np.int32), column.values)
 
@@ -116,7 +113,7 @@ def array_bytes(array: npt.NDArray[Any]) -> Iterable[bytes]:
     yield np.ascontiguousarray(array, dtype=array.dtype.newbyteorder("<")).tobytes()
 
 
-def format_values(column: Codes[T], text: Callable[[T], str]) -> Codes[str]:
+def format_values[T: Hashable](column: Codes[T], text: Callable[[T], str]) -> Codes[str]:
     """Format the values of a column as strings. An empty string becomes a missing value."""
     index: dict[str, int] = {}
     texts = [text(value) for value in column.values]

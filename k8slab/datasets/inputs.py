@@ -11,7 +11,7 @@ import os
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 
@@ -50,8 +50,6 @@ from k8slab.files.json_records import holds_records
 from k8slab.files.loaders import is_records_file
 from k8slab.files.text import STDIN, decode, named_stream, read_chunks
 from k8slab.units import counted
-
-T = TypeVar("T", Cluster, Workload)
 
 _TABLE_SUFFIXES: Final = (".csv", ".tsv", ".tab", ".psv", ".parquet", ".pq", ".xlsx", ".xlsm", ".xls", ".ods")
 # Text that starts like JSON, or has a line with the key `kind` or `apiVersion`.
@@ -167,7 +165,9 @@ def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
     return join_workloads(parts + [load_table(Workload, entry) for is_table, entry in sources if is_table])
 
 
-def with_mapped_tables(kind: type[T], paths: Sequence[Any], columns: Columns = None, units: Units = None) -> list[Any]:
+def with_mapped_tables[T: (Cluster, Workload)](
+    kind: type[T], paths: Sequence[Any], columns: Columns = None, units: Units = None
+) -> list[Any]:
     """Return the inputs with their tables loaded, if `columns` or `units` is given."""
     mapping = ColumnMapping.of(columns, units)
     if not mapping:
@@ -178,7 +178,7 @@ def with_mapped_tables(kind: type[T], paths: Sequence[Any], columns: Columns = N
     return [kind.load(source, columns=columns, units=units) if is_table else source for is_table, source in sources]
 
 
-def load_table(kind: type[T], source: Any) -> T:
+def load_table[T: (Cluster, Workload)](kind: type[T], source: Any) -> T:
     """Load a table, unless it is loaded already."""
     if is_frame(source):
         return kind.from_frame(source)

@@ -7,11 +7,9 @@ from collections.abc import Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass
 from functools import lru_cache
 from types import UnionType
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
 from k8slab.files.documents import parse_json
-
-T = TypeVar("T")
 
 
 def to_json(value: object) -> str:
@@ -74,7 +72,7 @@ def _decode_dataclass(kind: Any, data: Any) -> Any:
     return kind(**{name: from_parsed_json(hints[name], item) for name, item in content.items()})
 
 
-def _check_type(kind: type[T], data: Any) -> T:
+def _check_type[T](kind: type[T], data: Any) -> T:
     if type(data) is not kind:  # rejects a bool in place of an int
         raise ValueError(f"found a value of type {type(data).__name__}; expected {kind.__name__}")
     return data

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
@@ -43,7 +43,7 @@ from k8slab.units import counted, duration_ns, shortened
 if TYPE_CHECKING:
     import pandas as pd
 
-Parser: TypeAlias = Callable[[str, NumberFormat], float]
+type Parser = Callable[[str, NumberFormat], float]
 
 # The key in `Series.attrs` that says whether the caller or the cells have stated the unit of a rate.
 STATES_UNIT: Final = "k8slab.unit"

@@ -7,17 +7,15 @@ from copy import deepcopy
 from functools import partial
 from itertools import islice
 from types import BuiltinFunctionType, FunctionType
-from typing import Any, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any
 
 
-def without_keys(mapping: Mapping[str, _T], keys: Container[str]) -> dict[str, _T]:
+def without_keys[T](mapping: Mapping[str, T], keys: Container[str]) -> dict[str, T]:
     """Return the entries of a mapping that have none of the keys."""
     return {key: value for key, value in mapping.items() if key not in keys}
 
 
-def deepcopy_replacing(value: _T, memo: dict[int, Any]) -> _T:
+def deepcopy_replacing[T](value: T, memo: dict[int, Any]) -> T:
     """Return `deepcopy(value, memo)`, with the functions replaced that the memo has by their ids.
 
     From Python 3.14, `deepcopy` returns a function without looking it up in the memo.
@@ -30,7 +28,7 @@ def deepcopy_replacing(value: _T, memo: dict[int, Any]) -> _T:
     for key, item in list(islice(memo.items(), known, None)):
         if key != id(memo):  # There, `deepcopy` keeps the originals alive.
             _replace_in(item, memo)
-    result: _T = _replaced(copied, memo)
+    result: T = _replaced(copied, memo)
     return result
 
 

@@ -55,7 +55,7 @@ def input_name(path: str | PathLike[str]) -> str | None:
 def _identify(source: str | PathLike[str] | int) -> _Identity | None:
     try:
         status = os.stat(source)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if not stat.S_ISREG(status.st_mode):
         return None

@@ -27,7 +27,7 @@ def holds_records(content: bytes) -> bool:
         return False
     try:
         first, end = json.JSONDecoder().raw_decode(start, opening.end())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     is_flat = not any(isinstance(value, list | dict) for value in first.values())
     has_rows = bool(opening[1]) or start[end:].lstrip().startswith("{")

@@ -13,7 +13,7 @@ from collections.abc import Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from os import PathLike
 from pathlib import Path
-from typing import IO, Any, Final, TypeAlias
+from typing import IO, Any, Final
 
 import webencodings
 
@@ -23,7 +23,7 @@ from k8slab.files.chunks import ChunkStream, join, peek
 from k8slab.files.inputs import record_input
 from k8slab.units import format_bytes
 
-TextSource: TypeAlias = str | PathLike[str] | IO[Any]
+type TextSource = str | PathLike[str] | IO[Any]
 
 STDIN: Final = "-"
 MAX_INPUT_BYTES: Final = 4 * 2**30
@@ -76,7 +76,7 @@ def read_bytes(source: TextSource, what: str = "text") -> bytes:
         return join(read_chunks(source, what))
 
 
-def read_chunks(source: TextSource, what: str = "text") -> Generator[bytes, None, None]:
+def read_chunks(source: TextSource, what: str = "text") -> Generator[bytes]:
     """Like `read_bytes`, but yield the content piece by piece."""
     name = source_name(source)
     with _read_errors(source, what), _open_source(source, name) as file:

@@ -38,7 +38,7 @@ class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[mi
         try:
             if len(node.value) <= 1_000:
                 return yaml.SafeLoader.yaml_constructors[node.tag](self, node)
-        except (ValueError, LookupError, OverflowError):
+        except ValueError, LookupError, OverflowError:
             pass
         raise _error("invalid number or boolean; quote the value if it is text", node)
 

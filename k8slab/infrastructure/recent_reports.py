@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Generic, TypeVar
-
-V = TypeVar("V")
 
 
-class RecentReports(Generic[V]):
+class RecentReports[V]:
     """Drops expired reports as new ones arrive, so that the names of deleted pods do not accumulate."""
 
     def __init__(self, lifetime_ns: int) -> None:

@@ -148,7 +148,7 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
     by_appearance = first_pod.argsort()
     pods_in_order = first_pod[by_appearance]
     requests = cpu[pods_in_order].tolist(), milli[pods_in_order].tolist(), specs.take(pods_in_order).to_array().tolist()
-    shapes = list(map(shape_of, *requests))
+    shapes = list(map(shape_of, *requests, strict=False))
     position_of_request = by_appearance.argsort()  # The inverse permutation.
     return shapes, position_of_request[request_of_pod]
 

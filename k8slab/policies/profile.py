@@ -11,7 +11,7 @@ import difflib
 import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from k8slab._suggestions import caller_level
 from k8slab.domain.api_parsing import (
@@ -42,8 +42,8 @@ from k8slab.policies.trimaran_profile import TARGET_LOAD_PACKING
 from k8slab.policies.versions import LaterPlugins
 
 # An object of the configuration, and weights by the name of a plugin or a resource.
-Object: TypeAlias = Mapping[str, Any]
-Weighted: TypeAlias = dict[str, int]
+type Object = Mapping[str, Any]
+type Weighted = dict[str, int]
 
 API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
 
@@ -520,7 +520,7 @@ def _join_path(path: str, key: str) -> str:
     return f"{path}.{key}" if path else key
 
 
-_Reader: TypeAlias = Callable[[Object, str], dict[str, Any]]
+type _Reader = Callable[[Object, str], dict[str, Any]]
 # For each plugin, its accepted arguments and their parser.
 _READERS: Final[dict[str, tuple[tuple[str, ...], _Reader]]] = {
     "NodeAffinity": (("addedAffinity",), _node_affinity),

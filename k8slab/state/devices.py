@@ -209,12 +209,12 @@ class DeviceLedger:
         for node, request in zip(nodes.tolist(), requests.tolist(), strict=True):
             capacity = self._capacity.view[node].tolist()
             if node not in free:
-                free[node] = list(map(sub, capacity, self._used.view[node].tolist()))
-            milli = sum(map(mul, request, _milli_units(self._names)))
+                free[node] = list(map(sub, capacity, self._used.view[node].tolist(), strict=False))
+            milli = sum(map(mul, request, _milli_units(self._names), strict=False))
             units = _best_fit(free[node], capacity, milli) if milli and capacity else None
             if units is None:
                 return None
-            free[node] = list(map(sub, free[node], units))
+            free[node] = list(map(sub, free[node], units, strict=False))
             amounts.append(units)
         held = np.array(amounts, dtype=np.int64)
         return DeviceAllocations(held, np.zeros(held.shape, dtype=np.int64))
@@ -265,13 +265,13 @@ class DeviceLedger:
         """
         if not self._any or not self._capacity.width:
             return 0
-        milli = sum(map(mul, request, _milli_units(self._names)))
+        milli = sum(map(mul, request, _milli_units(self._names), strict=False))
         # A pod that requests no milli-GPU may still request GPU memory, which only the general code handles.
         if not milli:
             return None if GPU_MEMORY in self._names else 0
         used = self._used.view[node]
         capacity = self._capacity.view[node].tolist()
-        free = list(map(sub, capacity, used.tolist()))
+        free = list(map(sub, capacity, used.tolist(), strict=False))
         units = _best_fit(free, capacity, milli) if explicit is None else _fitting_units(explicit, free)
         if units is None:
             return None
@@ -373,7 +373,7 @@ def _fitting_units(explicit: npt.ArrayLike, free: list[int]) -> list[int] | None
     if amounts.shape != (1, len(free)):
         return None
     units: list[int] = amounts[0].tolist()
-    return units if min(units) >= 0 and min(map(sub, free, units)) >= 0 else None
+    return units if min(units) >= 0 and min(map(sub, free, units, strict=False)) >= 0 else None
 
 
 def _distinct(nodes: Ints) -> tuple[Ints, Ints]:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, LazyLabels, Names
-
-V = TypeVar("V", bound=Hashable)
 
 
 class Column:
@@ -142,7 +140,7 @@ _MANY_VALUES = 4096
 _FEW_NAMES = 32
 
 
-class CodeColumn(Generic[V]):
+class CodeColumn[V: Hashable]:
     """A growable dictionary-encoded column. Code -1 marks a row without a value."""
 
     _append_only = ("_values", "_index")

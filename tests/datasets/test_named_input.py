@@ -135,7 +135,7 @@ def daemon_set(name, seconds):
 @pytest.mark.long
 def test_rerun_restores_the_toleration_seconds_of_daemon_sets_for_earlier_manifests():
     def read(*seconds):
-        return k8slab.read_inputs([node(capacity=SIZE), *map(daemon_set, "ab", seconds)])
+        return k8slab.read_inputs([node(capacity=SIZE), *map(daemon_set, "ab", seconds, strict=False)])
 
     cluster, workload = read(30, 0)
     assert workload.content_hash() == read(None, None)[1].content_hash()

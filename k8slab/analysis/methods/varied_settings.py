@@ -184,7 +184,7 @@ class _Merger:
         names = _labels(self._parameters, kept)
         if len(names) == 1:
             return f"{names[0]}={_either(label for (label,) in combinations)}"
-        return _either(" at ".join(map("{}={}".format, names, labels)) for labels in combinations)
+        return _either(" at ".join(map("{}={}".format, names, labels, strict=False)) for labels in combinations)
 
 
 def _with_remark(text: str, clauses: Iterable[Clause]) -> str:

@@ -242,7 +242,7 @@ def blamed_on(name: str, method: str) -> Iterator[None]:
     """Turn an exception of a custom reporter, or of a check of its result, into a PluginError that names it."""
     try:
         yield
-    except (PluginError, KeyboardInterrupt):
+    except PluginError, KeyboardInterrupt:
         raise
     except Exception as error:
         cause = error if isinstance(error, InputError) else f"{type(error).__name__}: {error}"

@@ -46,7 +46,7 @@ def stay_delays(frames: RunFrames) -> pd.DataFrame:
     first_start_s = items.groupby("stay")["start_s"].min()
     stays = stays.loc[first_start_s.index, ["pod_row", "start_s", "end_s"]]
     missing = items[items["outcome"] != HELD].drop_duplicates(["stay", "kind", "name"])
-    words = pd.Series(map(item_words, missing["kind"], missing["name"]), missing["stay"], object)
+    words = pd.Series(map(item_words, missing["kind"], missing["name"], strict=False), missing["stay"], object)
     delays = stays.assign(
         end_s=first_start_s.fillna(stays["end_s"]).clip(upper=stays["end_s"]),
         awaited=words.groupby(level=0).agg(listed).reindex(stays.index).fillna("the rest of its gang"),

@@ -333,7 +333,7 @@ class Trials:
         exact = self.seed_independent.copy()
         for metric in filter(self.is_added, metrics):
             with suppress(InputError):  # A column of labels is no metric.
-                runs = map(np.compress, self.finished, self._raw_values(metric))
+                runs = map(np.compress, self.finished, self._raw_values(metric), strict=False)
                 exact &= [len(own) < 2 or statistics.identical_runs(own) for own in runs]
         return exact
 
@@ -433,7 +433,7 @@ class Trials:
         (gap,) = statistics.paired_differences(values[:1], values[1], exact=exact, blocks=self.blocks)
         if gap.verdict == "equal" and self._is_unseen_harm(metric, sides.ravel().tolist()):
             return gap.as_unseen()
-        return None if gap.distinguishable and any(map(omissions.flatters_either, *sides)) else gap
+        return None if gap.distinguishable and any(map(omissions.flatters_either, *sides, strict=False)) else gap
 
     def seeds_needed(self, baselines: Ints, *metrics: str) -> int:
         """Return the fewest seeds with which a difference from a baseline can be significant; 1 if all are exact."""

@@ -64,6 +64,7 @@ def _pods_by_node(cycle: Cycle, pods: Mask, amounts: Ints) -> dict[int, list[Evi
         qos[pods].tolist(),
         [tolerations[code] for code in cycle.pods.tolerations.codes[pods].tolist()],
         prefers_to_stay[pods].tolist(),
+        strict=False,
     )
     by_node = defaultdict(list)
     for node, entry in zip(cycle.node[pods].tolist(), entries, strict=True):

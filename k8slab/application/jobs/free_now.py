@@ -59,7 +59,7 @@ class FreeNow:
             return False
         waiting = self._tracker.waiting[job]
         # Compare the totals first. A failure of first fit counts only for a job for which that test is exact.
-        is_covered = all(map(le, self._tracker.least[job].tolist(), free.total.tolist()))
+        is_covered = all(map(le, self._tracker.least[job].tolist(), free.total.tolist(), strict=False))
         if is_covered and (not model.is_exact(waiting) or model.fits(free, job, waiting)):
             self._fitting.add(shape)
             return True

@@ -302,7 +302,7 @@ class ClusterAutoscaler:
         counts = self._snapshot.counts()
         if self._is_halted(counts.unready, counts.total, now_ns):
             return None
-        unready = [*map(self._too_many_unready, counts.unready_by_group, counts.by_group)]
+        unready = [*map(self._too_many_unready, counts.unready_by_group, counts.by_group, strict=False)]
         plan = self._up.plan(self._pods_to_schedule(unschedulable), now_ns, unready)
         if not plan.is_final:
             self._last_scan = None

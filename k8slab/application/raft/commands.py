@@ -156,7 +156,7 @@ class CommandLog:
             term, commits = self._leader_term, self._commits
             try:
                 yield
-            except (NotLeader, MemberStopped):
+            except NotLeader, MemberStopped:
                 raise
             except Exception:
                 if self._commits == commits:

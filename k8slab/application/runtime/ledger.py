@@ -6,13 +6,12 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import fields, replace
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from weakref import WeakKeyDictionary
 
 from k8slab.domain.models import AutoScalingConfig, Node, Pod, PodPhase
 from k8slab.domain.ports import ClusterStatePort, NodeRepositoryPort, PodRepositoryPort
 
-E = TypeVar("E", Pod, Node, AutoScalingConfig)
 _LOCKS: Final[WeakKeyDictionary[object, Any]] = WeakKeyDictionary()
 _FALLBACK_LOCK: Final = threading.RLock()
 _REGISTRY_LOCK: Final = threading.Lock()
@@ -97,7 +96,7 @@ class Ledger:
         self.nodes.save_node(node)
 
 
-def update(entity: E, newer: E) -> None:
+def update[E: (Pod, Node, AutoScalingConfig)](entity: E, newer: E) -> None:
     """Copy all fields of `newer` into `entity`."""
     for field in fields(entity):
         setattr(entity, field.name, getattr(newer, field.name))

@@ -145,7 +145,14 @@ class StatefulSets(Reconciler):
         rows = workloads.pods(owner)
         ordinals = self.ordinals[owner] = {row: self.ordinals[owner][row] for row in rows.tolist()}
         available_ns, terminating = workloads.available_ns(owner, rows), is_terminating(self._state, rows)
-        members = map(Member, ordinals, available_ns.tolist(), terminating.tolist(), workloads.is_updated(owner, rows))
+        members = map(
+            Member,
+            ordinals,
+            available_ns.tolist(),
+            terminating.tolist(),
+            workloads.is_updated(owner, rows),
+            strict=False,
+        )
         return dict(zip(ordinals.values(), members, strict=True))
 
     def _create(self, owner: int, ordinals: tuple[int, ...], members: Mapping[int, Member], now_ns: int) -> int:

@@ -216,7 +216,7 @@ def _expander(case: Json) -> Json:
 def _by_priority(options: list[ExpansionOption], record: Json) -> list[ExpansionOption]:
     try:
         return expanders.priority(options, {int(rank): patterns for rank, patterns in record.items()})
-    except (InputError, ValueError):
+    except InputError, ValueError:
         return options  # an invalid ConfigMap prefers no option
 
 

@@ -183,8 +183,10 @@ class Admission:
         if admitted is None:
             return {}
         return {
-            "containers": list(map(_with_resources, pod.spec.items("containers"), admitted.containers)),
-            "initContainers": list(map(_with_resources, pod.spec.items("initContainers"), admitted.init_containers)),
+            "containers": list(map(_with_resources, pod.spec.items("containers"), admitted.containers, strict=False)),
+            "initContainers": list(
+                map(_with_resources, pod.spec.items("initContainers"), admitted.init_containers, strict=False)
+            ),
         }
 
     def _defaulted(self, pod: ApiObject) -> _Defaulted | None:

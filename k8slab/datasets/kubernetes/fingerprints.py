@@ -5,9 +5,7 @@ from __future__ import annotations
 import marshal
 from collections.abc import Callable, Mapping
 from hashlib import sha256
-from typing import Any, Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 # Limits the memory for an input whose objects all differ.
 _MAX_RESULTS: Final = 20_000
@@ -27,7 +25,7 @@ def fingerprint(value: Any) -> bytes:
         return repr(_with_plain_mappings(value)).encode(errors="surrogatepass")
 
 
-class ResultsByContent(Generic[T]):
+class ResultsByContent[T]:
     """Keeps the results of one conversion by the fingerprint of what it reads. The results must not be modified."""
 
     def __init__(self) -> None:

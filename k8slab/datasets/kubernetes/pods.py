@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from k8slab.datasets.kubernetes.claims.pods import CLASS_PREFIX, EXTENDED_CLASSES, pod_claims
 from k8slab.datasets.kubernetes.devices import pod_gpus
@@ -46,9 +46,6 @@ from k8slab.domain.pod_spec import (
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import UnknownName
 from k8slab.limits import MAX_INT32, MIN_INT32
-
-K = TypeVar("K")
-T = TypeVar("T")
 
 # The fields of a pod spec that `template_spec` accepts.
 TEMPLATE_KEYS: Final = ("affinity", "nodeSelector", "preemptionPolicy", "topologySpreadConstraints")
@@ -190,7 +187,7 @@ def template_spec(kind: str, metadata: Mapping[str, Any], spec: Mapping[str, Any
     return _spec(ApiObject(kind, {"metadata": metadata, "spec": spec}), default_adjustments(requests), "", is_new=True)
 
 
-def _cached(cache: dict[K, T], key: K, read: Callable[[], T]) -> T:
+def _cached[K, T](cache: dict[K, T], key: K, read: Callable[[], T]) -> T:
     value = cache.get(key)
     if value is None:
         value = cache[key] = read()

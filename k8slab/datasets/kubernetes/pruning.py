@@ -142,7 +142,7 @@ def _applied_fields(annotations: dict[str, Any]) -> dict[str, Any]:
     kept = {name: text for name, text in annotations.items() if name != LAST_APPLIED}
     try:
         names = field_names(json.loads(annotations[LAST_APPLIED])["spec"])
-    except (KeyError, TypeError, ValueError, RecursionError):
+    except KeyError, TypeError, ValueError, RecursionError:
         return kept
     return {**kept, APPLIED_FIELDS: json.dumps({"spec": names}, separators=(",", ":"))}
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Container, Mapping
 from fractions import Fraction
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
 from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
@@ -20,7 +20,7 @@ from k8slab.domain.running_requests import RUNNING_LABELS, running_label
 from k8slab.errors import InputError
 from k8slab.units import amount
 
-Amounts: TypeAlias = dict[str, int]
+type Amounts = dict[str, int]
 
 _LIMIT: Final = 2**63
 # kube-scheduler's defaults for a container without a request.

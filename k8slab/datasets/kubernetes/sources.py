@@ -12,7 +12,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path, PurePath
-from typing import IO, Any, Final, NamedTuple, Never, TypeAlias
+from typing import IO, Any, Final, NamedTuple, Never
 
 from k8slab.datasets.kubernetes.fields import is_object
 from k8slab.datasets.kubernetes.pruning import ObjectShrinker
@@ -26,7 +26,7 @@ from k8slab.files.json_stream import stream_documents
 from k8slab.files.kubectl_text import outer_kinds, reject_kubectl_text
 from k8slab.files.text import STDIN, decode, decode_chunks, named_stream, read_chunks, source_name, starts_as_json
 
-Source: TypeAlias = str | os.PathLike[str] | Mapping[str, Any] | Sequence[Any] | IO[str] | IO[bytes]
+type Source = str | os.PathLike[str] | Mapping[str, Any] | Sequence[Any] | IO[str] | IO[bytes]
 
 UNNAMED: Final = "a dump"
 # JSON of at least this size is parsed object by object, without the fields that scheduling does not need.

@@ -61,7 +61,7 @@ def _annotated_slices(annotations: Fields) -> tuple[Slice, ...]:
             annotations.fail(_SLICE_LAYERS, text, f"none, because {_SLICE_LEVEL} or {_SLICE_SIZE} is set")
         try:
             layers = json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             layers = None
         if not isinstance(layers, list) or not 0 < len(layers) <= _MAX_LAYERS:
             annotations.fail(_SLICE_LAYERS, text, f"a JSON list of 1 to {_MAX_LAYERS} objects with topology and size")

@@ -6,13 +6,12 @@ Anyone who can create an object could otherwise hide a pod's requests, or other 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.devices import SHARE_ANNOTATIONS
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.domain.object_store import Body
 
-T = TypeVar("T")
 FieldPath = tuple[str, ...]
 
 # InputError is a ValueError. The others come from numbers that are too long for Python or NumPy to convert.
@@ -50,7 +49,7 @@ class ReadablePart(NamedTuple):
         return not all(any(path[: len(start)] == start for start in harmless) for path in self.dropped)
 
 
-def read_each(items: list[T], read: Callable[[list[T]], object]) -> list[tuple[T, str]]:
+def read_each[T](items: list[T], read: Callable[[list[T]], object]) -> list[tuple[T, str]]:
     """Read items in batches that leave out the invalid ones. Return those with their errors."""
     try:
         if items:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -20,8 +20,8 @@ from k8slab.units import counted
 if TYPE_CHECKING:
     import pandas as pd
 
-Mask: TypeAlias = npt.NDArray[np.bool_]
-Numbers: TypeAlias = npt.NDArray[np.float64]
+type Mask = npt.NDArray[np.bool_]
+type Numbers = npt.NDArray[np.float64]
 
 MISSING: Final = NO_VALUE | {"nan", "nat", "unknown", "<unknown>", "unlimited"}
 _INFINITY: Final = frozenset({"inf", "+inf", ".inf", "infinity", "+infinity", "infinite", "∞", "max", "unlimited"})
@@ -137,7 +137,7 @@ class Cells:
             except AmbiguousCell as error:
                 where = self.locate(int(np.argmax(codes == code)))
                 raise InputError(self.advised(f"{where}, column {self.heading}: {error}")) from None
-            except (ValueError, ArithmeticError):
+            except ValueError, ArithmeticError:
                 values[code] = np.inf
         return values
 

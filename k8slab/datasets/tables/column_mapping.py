@@ -7,7 +7,7 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.headings import squash
@@ -18,9 +18,9 @@ from k8slab.files.csv_reader import Header, find_header
 if TYPE_CHECKING:
     import pandas as pd
 
-Columns: TypeAlias = Mapping[str, str | int | None] | Sequence[str | None] | None
-Units: TypeAlias = Mapping[str, str] | None
-Where: TypeAlias = Mapping[str | int, Any]
+type Columns = Mapping[str, str | int | None] | Sequence[str | None] | None
+type Units = Mapping[str, str] | None
+type Where = Mapping[str | int, Any]
 
 # A number, a quantity, a time, a date, or what stands for a missing number.
 _DATA: Final = re.compile(r"[-+.]?\d|(?i:(?:nan|inf|n/a|#n/a|#div/0!)$)|.*(?:\d:\d\d|\d, \d{4})")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, Literal, cast
 
 import numpy as np
 
@@ -30,9 +30,9 @@ from k8slab.units import counted
 if TYPE_CHECKING:
     import pandas as pd
 
-Subject: TypeAlias = Literal["pod", "job", "workload"]
-Clock: TypeAlias = Literal["run", "date", "age"]
-CpuUnit: TypeAlias = Literal["stated", "missing", "implied"]
+type Subject = Literal["pod", "job", "workload"]
+type Clock = Literal["run", "date", "age"]
+type CpuUnit = Literal["stated", "missing", "implied"]
 WHAT: Final = "the usage table"
 RESOURCES: Final = (CPU, MEMORY, GPU)
 # The name of the only series of a table without names.

@@ -8,7 +8,7 @@ the dropped rows. `table.rows` records what happens to the rows: `drop` leaves r
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import numpy as np
 
@@ -19,7 +19,7 @@ from k8slab.datasets.traces.table import TraceTable
 from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError
 
-Derived: TypeAlias = dict[str, Any]
+type Derived = dict[str, Any]
 
 _SPOT_PRIORITIES: Final = {"hp": 1, "spot": 0}
 # Azure gives the largest VMs only as "more than 24 cores" and "more than 64 GiB". These are the sizes that the

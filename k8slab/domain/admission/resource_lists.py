@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from fractions import Fraction
-from typing import TypeAlias
 
-Amount: TypeAlias = Fraction | int
-ResourceList: TypeAlias = Mapping[str, Amount]
+type Amount = Fraction | int
+type ResourceList = Mapping[str, Amount]
 
 
 def equals(a: ResourceList, b: ResourceList) -> bool:

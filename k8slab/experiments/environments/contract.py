@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import gymnasium
 import numpy as np
@@ -21,7 +21,6 @@ Reward = Callable[[Any, dict[str, Any]], float]
 # The seeds that an environment draws start here, so that training never sees the small seeds of an evaluation.
 FIRST_DRAWN_SEED: Final = 2**31
 NOT_RUNNING: Final = "no episode is running; call reset()"
-_Function = TypeVar("_Function")
 
 
 def episode_seed(seed: int | None, rng: np.random.Generator, options: dict[str, Any] | None) -> int:
@@ -42,7 +41,7 @@ def checked_action(action: Any, count: int) -> int:
     return number
 
 
-def checked_function(function: _Function, name: str) -> _Function:
+def checked_function[Function](function: Function, name: str) -> Function:
     """Return an agent or a reward. Raises InputError unless it is callable."""
     if not callable(function):
         signature = "(observation, info)" if name == "reward" else "(observation, mask)"

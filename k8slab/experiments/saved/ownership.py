@@ -149,7 +149,7 @@ def _files_by_manifest(folder: Path) -> list[str]:
         manifest = read_json(folder, MANIFEST)
         if "k8slab" not in manifest["versions"]:
             return []
-    except (InputError, KeyError, TypeError):
+    except InputError, KeyError, TypeError:
         return []
     kind = kind_of(manifest) or "run"
     tables = _tables_of_run(folder, manifest) if kind == "run" else _TABLES.get(kind, ())

@@ -48,7 +48,7 @@ def parse_value(text: str) -> Any:
     """Return the TOML value in a text, or else the text."""
     try:
         return tomllib.loads(f"value = {text}")["value"]
-    except (tomllib.TOMLDecodeError, RecursionError):
+    except tomllib.TOMLDecodeError, RecursionError:
         return text
 
 

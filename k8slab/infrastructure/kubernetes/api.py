@@ -196,7 +196,7 @@ class KubernetesApi:
         """Yield the versions in which the server has a resource, in its order of preference."""
         try:
             groups = self._read("/apis").get("groups") or ()
-        except (UnknownKind, AccessDenied):
+        except UnknownKind, AccessDenied:
             yield from (usual._replace(api_version=f"{usual.group}/{version}") for version in _USUAL_VERSIONS)
             return
         for version in (version for group in groups if group["name"] == usual.group for version in group["versions"]):

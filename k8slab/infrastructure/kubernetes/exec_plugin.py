@@ -64,7 +64,7 @@ def run_plugin(plugin: Any, cluster: Any) -> Credentials:
         raise InputError(f"{name} failed with status {process.returncode}. {remedy}")
     try:
         return _read_answer(json.loads(process.stdout), settings["apiVersion"])
-    except (ValueError, KeyError, TypeError, AttributeError):  # Their messages can quote credentials.
+    except ValueError, KeyError, TypeError, AttributeError:  # Their messages can quote credentials.
         raise InputError(f"{name} returned no valid credentials. {remedy}") from None
 
 

@@ -27,7 +27,7 @@ def stored_credentials(provider: Mapping[str, Any], context: str, origin: str) -
         raise InputError(f"{login} has no id-token. {remedy}")
     try:
         expires_ns = _expiry_ns(token)
-    except (ValueError, TypeError, AttributeError, OverflowError):  # Their messages can quote the token.
+    except ValueError, TypeError, AttributeError, OverflowError:  # Their messages can quote the token.
         raise InputError(
             f"{login} has a damaged id-token. Log in again, and check it with `kubectl version`."
         ) from None

@@ -272,7 +272,7 @@ class PrometheusSource:
             raise StoreUnavailable(f"cannot reach Prometheus at {self.url}: {problem}.") from None
         except InputError:
             raise
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             remedy = redirect or "Check that it is the URL of Prometheus."
             raise InputError(f"{self.url} did not answer with JSON. {remedy}") from None
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from datetime import datetime
 from functools import cache
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
@@ -15,8 +15,6 @@ from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.object_store import Body, StoreError
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError
-
-Value = TypeVar("Value")
 
 
 class Containers(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
@@ -95,7 +93,7 @@ class StoredNode(msgspec.Struct, omit_defaults=True):
     position: int = 0
 
 
-class Loaded(NamedTuple, Generic[Value]):
+class Loaded[Value](NamedTuple):
     """The objects of one kind that were read, in order of creation, and the names of those that do not exist."""
 
     names: list[str]

@@ -27,7 +27,7 @@ def create_engine(url: str, shown: ServerUrl, timeout_s: float) -> sa.Engine:
     """Return an engine in autocommit mode without a pool. Raises InputError for an unsupported URL."""
     try:
         parsed = sa.make_url(url)
-    except (sa.exc.ArgumentError, ValueError):
+    except sa.exc.ArgumentError, ValueError:
         raise InputError(f"{shown}: not a database URL; expected {EXAMPLE_URLS}") from None
     if parsed.drivername in ("sqlite", "sqlite+pysqlite") and not parsed.host:
         return _sqlite_engine(parsed, shown)

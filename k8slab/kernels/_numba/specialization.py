@@ -58,7 +58,7 @@ class Specialization:
         self.kernel.load()
         try:
             return self.kernel.cache.entry(self.signature)
-        except (TypeError, ValueError):  # An argument has no sample, such as a list. Only a call can compile it.
+        except TypeError, ValueError:  # An argument has no sample, such as a list. Only a call can compile it.
             return UNCACHED
 
     @cached_property
@@ -122,7 +122,7 @@ def _claim(entry: CacheEntry, wait_s: float) -> Iterator[bool]:
                 held.enter_context(FileLock(path, timeout=wait_s))
             except Timeout:
                 is_ours = False
-            except (OSError, NotImplementedError):
+            except OSError, NotImplementedError:
                 pass  # On a file system without locks, two processes may compile the same kernel.
         yield is_ours
 

@@ -164,7 +164,7 @@ class GentleSearch:
         others = self._by_cost(self._others(is_optional), 1)
         pairs: list[Exchange] = []
         for cost, drained in self._by_cost(self._busiest_first(), 1).items():
-            pairs += map(Exchange, drained, others.get(cost, ()))
+            pairs += map(Exchange, drained, others.get(cost, ()), strict=False)
         return [item for item in pairs if self._ranks[item.spared[0]] > self._ranks[item.drained[0]]]
 
     def _exchanges(self, is_optional: Mask) -> Iterator[Exchange]:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
 
 from k8slab._collector import infrequent_gc
 from k8slab.datasets.kubernetes.dump import Dump
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from k8slab.operations.plans.sizing.trial import Trial
     from k8slab.simulation.workloads.usage_input import UsageLike
 
-Requests: TypeAlias = "UsageLike | Mapping[str, Any]"
+type Requests = UsageLike | Mapping[str, Any]
 Catalogue = InstanceCatalogue | str | PathLike[str]
 P = TypeVar("P", bound=Plan)
 

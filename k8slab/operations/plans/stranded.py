@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
@@ -18,8 +18,6 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.applying.accepted import Pattern
 from k8slab.operations.what_if.change import Names, as_names
 from k8slab.operations.what_if.outcomes import Pod
-
-P = TypeVar("P", ConsolidationPlan, CheapestNodesPlan)
 
 ALL: Final = "already-stranded"
 
@@ -51,7 +49,7 @@ def already_stranded(cluster: Settled, stranded: Sequence[str], survive: str | N
     return found
 
 
-def with_accepted(plan: P, cluster: Settled, entries: Sequence[str]) -> P:
+def with_accepted[P: (ConsolidationPlan, CheapestNodesPlan)](plan: P, cluster: Settled, entries: Sequence[str]) -> P:
     """Return the plan in which the already stranded pods that the entries name are accepted."""
     names = set(plan.already_stranded)
     pods = [pod for pod in cluster.pods.values() if pod.name in names]

@@ -133,7 +133,7 @@ class PluginCalls:
                 total=self._total,
             )
 
-    def _answers(self) -> Generator[None, None, None]:
+    def _answers(self) -> Generator[None]:
         """Answer one request for each `next`. A function would lose an exception from a signal before its `try`."""
         message, called = self._message, self._policy.called
         calls = list(map(self._bound_call, called))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import numpy.typing as npt
@@ -26,8 +26,6 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.scan import StaticTables
     from k8slab.policies.policy import Policy
-
-_T = TypeVar("_T")
 
 
 class DistinctRows:
@@ -121,9 +119,9 @@ def _passing_nodes(item: Filter, snapshot: SchedulingSnapshot, pod: int) -> Mask
     return passing_nodes([item], Decision.on(snapshot, pod))
 
 
-def _once_per_key(pods: list[int], keys: Sequence[Hashable], compute: Callable[[int], _T]) -> list[_T]:
+def _once_per_key[T](pods: list[int], keys: Sequence[Hashable], compute: Callable[[int], T]) -> list[T]:
     """Return `compute` of each pod, calling it only for the first pod with each key."""
-    results: dict[Hashable, _T] = {}
+    results: dict[Hashable, T] = {}
     each = []
     for pod, key in zip(pods, keys, strict=True):
         if (result := results.get(key)) is None:

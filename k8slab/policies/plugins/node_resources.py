@@ -200,7 +200,7 @@ class RequestedToCapacityRatio(_Strategy):
         super().__post_init__()
         try:
             points = tuple((operator.index(x), operator.index(y)) for x, y in self.shape)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             points = ()
         increasing = all(before[0] < after[0] for before, after in pairwise(points))
         in_range = all(0 <= x <= 100 and 0 <= y <= 10 for x, y in points)

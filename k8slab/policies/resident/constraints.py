@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodTerm, SpreadConstraint
@@ -23,10 +23,9 @@ from k8slab.policies.resident.pod_groups import Carrying, PodGroup, PodGroups, S
 from k8slab.policies.selection.specs import ListedTerm
 
 Row = tuple[int, ...]
-_T = TypeVar("_T")
 
 
-def _plugin(items: Iterable[Any], kind: type[_T]) -> _T | None:
+def _plugin[T](items: Iterable[Any], kind: type[T]) -> T | None:
     """Return the first plugin whose type is exactly `kind`, or None."""
     return next((item for item in items if type(item) is kind), None)
 

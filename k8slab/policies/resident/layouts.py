@@ -157,7 +157,7 @@ class Layouts:
         slots = {}
         for key, domains in self._domains.items():
             values = rows if key in (EACH_NODE, HOSTNAME) else [host_labels.get(key, "") for host_labels in labels]
-            slots[key] = list(map(domains.join, rows, values))
+            slots[key] = list(map(domains.join, rows, values, strict=False))
         if self.rules:
             self.slots[:, rows.start : rows.stop] = included * [slots[rule.key] for rule in self.rules]
         self._grow_members()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from k8slab.domain.columns import Tolerations
 from k8slab.domain.growing_table import GrowingTable
@@ -15,7 +15,6 @@ from k8slab.domain.pod_spec import HostPort, PodSpec, Selector
 from k8slab.domain.selectors import selects
 from k8slab.policies.selection.specs import ListedTerm, listed_terms
 
-_T = TypeVar("_T")
 _Label = tuple[str, str]
 
 
@@ -50,7 +49,7 @@ class Carrying(NamedTuple):
 PodGroup = Selected | Carrying
 
 
-class _SelectorIndex(Generic[_T]):
+class _SelectorIndex[T]:
     """Finds the items whose selector matches some labels, without testing every selector.
 
     An item is listed under the labels of one `In` requirement of its selector, since a match must have one of them.
@@ -58,10 +57,10 @@ class _SelectorIndex(Generic[_T]):
     """
 
     def __init__(self) -> None:
-        self._by_label: GrowingTable[_Label, list[tuple[Selector, _T]]] = GrowingTable(list)
-        self._unlisted: list[tuple[Selector, _T]] = []
+        self._by_label: GrowingTable[_Label, list[tuple[Selector, T]]] = GrowingTable(list)
+        self._unlisted: list[tuple[Selector, T]] = []
 
-    def add(self, selector: Selector | None, item: _T) -> None:
+    def add(self, selector: Selector | None, item: T) -> None:
         if selector is None:
             return
         labels = _rarest_labels(selector, self._by_label)
@@ -70,12 +69,12 @@ class _SelectorIndex(Generic[_T]):
         for label in labels or ():
             self._by_label[label].append((selector, item))
 
-    def matching(self, labels: Mapping[str, str]) -> list[_T]:
+    def matching(self, labels: Mapping[str, str]) -> list[T]:
         listed = [entry for label in labels.items() for entry in self._by_label.get(label, ())]
         return [item for selector, item in (*self._unlisted, *listed) if selects(selector, labels)]
 
 
-def _rarest_labels(selector: Selector, listed: Mapping[_Label, list[_T]]) -> set[_Label] | None:
+def _rarest_labels[T](selector: Selector, listed: Mapping[_Label, list[T]]) -> set[_Label] | None:
     """Return the labels of the `In` requirement under which the fewest items are listed, or None if there is none."""
     options = [{(rule.key, value) for value in rule.values} for rule in selector if rule.operator == "In"]
     return min(options, key=lambda labels: sum(len(listed.get(label, ())) for label in labels), default=None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
@@ -26,7 +26,6 @@ from k8slab.simulation.workloads.updates import WorkloadUpdate
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.settings import RunInputs
 
-V = TypeVar("V")
 # A Deployment, StatefulSet or Job.
 Template = Any
 
@@ -187,7 +186,7 @@ def _without_label(pods: Workload, chosen: Mask, key: str) -> Workload:
     return replace(pods, labels={**pods.labels, key: Codes(np.where(chosen, -1, column.codes), column.values)})
 
 
-def _mapped(column: Codes[V], chosen: Mask, change: Callable[[V], V]) -> Codes[V]:
+def _mapped[V](column: Codes[V], chosen: Mask, change: Callable[[V], V]) -> Codes[V]:
     """Apply a function to the values of the rows in `chosen`. A row without a value (code -1) stays without one."""
     # This table has the original values, then the changed values, and last None, which the code -1 selects.
     table = Codes.of([*column.values, *map(change, column.values), None])

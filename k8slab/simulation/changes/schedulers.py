@@ -302,7 +302,7 @@ def _copy_of_kueue(simulation: RunInputs) -> Kueue:
     return copy(simulation.kueue)
 
 
-def _with_more_quota(owner: Owner, factor: float) -> Owner:
+def _with_more_quota[Owner: Cohort](owner: Owner, factor: float) -> Owner:
     def scaled(limit: int | None) -> int | None:
         return None if limit is None else scaled_up(limit, factor)
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TypeAlias
 
 import numpy as np
 
@@ -64,7 +63,7 @@ class InitialFaults:
     streams: Streams
 
 
-FaultSampler: TypeAlias = Callable[[AddedNode], FaultTimes]
+type FaultSampler = Callable[[AddedNode], FaultTimes]
 
 
 def make_fault_sampler(fault: Fault, initial: InitialFaults) -> FaultSampler:

@@ -190,7 +190,7 @@ class Cloud:
             return self._groups
         # An update replaces the spec of a DaemonSet, so comparing identities finds it.
         current = _daemon_sets(self._world)
-        if not all(map(is_, current, self._daemon_sets)):
+        if not all(map(is_, current, self._daemon_sets, strict=False)):
             self._daemon_sets = current
             self._groups = tuple(
                 replace(managed, template=replace(managed.template, overhead=_overhead(group, self._world)))

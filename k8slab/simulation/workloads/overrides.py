@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from k8slab.domain.api_parsing import describe_type
 from k8slab.domain.notices import collected_warnings
@@ -21,9 +21,8 @@ from k8slab.units import duration_ns
 if TYPE_CHECKING:
     import pandas as pd
 
-LoadsLike: TypeAlias = "Mapping[str, Any] | pd.DataFrame | str | os.PathLike[str]"
-_Controlled: TypeAlias = Deployment | StatefulSet | Job | DaemonSet
-_Value = TypeVar("_Value")
+type LoadsLike = Mapping[str, Any] | pd.DataFrame | str | os.PathLike[str]
+_Controlled = Deployment | StatefulSet | Job | DaemonSet
 
 
 def loads_by_name(loads: LoadsLike | None) -> Mapping[str, Any]:
@@ -66,11 +65,13 @@ def checked_startups(startups: Mapping[str, Duration] | None, parts: Sequence[Pa
     return checked
 
 
-def _by_workload(values: Mapping[str, _Value], parts: Sequence[Part], where: str) -> list[tuple[_Controlled, _Value]]:
+def _by_workload[Value](
+    values: Mapping[str, Value], parts: Sequence[Part], where: str
+) -> list[tuple[_Controlled, Value]]:
     """Find the workload of each key, which is its name or NAMESPACE/NAME."""
     by_name = {part.name: part for part in parts if isinstance(part, _Controlled)}
     by_full_name = {f"{part.namespace}/{name}": part for name, part in by_name.items()}
-    found: dict[str, tuple[_Controlled, _Value]] = {}
+    found: dict[str, tuple[_Controlled, Value]] = {}
     for name, value in values.items():
         part = by_name.get(name) or by_full_name.get(name)
         if part is None:

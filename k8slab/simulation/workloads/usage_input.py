@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeGuard
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeGuard
 
 import numpy as np
 
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
     from k8slab.simulation.runtime.world import World
 
-GivenUsage: TypeAlias = Usage | RandomUsage | RecordedUsage | dict[str, Usage] | Literal["workloads"]
-UsageLike: TypeAlias = "GivenUsage | Mapping[str, Usage] | UsageReplies | pd.DataFrame | str | os.PathLike[str]"
-_Named: TypeAlias = Deployment | StatefulSet | Job | DaemonSet | PodStream
+type GivenUsage = Usage | RandomUsage | RecordedUsage | dict[str, Usage] | Literal["workloads"]
+type UsageLike = GivenUsage | Mapping[str, Usage] | UsageReplies | pd.DataFrame | str | os.PathLike[str]
+_Named = Deployment | StatefulSet | Job | DaemonSet | PodStream
 
 # The value of `usage` that keeps the usage of each workload.
 WORKLOADS: Final = "workloads"

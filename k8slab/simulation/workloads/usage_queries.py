@@ -120,7 +120,7 @@ def _minute(seconds: float) -> str:
 def _responses(content: bytes, origin: str) -> list[Any]:
     try:
         return [parse_compactly(content)]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         # The general parser also reads several documents, and explains errors.
         return list(parse_documents(decode(content, origin), origin))
 

@@ -67,7 +67,7 @@ def test_rolling_update_stays_within_its_limits_and_finishes(replicas, surge, un
         if following == sizes:
             assert available[1] < sizes[1], "it waits for nothing"
             available[1] = rng.randint(available[1] + 1, sizes[1])
-        sizes, available = following, list(map(min, following, available))
+        sizes, available = following, list(map(min, following, available, strict=False))
         assert sum(sizes) <= replicas + surge
         assert sum(available) >= replicas - unavailable
 

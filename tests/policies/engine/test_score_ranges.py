@@ -41,7 +41,7 @@ def test_default_scores_equal_integer_arithmetic_near_whole_percentages(largest)
     )
     total = np.zeros(1490)
     add_default_scores(capacity.astype(float), used - 1.0, np.ones((2, 1)), (2.0, 3.0), 10, total)
-    assert total.tolist() == [*map(default_scores, capacity.T.tolist(), used.T.tolist())][10:]
+    assert total.tolist() == [*map(default_scores, capacity.T.tolist(), used.T.tolist(), strict=False)][10:]
 
 
 @pytest.mark.compiled

@@ -243,7 +243,7 @@ class ControlPlane:
                 server.check()
             try:
                 return self.request("GET", path)
-            except (ApiError, OSError, http.client.HTTPException):
+            except ApiError, OSError, http.client.HTTPException:
                 return False
 
         wait_until(answers, f"{path} (logs are in {self.folder})", timeout=300, interval=0.25)

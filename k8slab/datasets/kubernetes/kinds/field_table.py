@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import Enum
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 
 class Use(Enum):
@@ -30,7 +30,7 @@ class Field(NamedTuple):
     default: Any = None
 
 
-Schema: TypeAlias = dict[str, Field]
+type Schema = dict[str, Field]
 
 
 def classify(

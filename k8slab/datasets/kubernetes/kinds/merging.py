@@ -147,7 +147,7 @@ def last_applied(live: ApiObject) -> Mapping[str, Any] | None:
     annotations = live.metadata.inside("annotations")
     try:
         last = json.loads(annotations.text(LAST_APPLIED) or annotations.text(APPLIED_FIELDS))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return last if isinstance(last, dict) else None
 

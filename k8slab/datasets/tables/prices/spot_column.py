@@ -40,7 +40,7 @@ def read_spot_prices(table: Table) -> list[str]:
             raise ValueError(text)
         try:
             price = _price(table.numbers.number(number)) / float(hours or 1)
-        except (InputError, ArithmeticError):
+        except InputError, ArithmeticError:
             raise ValueError(text) from None
         # Lists have 0 for the types without spot capacity.
         return f"{price:.12g}" if price else ""

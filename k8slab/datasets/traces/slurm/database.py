@@ -79,7 +79,7 @@ def _per_cell(table: TraceTable, heading: str, parse: Any, expected: str) -> Num
     for code, text in enumerate(texts):
         try:
             values[code] = np.nan if text in _NULL else parse(text)
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             table.column(heading).reject(codes == code, expected)
     return np.asarray(values[codes])
 

@@ -10,7 +10,7 @@ import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.errors import InputError
@@ -22,8 +22,6 @@ MIN_PRIORITY: Final = -1
 # (maximum cluster size in nodes, cores of the preferred node). Larger clusters prefer _LARGEST_CORES.
 _PREFERRED_CORES: Final = ((2, 1), (6, 2), (20, 4), (60, 8), (200, 16))
 _LARGEST_CORES: Final = 32
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -117,7 +115,7 @@ def preferred_node_cores(cluster_nodes: int) -> int:
 
 
 @dataclass(frozen=True)
-class Chain(Generic[T]):
+class Chain[T]:
     """A sequence of expanders, and a fallback that breaks the remaining ties."""
 
     filters: Sequence[Callable[[Sequence[T]], Sequence[T]]]
@@ -133,7 +131,7 @@ class Chain(Generic[T]):
         return self.fallback(remaining)
 
 
-def _keep_lowest(scored: Sequence[tuple[T, float]]) -> list[T]:
+def _keep_lowest[T](scored: Sequence[tuple[T, float]]) -> list[T]:
     lowest = min((score for _, score in scored), default=0.0)
     return [option for option, score in scored if score == lowest]
 

@@ -278,7 +278,7 @@ def _named_values(words: list[str], flags: Flags) -> Iterator[tuple[str, str]]:
 def _parsed(name: str, value: str, parser: Callable[[str], Any]) -> Any:
     try:
         return parser(value)
-    except (ValueError, InputError):
+    except ValueError, InputError:
         raise InputError(f"--{name}={value}; expected {_EXPECTED[parser]}") from None
 
 

@@ -6,14 +6,13 @@ Follows single-node and multi-node consolidation in Karpenter's disruption packa
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.units import counted
 
-T = TypeVar("T")
 # The maximum number of nodes in one multi-node consolidation.
 MAX_CONSOLIDATION_NODES: Final = 100
 # Single-node spot-to-spot consolidation needs this many cheaper instance types, and launches from this many.
@@ -61,7 +60,7 @@ def _rank_in_pool(pool: Ints) -> Ints:
     return rank
 
 
-def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
+def largest_prefix[T](count: int, attempt: Callable[[int], T | None]) -> T | None:
     """Binary-search for the longest prefix of 2 to `count` candidates that succeeds, and return its result.
 
     `attempt` takes a prefix length and returns a result, or None on failure. As upstream, the search assumes that if a

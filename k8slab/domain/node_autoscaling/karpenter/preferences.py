@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import lru_cache
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from k8slab.domain.columns import Taints
 from k8slab.domain.pod_spec import PLAIN, NodeTerm, PodSpec, SpreadConstraint
 from k8slab.domain.taints import soft_taints
-
-T = TypeVar("T")
 
 
 class RelaxationPolicy(NamedTuple):
@@ -94,7 +92,7 @@ def relaxations(spec: PodSpec, relaxation: RelaxationPolicy) -> tuple[Relaxation
     return tuple(steps)
 
 
-def _heaviest_first(terms: Iterable[tuple[int, T]]) -> list[T]:
+def _heaviest_first[T](terms: Iterable[tuple[int, T]]) -> list[T]:
     return [term for _, term in sorted(terms, key=lambda weighted: -weighted[0])]
 
 

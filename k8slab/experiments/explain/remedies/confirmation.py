@@ -83,7 +83,7 @@ class Confirmation:
                         original = _Original(outcome, run.until_ns, first_arrival_ns(run, subject))
                     changed = simulation.replaced(**change.arguments(simulation), seed=seed)
                     return original, measure(repeat(changed, span), subject, original.until_ns)
-                except (InputError, PluginError):
+                except InputError, PluginError:
                     return None
 
         # The results are keyed by the position of their seed. Each is the original run and the changed outcome.

@@ -77,7 +77,9 @@ class RoomPlan(Plan):
     def _steps(self) -> list[Step]:
         if any(notice.code in _WITHOUT_COMMANDS for notice in self.unevaluated):
             return []
-        steps = move_steps(self.evictions or list(map(Evict, self.built_moves["pod"], self.built_moves["to_node"])))
+        steps = move_steps(
+            self.evictions or list(map(Evict, self.built_moves["pod"], self.built_moves["to_node"], strict=False))
+        )
         if steps and self.is_manifest:
             steps.append(Comment(f"Only now apply {self.workload}."))
         return steps

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from k8slab.operations.plans.answers import Plan
 from k8slab.operations.plans.sizing.resizing import overcommitted, resized
@@ -13,12 +13,10 @@ from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
 
-P = TypeVar("P", bound=Plan)
-
 _OTHER_THAN_TEMPLATE: Final = ("resized", "resized-replacement")
 
 
-def plan_with_requests(
+def plan_with_requests[P: Plan](
     search: Callable[[Baseline, Trial | None], P], baseline: Baseline, requests: Any, rule: SizingRule, exclude: Names
 ) -> P:
     """Return the plan for the new requests. `search` keeps the nodes that a trial needs."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import numpy as np
 
@@ -15,8 +15,8 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.units import Quantity, amount, format_amount
 from k8slab.validation import check_number
 
-ByResource: TypeAlias = float | Mapping[str, float]
-Floor: TypeAlias = Mapping[str, Quantity]
+type ByResource = float | Mapping[str, float]
+type Floor = Mapping[str, Quantity]
 
 RESOURCES: Final = (CPU, MEMORY)
 # Requests are whole millicores and bytes. These are the units in a core and in a byte.

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
-from typing import TypeVar
 
 import numpy as np
 
@@ -19,10 +18,8 @@ from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutosca
 from k8slab.simulation.workloads.imported import ExistingPods
 from k8slab.simulation.workloads.specs import Part
 
-Pods = TypeVar("Pods", bound=Workload)
 
-
-def with_ages(columns: Pods, pods: Sequence[ApiObject], now_ns: int) -> Pods:
+def with_ages[Pods: Workload](columns: Pods, pods: Sequence[ApiObject], now_ns: int) -> Pods:
     """Add the age at `now_ns` to the columns of those of these pods that are pending or in kube-system."""
     ages_s = np.full(len(pods), np.nan)
     for row, pod in enumerate(pods):
