@@ -9,15 +9,13 @@ from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+lazy import pandas as pd
+
 from k8slab.analysis.methods.clauses import AMOUNT_PATTERN, Clause
 from k8slab.analysis.methods.seeded_clauses import FIRST_SEED, SeededClauses
 from k8slab.datasets.kubernetes.report import CODES as DUMP_CODES
 from k8slab.datasets.traces.card import CHANGE_CODES
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.domain.notices import Notice
+lazy from k8slab.domain.notices import Notice
 
 # Every notice that is not listed here is a caution, so that a new kind of notice is not lost. The listed ones are
 # left out because `methods` states the changes to a trace, a replay names its unreliable intervals

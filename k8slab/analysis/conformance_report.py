@@ -5,16 +5,14 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pandas as pd
 
 from k8slab.analysis.count_plot import counts_figure
 from k8slab.analysis.page import Cell, Image, Section, inputs_section, report_page, section
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.conformance.runner import Conformance
+lazy from k8slab.conformance.runner import Conformance
 
 _MAX_DIFFERENCES: Final = 50
 _MAX_VALUE_LENGTH: Final = 600  # maximum length of a value in the table of differences

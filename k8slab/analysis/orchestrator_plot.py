@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 import numpy as np
 import pandas as pd
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
 
 from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
@@ -14,10 +16,6 @@ from k8slab.analysis.plot_namespace import PlotNamespace
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, time_unit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 _MAX_WORKLOADS: Final = 6
 _PANEL_INCHES: Final = {"loads": 1.4, "replicas": 2.2, "utilization": 1.6, "failures": 1.6, "roles": 1.0}

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -16,9 +16,7 @@ from k8slab.cli.options import JsonOption, out_option
 from k8slab.errors import InputError
 from k8slab.files.inputs import record_input
 from k8slab.files.output import check_output_file, is_stream, write_text
-
-if TYPE_CHECKING:
-    from k8slab.conformance.runner import Case, Conformance, Outcome
+lazy from k8slab.conformance.runner import Case, Conformance, Outcome
 
 
 def _complete_suite(incomplete: str) -> list[str]:

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
 from k8slab.cli.console import print_message
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.policies import Policy
-
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.policies import Policy
 
 _CLUSTER_HELP = (
     "The nodes: a table (CSV or Parquet with the columns node, cpu, memory), the JSON or YAML output of "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -20,10 +20,8 @@ from k8slab.cli.options import JsonOption, out_option, seed_option
 from k8slab.errors import InputError
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import check_output_file, output_file, write_text
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Workload
-    from k8slab.experiments.bin_packing.result import Packing
+lazy from k8slab.datasets import Workload
+lazy from k8slab.experiments.bin_packing.result import Packing
 
 _FILE_HELP = "A .vbp instance or, with --node or --cluster, the pods. Use - for stdin. Default: a generated example."
 _NODE_HELP = "The node shape, such as cpu=16,memory=64Gi,gpu=4. It holds 110 pods unless pods= is given."

@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -22,10 +22,8 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.files.text import read_text
 from k8slab.units import duration_ns, joined
-
-if TYPE_CHECKING:
-    from k8slab.operations.plans.answers import Plan
-    from k8slab.operations.what_if.questions import ClusterWhatIf
+lazy from k8slab.operations.plans.answers import Plan
+lazy from k8slab.operations.what_if.questions import ClusterWhatIf
 
 # The options that turn usage into requests.
 _SIZING: Final = ("percentile", "margin", "floor", "exclude")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 from rich.console import Console
@@ -12,12 +12,10 @@ from k8slab.cli.console import plain, print_message, print_table
 from k8slab.cli.output.results import REMEDIES
 from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
-
-if TYPE_CHECKING:
-    from k8slab.experiments.explain.remedies.result import Remedies
-    from k8slab.experiments.jobs.comparison import QueueComparison
-    from k8slab.experiments.runtime.run import Run
-    from k8slab.files.output import OutputFolder
+lazy from k8slab.experiments.explain.remedies.result import Remedies
+lazy from k8slab.experiments.jobs.comparison import QueueComparison
+lazy from k8slab.experiments.runtime.run import Run
+lazy from k8slab.files.output import OutputFolder
 
 RemediesOption = Annotated[
     bool,

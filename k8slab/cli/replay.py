@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -54,12 +54,10 @@ from k8slab.cli.simulate import parse_time
 from k8slab.cli.suite import SuiteOption, suite_command
 from k8slab.cli.usage_option import UsageOption, read_usage_option
 from k8slab.errors import InputError, Interrupted, UnknownName
-
-if TYPE_CHECKING:
-    from k8slab.application.jobs.progress import Checkpoints
-    from k8slab.application.jobs.queue_policy import QueuePolicy
-    from k8slab.datasets import Trace
-    from k8slab.simulation.kueue.settings import Kueue
+lazy from k8slab.application.jobs.progress import Checkpoints
+lazy from k8slab.application.jobs.queue_policy import QueuePolicy
+lazy from k8slab.datasets import Trace
+lazy from k8slab.simulation.kueue.settings import Kueue
 
 _NODES_PANEL: Final = "Nodes"
 _RUNS_PANEL: Final = "Runs and intervals"

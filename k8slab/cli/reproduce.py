@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -26,9 +26,7 @@ from k8slab.cli.output.results import (
 )
 from k8slab.errors import InputError
 from k8slab.extras import install_hint
-
-if TYPE_CHECKING:
-    from k8slab.experiments.fgd.reproduction import Reproduction
+lazy from k8slab.experiments.fgd.reproduction import Reproduction
 
 
 class Study(StrEnum):

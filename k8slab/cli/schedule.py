@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NoReturn
+from typing import Annotated, NoReturn
 
 from k8slab.cli.column_options import (
     ClusterColumns,
@@ -29,9 +29,7 @@ from k8slab.cli.options import (
 from k8slab.errors import InputError
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import check_output_file, write_text
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.experiments.scheduling.placement import Placement
 
 
 def schedule_command(

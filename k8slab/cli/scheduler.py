@@ -9,7 +9,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 import typer
 
@@ -17,9 +17,7 @@ from k8slab.cli.console import plain, print_message, warn
 from k8slab.cli.options import PolicyOption, seed_option
 from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.application.scheduling.observer import SchedulerObserver
+lazy from k8slab.application.scheduling.observer import SchedulerObserver
 
 # The name is also that of the Lease and of the Events' reporting controller, which has at most 63 characters.
 _NAME: Final = re.compile(r"(?=.{1,63}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 from rich.console import Console
@@ -50,13 +50,11 @@ from k8slab.cli.simulation_input import load_simulation
 from k8slab.cli.usage_option import UsageOption, read_usage_option
 from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
-
-if TYPE_CHECKING:
-    from k8slab.experiments.explain.remedies.result import Remedies
-    from k8slab.experiments.runtime.counterfactual import Counterfactual
-    from k8slab.experiments.runtime.run import Run
-    from k8slab.files.output import OutputFolder
-    from k8slab.policies import Policy
+lazy from k8slab.experiments.explain.remedies.result import Remedies
+lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
+lazy from k8slab.experiments.runtime.run import Run
+lazy from k8slab.files.output import OutputFolder
+lazy from k8slab.policies import Policy
 
 _DIFFERENCES: Final = "differences.csv"
 

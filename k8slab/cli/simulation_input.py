@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.cli.console import warn
 from k8slab.errors import InputError
 from k8slab.files.archives import TAR_SUFFIXES
 from k8slab.files.text import STDIN, named_stream, read_text, source_name
-
-if TYPE_CHECKING:
-    from k8slab.experiments.runtime.scenario import Scenario
+lazy from k8slab.experiments.runtime.scenario import Scenario
 
 # JSON, or YAML with a kind. A TOML file can begin with "[" too, but not with "[{".
 _OBJECTS: Final = re.compile(r"""\A\s*+(?:\[\s*+)?\{|^[ \t-]*+["']?(?:kind|apiVersion)["']?:\s""", re.MULTILINE)

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -15,9 +15,7 @@ from k8slab.cli.options import seed_range
 from k8slab.cli.output.results import REPORT, partial_result_saved, result_folder, saved_on_interrupt
 from k8slab.domain.notices import collected_warnings, warn_of_input
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.experiments.suites.result import SuiteComparison
+lazy from k8slab.experiments.suites.result import SuiteComparison
 
 _FILES: Final = (REPORT, "runs.csv", "summary.csv", "by_input.csv", "profile.csv", "manifest.json", "result.json")
 _SHARED_OPTIONS: Final = ("suite", "metric", "better", "seed", "seeds", "out", "as_json", "workers", "no_report")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -25,10 +25,8 @@ from k8slab.cli.output.results import REPORT, result_folder
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
-
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.labels import Label
-    from k8slab.experiments.sweeps.result import Sweep
+lazy from k8slab.analysis.trials.labels import Label
+lazy from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_ROWS_PRINTED = 60
 

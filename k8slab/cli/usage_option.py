@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.simulation.workloads.usage_input import GivenUsage
+lazy from k8slab.simulation.workloads.usage_input import GivenUsage
 
 _RESOURCES: Final = ("cpu", "memory", "gpu")
 

@@ -11,7 +11,7 @@ from functools import partial
 from importlib import import_module
 from inspect import cleandoc
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 from rich.console import Console
@@ -32,13 +32,11 @@ from k8slab.errors import InputError
 from k8slab.files.output import check_output_file, write_text
 from k8slab.operations.what_if.findings.kinds import ROWS
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.analysis.what_if.text import FindingGroup, Section
-    from k8slab.domain.notices import Notice
-    from k8slab.operations.plans.answers import Plan
-    from k8slab.operations.what_if.answers import Answer
-    from k8slab.operations.what_if.questions import ClusterWhatIf
+lazy from k8slab.analysis.what_if.text import FindingGroup, Section
+lazy from k8slab.domain.notices import Notice
+lazy from k8slab.operations.plans.answers import Plan
+lazy from k8slab.operations.what_if.answers import Answer
+lazy from k8slab.operations.what_if.questions import ClusterWhatIf
 
 _MAX_ROWS: Final = 30
 _MAX_CAUSES: Final = 10

@@ -13,19 +13,17 @@ import json
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.conformance.runner import COMPILED_CHOICES, Difference
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.domain.arrays import Ints
-    from k8slab.domain.columns import NodeColumns, PodColumns
-    from k8slab.policies import Policy
-    from k8slab.policies.incremental.service import PlacementService
-    from k8slab.policies.results import Decisions, Path
-    from k8slab.state import ClusterState
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.domain.arrays import Ints
+lazy from k8slab.domain.columns import NodeColumns, PodColumns
+lazy from k8slab.policies import Policy
+lazy from k8slab.policies.incremental.service import PlacementService
+lazy from k8slab.policies.results import Decisions, Path
+lazy from k8slab.state import ClusterState
 
 _BATCH_PATHS: Final[tuple[Path, ...]] = ("tree", "groups", "scan")
 

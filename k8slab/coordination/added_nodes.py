@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.application.runtime.ledger import after_commit, lock_of, state_of
 from k8slab.application.storage.parts import Part
@@ -20,9 +20,7 @@ from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, TimePort
 from k8slab.domain.silent_nodes import RETURNS_AS
 from k8slab.errors import UnknownName
 from k8slab.infrastructure.health import ReportedHealth
-
-if TYPE_CHECKING:
-    from k8slab.application.runtime.live_cluster import Outcome
+lazy from k8slab.application.runtime.live_cluster import Outcome
 
 # The taints that controllers set, such as those of a cordoned or unreachable node.
 _CONTROLLER_TAINTS: Final = ("node.kubernetes.io/", "ToBeDeletedBy")

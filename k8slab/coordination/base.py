@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.raft.consensus_manager import ELECTION_TICKS, ELECTION_TIMEOUT_S, ConsensusManager
@@ -18,10 +18,8 @@ from k8slab.domain.raft.errors import IncompatibleLog, NotLeader
 from k8slab.errors import InputError, Interrupted, StateConflict
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.units import format_duration
-
-if TYPE_CHECKING:
-    from k8slab.domain.health.detectors import FailureDetector
-    from k8slab.domain.health.probe_times import Probes
+lazy from k8slab.domain.health.detectors import FailureDetector
+lazy from k8slab.domain.health.probe_times import Probes
 
 # How often the background thread of a follower checks whether it leads.
 FOLLOWER_POLL_S: Final = ELECTION_TIMEOUT_S / ELECTION_TICKS

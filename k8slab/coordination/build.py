@@ -17,11 +17,11 @@ from k8slab.domain.raft import LogStorePort, NetworkPort
 from k8slab.domain.resources import GPU, ResourceSchema, is_known
 from k8slab.errors import InputError
 from k8slab.policies import PolicyLike
+lazy from k8slab.application.admission.namespaces import Namespace
+lazy from k8slab.domain.ports.storage import ElectionPort, StoragePort
 
 if TYPE_CHECKING:
-    from k8slab.application.admission.namespaces import Namespace
     from k8slab.datasets import Cluster
-    from k8slab.domain.ports.storage import ElectionPort, StoragePort
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.runtime.ledger import after_commit
@@ -24,9 +24,7 @@ from k8slab.domain.object_store import NewerSchema, StoreError, VersionConflict
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.ports.storage import RESOURCE_KIND, ClusterCachePort, ElectionPort, StoredPartPort
 from k8slab.domain.raft.errors import NotLeader
-
-if TYPE_CHECKING:
-    from k8slab.coordination.build import Options
+lazy from k8slab.coordination.build import Options
 
 _LOG: Final = logging.getLogger("k8slab")
 _ADDED, _REMOVED = (EVENT_TYPES.index(name) for name in ("POD_ADDED", "POD_REMOVED"))

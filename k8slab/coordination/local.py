@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from k8slab.coordination.base import Coordinator
 from k8slab.coordination.nodes import start_heartbeats, take_over_nodes
 from k8slab.coordination.services import Services
@@ -11,9 +9,7 @@ from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.state import ClusterState
-
-if TYPE_CHECKING:
-    from k8slab.coordination.build import Options
+lazy from k8slab.coordination.build import Options
 
 
 class LocalCoordinator(Coordinator):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -14,10 +14,8 @@ from k8slab.domain.notices import emit_warnings, warn_of_input
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.errors import InputError
 from k8slab.policies import Policy
-
-if TYPE_CHECKING:
-    from k8slab.coordination.services import Services
-    from k8slab.datasets import Cluster, Workload
+lazy from k8slab.coordination.services import Services
+lazy from k8slab.datasets import Cluster, Workload
 
 OWN_REPOSITORIES: Final = "which `Pod` and `Node` cannot express. Use the default repositories or SqlStorage"
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import pandas as pd
 
 from k8slab._html import card
 from k8slab.application.health.self_healer import EVENTS_KEPT
@@ -20,9 +22,6 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import UnknownName
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _NAMES: Final = ("pods", "nodes", "scaling", "healing", "roles", "replicas", "utilization", "loads")
 

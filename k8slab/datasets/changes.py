@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import replace
-from typing import TYPE_CHECKING, Self, cast
+from typing import Self, cast
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
+lazy from k8slab.datasets import Cluster, Workload
 
 
 def taken(rows: Ints, total: int) -> tuple[str, ...]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -17,9 +17,7 @@ from k8slab.errors import InputError
 from k8slab.limits import NODES
 from k8slab.limits import PODS as POD_LIMIT
 from k8slab.validation import check_integer
-
-if TYPE_CHECKING:
-    from k8slab.datasets.cluster import Cluster
+lazy from k8slab.datasets.cluster import Cluster
 
 GIB: Final = 2**30
 SHAPES: Final = ((16_000, 128 * GIB, 110), (32_000, 128 * GIB, 110), (64_000, 256 * GIB, 250))

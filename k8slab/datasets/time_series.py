@@ -11,9 +11,10 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat
@@ -39,9 +40,6 @@ from k8slab.domain.notices import READ_AS, Notice, emit_warnings
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, duration_ns, shortened
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 type Parser = Callable[[str, NumberFormat], float]
 

@@ -6,7 +6,9 @@ import re
 from collections.abc import Mapping
 from fractions import Fraction
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+
+lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers, unused_columns
@@ -16,9 +18,6 @@ from k8slab.datasets.time_series import SeriesTable, read_each_series, read_labe
 from k8slab.domain.notices import READ_AS, SKIPPED_TEXT, Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 # A value as Grafana formats it: a number and a unit.
 _FORMATTED: Final = re.compile(r"([-+]?[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?)\s?([^\d\s]*(?: cores?)?)")

@@ -12,7 +12,7 @@ Node objects set it. Tables of nodes hold the offered size and the label, so the
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -22,9 +22,7 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.validation import check_number
-
-if TYPE_CHECKING:
-    from k8slab.domain.ports.state import StateReadPort
+lazy from k8slab.domain.ports.state import StateReadPort
 
 # By resource: the name of the ratio in `InstanceType`, scenarios and `node_usage`, and its label.
 RATIO_NAMES: Final = {CPU: "cpu_overcommit", MEMORY: "memory_overcommit"}

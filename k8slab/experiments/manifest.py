@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from k8slab._versions import versions as versions
 from k8slab.datasets.json_values import from_json
@@ -30,10 +30,8 @@ from k8slab.policies.policy import redacted_arguments
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.policies.versions import KubernetesVersion, at_release
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.policies import Policy
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.policies import Policy
 
 # Makes a replacement from the manifest entry of a custom plugin.
 Substitute = Callable[[Mapping[str, Any]], Any] | None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.analysis.cautions import with_cautions
 from k8slab.analysis.methods.clauses import Clause, statements
@@ -35,16 +35,14 @@ from k8slab.experiments.scheduling.output.timing_text import timing_sentences
 from k8slab.policies.batch import BY_BATCH, pod_by_pod
 from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.units import counted, format_duration, joined
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.domain.arrays import Ints
-    from k8slab.experiments.jobs.comparison import QueueComparison
-    from k8slab.experiments.node_autoscaling.backtest import Backtest
-    from k8slab.experiments.runtime.counterfactual import Counterfactual
-    from k8slab.experiments.scheduling.comparison import Comparison
-    from k8slab.experiments.scheduling.placement import Placement
-    from k8slab.policies import Policy
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.domain.arrays import Ints
+lazy from k8slab.experiments.jobs.comparison import QueueComparison
+lazy from k8slab.experiments.node_autoscaling.backtest import Backtest
+lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
+lazy from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.policies import Policy
 
 # `_model_sentence` lists the settings except those of these two groups, which have sentences of their own.
 _MAIN_SETTINGS: Final = ("policy", "queue", "load_factor")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -15,9 +15,7 @@ from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.text import key_cells, omission_marks, seeds_note, unfinished_note
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.experiments.result import TrialResult
+lazy from k8slab.experiments.result import TrialResult
 
 _MAX_DIFFERENCES: Final = 50
 _MARKS: Final = {"not distinguishable": " n.s.", "too few seeds": " n.t."}

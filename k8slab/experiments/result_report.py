@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pandas as pd
 
@@ -20,9 +20,7 @@ from k8slab.analysis.trials.text import key_cells
 from k8slab.analysis.trials.unsettled import unsettled_note
 from k8slab.experiments.result_plots import differences_height
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.experiments.result import TrialResult
+lazy from k8slab.experiments.result import TrialResult
 
 _TESTS: Final = (
     "Runs are paired by seed, and parentheses give 95 % confidence intervals, without a correction. A difference is "

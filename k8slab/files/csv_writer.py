@@ -11,10 +11,9 @@ import gzip
 import io
 import re
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-if TYPE_CHECKING:
-    import pandas as pd
+lazy import pandas as pd
 
 _FORMULA: Final = re.compile(r"(?![+-][0-9]+(?:\.[0-9]+)?(?:e[+-]?[0-9]+)?\Z)'*[=+\-@\t\r]")
 _ANY_FORMULA: Final = re.compile(r"\x00'*[=+\-@\t\r]")

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import pandas as pd
 
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents, parse_json
 from k8slab.files.text import decode, text_start
 from k8slab.limits import PODS
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _START: Final = re.compile(r"\s*(\[\s*)?(?=\{)")
 # Kubernetes objects and the errors of Prometheus can be flat too.

@@ -7,17 +7,15 @@ import weakref
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.extras import require
 from k8slab.infrastructure.clocks import WallClock
 from k8slab.infrastructure.urls import ServerUrl
 from k8slab.validation import check_positive
-
-if TYPE_CHECKING:
-    from k8slab.infrastructure.sql.cache import SqlCache
-    from k8slab.infrastructure.sql.object_store import SqlObjectStore
+lazy from k8slab.infrastructure.sql.cache import SqlCache
+lazy from k8slab.infrastructure.sql.object_store import SqlObjectStore
 
 
 class SqlStorage:

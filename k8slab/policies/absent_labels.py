@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.domain.notices import Notice
 from k8slab.policies.node_plugins.plugin import NodePlugin
 from k8slab.policies.random_plugins import custom_plugins
 from k8slab.policies.user import ArrayPlugin
-
-if TYPE_CHECKING:
-    from k8slab.domain.columns import Codes
-    from k8slab.policies.label_use import LabelUse
-    from k8slab.policies.policy import Policy
+lazy from k8slab.domain.columns import Codes
+lazy from k8slab.policies.label_use import LabelUse
+lazy from k8slab.policies.policy import Policy
 
 ABSENT_LABEL: Final = "absent-label"
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from k8slab.domain.devices import has_device_resources
 from k8slab.domain.notices import Notice
@@ -12,10 +12,8 @@ from k8slab.policies.node_plugins.function import NodeFunction
 from k8slab.policies.plugins.node_resources import NodeResourcesFit, ResourceScore
 from k8slab.policies.random_plugins import random_notices
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.domain.arrays import Ints
-    from k8slab.policies.policy import Policy
+lazy from k8slab.domain.arrays import Ints
+lazy from k8slab.policies.policy import Policy
 
 ABSENT_RESOURCE: Final = "absent-resource"
 _NODE_AMOUNTS: Final = ("allocatable", "requested", "free", "usage")

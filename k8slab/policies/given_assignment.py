@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
@@ -11,9 +11,7 @@ from k8slab._user_code.fingerprint import hash_of
 from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError
 from k8slab.policies.plugins.base import Decision, Rejection
-
-if TYPE_CHECKING:
-    from k8slab.policies.policy import Policy
+lazy from k8slab.policies.policy import Policy
 
 
 @dataclass(frozen=True, eq=False)

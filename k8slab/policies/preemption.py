@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -26,9 +26,7 @@ from k8slab.policies.filtering import filter_node, fit_message
 from k8slab.policies.plugins.base import STATUS, SUCCESS, UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter
 from k8slab.policies.snapshot import ResidentPod, SchedulingSnapshot
 from k8slab.validation import check_integer
-
-if TYPE_CHECKING:
-    from k8slab.policies.results import Evaluation
+lazy from k8slab.policies.results import Evaluation
 
 # Added to each victim's priority before summing, so that every additional victim increases the sum.
 _PRIORITY_OFFSET: Final = 2**31

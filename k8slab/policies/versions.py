@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.notices import Notice, emit_warnings
@@ -16,9 +16,7 @@ from k8slab.policies.claims.score import PreferredDevices
 from k8slab.policies.plugins import BalancedAllocation, BalanceImprovement, ImageLocality, NodeDeclaredFeatures, Score
 from k8slab.policies.plugins.base import Rejection, RejectionKind
 from k8slab.policies.results import Evaluation
-
-if TYPE_CHECKING:
-    from k8slab.policies.policy import Policy
+lazy from k8slab.policies.policy import Policy
 
 _FORMAT: Final = re.compile(r"v?1\.(\d{1,3})(?:\.(\d{1,3})(?:[-+][\w.+-]+)?)?", re.ASCII)
 _MINORS: Final = range(34, 38)

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from k8slab.application.admission.controller import AdmissionController
 from k8slab.application.admission.namespaces import LimitRange, Namespace, Quota, all_rules
 from k8slab.application.disruption.evictor import GRACE_NS
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 __all__ = ["LimitRange", "Namespace", "Quota", "build_admission"]
 

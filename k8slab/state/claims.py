@@ -8,7 +8,7 @@ The claims are a pod's volume claims and resource claims. The "ledger" records w
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -19,9 +19,7 @@ from k8slab.domain.claims.objects import ClaimObjects
 from k8slab.domain.claims.subjects import ClaimingPod, NodeFacts, claiming_pods, has_claims
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.state_codes import BOUND_EVENT
-
-if TYPE_CHECKING:
-    from k8slab.state.queries import StateQueries
+lazy from k8slab.state.queries import StateQueries
 
 # By event code, whether the event puts a pod on a node or can take it off.
 _MOVES_POD: Final = np.array([name in ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED") for name in EVENT_TYPES])

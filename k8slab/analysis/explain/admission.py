@@ -7,7 +7,6 @@ FIT if the quota suffices, PREEMPT if it suffices after preemptions, and lower i
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -20,9 +19,7 @@ from k8slab.domain.kueue.explanation import PastScheduler, has_no_usable_flavor,
 from k8slab.domain.kueue.flavors import FIT, PREEMPT, Assignment, assign
 from k8slab.domain.kueue.quota import Workload
 from k8slab.units import listed
-
-if TYPE_CHECKING:
-    from k8slab.analysis.explain.diagnosis import Diagnosis
+lazy from k8slab.analysis.explain.diagnosis import Diagnosis
 
 
 class PastAdmission:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 
 class WaitChecks(NamedTuple):

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -28,9 +28,7 @@ from k8slab.domain.devices import SLICING_LABEL, device_requests
 from k8slab.errors import PluginError
 from k8slab.state.past import NotRecorded
 from k8slab.units import counted, format_duration, joined, listed
-
-if TYPE_CHECKING:
-    from k8slab.analysis.explain.diagnosis import Diagnosis
+lazy from k8slab.analysis.explain.diagnosis import Diagnosis
 
 # A past outage is the cause while the capacity that it took would have done this share of the backlog's work.
 _OUTAGE_SHARE: Final = 0.5

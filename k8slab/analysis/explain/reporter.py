@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import pandas as pd
 
 from k8slab.analysis.explain.stays import pod_intervals_frame
 from k8slab.analysis.runtime.reporter import Frames, Reporter
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 
 class ExplanationReporter(Reporter):

@@ -8,7 +8,7 @@ masks of launches are bool[L].
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -28,10 +28,8 @@ from k8slab.simulation.node_autoscaling.cloud import TIMED_OUT, Cloud
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 from k8slab.units import counted, duration_ns, format_duration, joined, listed
-
-if TYPE_CHECKING:
-    from k8slab.analysis.explain.diagnosis import Diagnosis
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.explain.diagnosis import Diagnosis
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 # An autoscaler is assumed to have given up if it launches nothing within _ROUNDS scans or batches plus _COLLECTION_NS,
 # the longest time for which cluster-autoscaler collects new pods.

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from k8slab.analysis.explorer.view import Explorer
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.explorer.view import Explorer
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 
 class Explorable(ABC):

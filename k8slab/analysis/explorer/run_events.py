@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pandas as pd
 
@@ -11,9 +11,7 @@ from k8slab.analysis.explorer.timeline import Condition, Event, Kind, condition_
 from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.frame_mapping import RunFrames
+lazy from k8slab.analysis.runtime.frame_mapping import RunFrames
 
 _DRAIN_ACTIONS: Final = {
     "drain": "Drain started",

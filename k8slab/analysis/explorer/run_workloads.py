@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import pandas as pd
@@ -10,9 +10,7 @@ import pandas as pd
 from k8slab.analysis.explorer.timeline import Metric, Steps, WorkloadTracks
 from k8slab.analysis.style import resource_name, sentence
 from k8slab.domain.instants import SECOND_NS
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.frame_mapping import RunFrames
+lazy from k8slab.analysis.runtime.frame_mapping import RunFrames
 
 MAX_WORKLOADS: Final = 20
 

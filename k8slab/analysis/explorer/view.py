@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from functools import cache, cached_property
 from html import escape
 from importlib.resources import files
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab._results import WritesHtml
 from k8slab._suggestions import SuggestsNames
@@ -24,9 +24,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.units import counted, duration_ns, format_duration
-
-if TYPE_CHECKING:
-    from k8slab.analysis.scheduling.placed_pods import PlacedPods
+lazy from k8slab.analysis.scheduling.placed_pods import PlacedPods
 
 # The files in static/. They share one global scope.
 _SCRIPTS: Final = (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
@@ -18,9 +18,7 @@ from k8slab.domain.resources import CPU, MEMORY, PODS, is_scalar
 from k8slab.errors import UnknownName
 from k8slab.policies.absent_resources import ABSENT_RESOURCE, nonzero_resources
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 # The attributes that a trace may lack, and the column of the job table behind each.
 _OPTIONAL: Final = {"priority": "priority", "tenant": "tenant", "tenant_share": "tenant"}

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.state_codes import TERMINATING_EVENT
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.history import History
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.history import History
+lazy from k8slab.simulation.runtime.world import World
 
 
 def abandoned_ns(world: World, history: History) -> Ints:

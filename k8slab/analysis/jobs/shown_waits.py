@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.domain.run_metrics import WORKFLOW_JCT
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.trials.trials import Trials
+lazy from k8slab.analysis.trials.trials import Trials
 
 FIRST_WAIT: Final = "wait_mean"
 FIRST_WAITS: Final = (FIRST_WAIT, "wait_p50", "wait_p95", "wait_max")

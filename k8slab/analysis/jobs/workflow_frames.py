@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import pandas as pd
@@ -18,10 +18,8 @@ from k8slab.domain.job_columns import WORKFLOW
 from k8slab.domain.notices import Notice
 from k8slab.simulation.workloads.specs import Job, PodStream
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.frame_mapping import RunFrames
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.frame_mapping import RunFrames
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 METHODS: Final = (
     "A workflow's completion time runs from its first submission to the end of its last job, and a warm-up omits whole "

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pandas as pd
+lazy from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.runtime.plots.time_axis import bin_edges
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
 
 _BARS: Final = 10
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import pandas as pd
 
 from k8slab.analysis.runtime.metric_text import format_in_text
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 # At these, the p99 of the CPU times is 3 and 33 times their median.
 USUAL_SIGMAS: Final = (0.5, 1.5)

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import DaemonSet, Deployment, Job, StatefulSet
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.simulation import Load, RecordedLoad
-    from k8slab.simulation.runtime.settings import RunInputs
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.simulation import Load, RecordedLoad
+lazy from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.runtime.world import World
 
 Controlled = Deployment | StatefulSet | DaemonSet | Job
 

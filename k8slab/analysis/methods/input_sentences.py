@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.analysis.jobs.workflow_frames import METHODS as WORKFLOW_METHODS
 from k8slab.analysis.methods.clauses import Clause, clause_sentences, continued, statements, with_si_units
@@ -39,14 +39,12 @@ from k8slab.simulation.workloads.random_usage import RandomUsage
 from k8slab.simulation.workloads.usage import Usage
 from k8slab.simulation.workloads.usage_input import usage_summary, with_usage
 from k8slab.units import counted, format_duration, joined
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.datasets import Cluster
-    from k8slab.domain.health.probe_times import Probes
-    from k8slab.domain.notices import Notice
-    from k8slab.policies import Policy
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.datasets import Cluster
+lazy from k8slab.domain.health.probe_times import Probes
+lazy from k8slab.domain.notices import Notice
+lazy from k8slab.policies import Policy
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 _MAX_NAMED: Final = 6
 # Other sentences state these settings in full.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -11,10 +11,8 @@ from k8slab.analysis.methods.clauses import Clause, statements
 from k8slab.domain.overcommit import RATIO_LABELS, highest_ratios, physical_size, ratios_of
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
 from k8slab.units import counted, format_amount, joined
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.domain.arrays import Ints
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.domain.arrays import Ints
 
 # With more sizes, a text gives the totals or the ranges.
 _MAX_SIZES: Final = 3

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -18,9 +18,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.overcommit.delivered import capacity_for_pods
 from k8slab.simulation.runtime.history import Outages
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 # The hosts times the bins of one batch, which bounds the memory.
 _MAX_CELLS: Final = 10_000_000

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -12,9 +12,7 @@ from k8slab.simulation.overcommit.pod_containers import PodContainers
 from k8slab.simulation.workloads.declared_containers import AXES, DeclaredPod
 from k8slab.simulation.workloads.recorded_series import RecordedSeries
 from k8slab.units import counted, format_amount, joined
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 _NAMES_SHOWN: Final = 3
 

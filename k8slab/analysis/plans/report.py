@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.analysis.page import embed_plot, list_sections, notice_sections, report_page, section, template
 from k8slab.analysis.what_if.report import assumptions_section, page_content, table_macros
-
-if TYPE_CHECKING:
-    from k8slab.operations.plans.answers import Plan
+lazy from k8slab.operations.plans.answers import Plan
 
 _MAX_NOTEBOOK_ROWS: Final = 50
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -18,9 +18,7 @@ from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.specs import Deployment, StatefulSet
 from k8slab.simulation.workloads.usage import is_default_share
 from k8slab.units import counted, joined, shortened
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 CONFLICT: Final = "competing-autoscalers"
 _ASSUMED: Final = "scaled-by-assumption"

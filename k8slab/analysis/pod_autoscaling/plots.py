@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import matplotlib.pyplot as plt
 import numpy as np
@@ -15,9 +15,7 @@ from k8slab.analysis.pod_autoscaling.frame import COLUMNS, by_activity, recommen
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, run_caption, time_unit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 # The upper bound starts at over a thousand times the target, so the axis ends at this multiple of the highest target.
 _HEADROOM: Final = 2.5

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pandas as pd
 
@@ -16,9 +16,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.units import counted, format_amount, listed
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 _PLOTS_SHOWN: Final = 3
 

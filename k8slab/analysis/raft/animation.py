@@ -10,15 +10,13 @@ from dataclasses import dataclass
 from html import escape
 from math import cos, pi, sin
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.domain.instants import MILLISECOND_NS
 from k8slab.errors import InputError
 from k8slab.files.output import write_text
 from k8slab.simulation.raft.durations import accepts_durations
-
-if TYPE_CHECKING:
-    from k8slab.simulation.raft.run import LabRun
+lazy from k8slab.simulation.raft.run import LabRun
 
 Point = tuple[float, float]
 # Lengths in pixels.

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from k8slab.domain.notices import Notice
 from k8slab.policies.absent_labels import label_notices, label_uses
 from k8slab.policies.label_use import values_in_use
 from k8slab.simulation.runtime.placement import BatchPlacer
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 
 def run_label_notices(world: World) -> list[Notice]:

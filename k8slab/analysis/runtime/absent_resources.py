@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+lazy from collections.abc import Iterable
 
 import numpy as np
 
@@ -11,11 +11,7 @@ from k8slab.datasets.kubernetes.missing_labels import label_notices
 from k8slab.datasets.kubernetes.separate_pods import unchecked_claim_notices
 from k8slab.domain.notices import Notice
 from k8slab.policies.absent_resources import Resources, nonzero_resources, policy_notices, request_notices
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 # The notices that already name a request which no node can meet.
 _NAME_THE_REQUEST = ("too-large", "gpu-name")

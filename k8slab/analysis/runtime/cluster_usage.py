@@ -7,7 +7,7 @@ divided among its ready pods, and the share of a pod that does not serve is lost
 from __future__ import annotations
 
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -19,10 +19,8 @@ from k8slab.policies.selection.classes import RowsByCode
 from k8slab.simulation.overcommit.building import ratios_in
 from k8slab.simulation.workloads.availability import PodIntervals, outside_outages
 from k8slab.simulation.workloads.usage import load_integrals
-
-if TYPE_CHECKING:
-    from k8slab.analysis.overcommit.delivery import Delivery
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.overcommit.delivery import Delivery
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 BINS: Final = 336  # 30 minutes per bin in a run of one week
 

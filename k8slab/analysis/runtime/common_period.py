@@ -7,7 +7,6 @@ end of its longest run.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -15,10 +14,8 @@ from k8slab.analysis.node_autoscaling.spot_reporter import spot_groups
 from k8slab.analysis.runtime.occupied_nodes import holds_pods
 from k8slab.domain.arrays import Mask
 from k8slab.domain.instants import SECOND_NS
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.analysis.runtime.reporter import Metrics
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.reporter import Metrics
 
 # By metric, some times in seconds and its growth per hour from each. The first time is the end of the run.
 Rates = Mapping[str, tuple[list[float], list[float]]]

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy import pandas as pd
 
 from k8slab._results import separate_copy
 from k8slab._suggestions import SuggestsKeys
@@ -16,11 +18,7 @@ from k8slab.analysis.runtime.result_names import (
     RESERVED_FRAMES,
 )
 from k8slab.errors import UnknownName
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.jobs.share_curves import ShareCurves
+lazy from k8slab.analysis.jobs.share_curves import ShareCurves
 
 
 class RunFrames(SuggestsKeys["pd.DataFrame"]):

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.simulation.health.detection import evaluate_detector
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.simulation.runtime.world import World
 
 
 class IncidentReporter(Reporter):

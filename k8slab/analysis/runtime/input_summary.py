@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from textwrap import shorten
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab._html import card
 from k8slab.application.jobs.scheduler import JobScheduler
@@ -17,12 +18,8 @@ from k8slab.simulation.runtime.ineffective import ineffective_settings
 from k8slab.simulation.runtime.setting_text import Row, value_row
 from k8slab.simulation.runtime.settings import SETTINGS, Setting
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 InputRow = dict[str, str]
 IDLE: Final = "idle"

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.simulation.workloads.specs import Deployment, StatefulSet
 from k8slab.simulation.workloads.usage import load_integrals
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 
 class MisroutingReporter(Reporter):

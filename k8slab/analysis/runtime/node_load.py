@@ -6,7 +6,7 @@ before the control plane notices the outage.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -14,10 +14,8 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.simulation.runtime.history import Outages, StepFunction
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.history import History
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.history import History
+lazy from k8slab.simulation.runtime.world import World
 
 
 class NodeChanges(NamedTuple):

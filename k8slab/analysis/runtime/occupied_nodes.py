@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.domain.arrays import Mask
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 
 def in_daemon_set(run: RunRecord) -> Mask:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -21,9 +21,7 @@ from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED
 from k8slab.simulation.workloads.serving import hang_intervals
 from k8slab.state import EVENT_TYPES
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 
 class Cause(StrEnum):

@@ -11,19 +11,20 @@ from numbers import Integral, Real
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final
 
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
+
 from k8slab.analysis.runtime.hooks import find_hook, uncover_own_members
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, PluginError
 from k8slab.files.data_frames import as_pandas
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 if TYPE_CHECKING:
     import pandas as pd
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.simulation.runtime.settings import RunInputs
 
 Metrics = dict[str, tuple[float, str]]
 Frames = Mapping[str, "pd.DataFrame | Callable[[], pd.DataFrame]"]

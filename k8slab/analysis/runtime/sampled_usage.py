@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from k8slab.analysis.overcommit.containers import positions_in_groups
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.simulation.workloads.usage_series import PodSeries, Spans
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.history import Outages
-    from k8slab.simulation.workloads.availability import PodIntervals
+lazy from k8slab.simulation.runtime.history import Outages
+lazy from k8slab.simulation.workloads.availability import PodIntervals
 
 
 def integrals_by_node(runs: PodIntervals, series: PodSeries, resource: int, edges: Ints, nodes: int) -> Floats:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import pandas as pd
 
 from k8slab.application.disruption.evictor import OPERATOR
 from k8slab.units import counted, format_amount, joined
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 # The event tables also record the user's manual actions and updates, and the nodes that the cloud replaces.
 _OTHER_ACTORS: Final = (OPERATOR, "updates", "cloud")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
@@ -11,9 +9,7 @@ from k8slab.analysis.trials.amounts import gap_number
 from k8slab.application.scheduling.decisions import CONFLICT
 from k8slab.domain.arrays import Floats
 from k8slab.domain.run_metrics import BUSY, CONFLICTS
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 
 def work_sentence(conflicts: float | Floats, busy_percent: float | Floats) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -12,9 +11,7 @@ from k8slab.analysis.runtime.reporter import Reporter
 from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError, PluginError
 from k8slab.units import duration_ns, format_duration
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 
 class RefusedRun(InputError, PluginError):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -19,9 +19,7 @@ from k8slab.simulation.disruption.descheduling import Descheduler
 from k8slab.simulation.workloads.recorded_series import RecordedSeries
 from k8slab.simulation.workloads.workload_usage import MeasuredLoad
 from k8slab.units import counted, format_duration, joined
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 _LABELS: Final = {CPU: "CPU", GPU: "GPU"}
 _NAMES_SHOWN: Final = 3

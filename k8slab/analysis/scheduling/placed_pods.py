@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.domain.arrays import Ints
-    from k8slab.domain.resources import ResourceSchema
-    from k8slab.policies import Policy, PolicyLike
-    from k8slab.policies.results import Eviction
-    from k8slab.policies.snapshot import SchedulingSnapshot
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.domain.arrays import Ints
+lazy from k8slab.domain.resources import ResourceSchema
+lazy from k8slab.policies import Policy, PolicyLike
+lazy from k8slab.policies.results import Eviction
+lazy from k8slab.policies.snapshot import SchedulingSnapshot
 
 
 class PlacedPods(Protocol):

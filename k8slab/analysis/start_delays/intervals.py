@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pandas as pd
 
 from k8slab.units import listed
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.frame_mapping import RunFrames
+lazy from k8slab.analysis.runtime.frame_mapping import RunFrames
 
 FRAME: Final = "start_delays"
 HELD: Final = "held"

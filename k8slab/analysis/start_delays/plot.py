@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -11,9 +11,7 @@ from k8slab.analysis import style
 from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, run_caption, time_unit
 from k8slab.analysis.start_delays.intervals import FETCHED, HELD, SHARED, needed_items
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 _OUTCOMES: Final = (FETCHED, SHARED, HELD)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import pandas as pd
@@ -19,11 +19,9 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.domain.run_metrics import START_DELAY
 from k8slab.units import format_duration, joined, listed
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.simulation.runtime.world import World
-    from k8slab.simulation.start_delays.controller import Held, Start, StartDelays
+lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.start_delays.controller import Held, Start, StartDelays
 
 DELAY_PLOT: Final = "Start delays by kind and outcome"
 _GIB: Final = 2**30

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
+lazy from matplotlib.axes import Axes
 
 from k8slab.analysis.trials.labels import describe_combination, label_text
 from k8slab.domain.arrays import Floats
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-
-    from k8slab.analysis.trials.contrast import Contrast
+lazy from k8slab.analysis.trials.contrast import Contrast
 
 _MAX_ROWS: Final = 30
 _MAX_SERIES: Final = 12

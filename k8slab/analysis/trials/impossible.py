@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
 from k8slab.units import shortened
-
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.trials import Trials
+lazy from k8slab.analysis.trials.trials import Trials
 
 _MAX_NAMES: Final = 3
 

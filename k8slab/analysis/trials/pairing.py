@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Iterable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -12,9 +12,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import QuantityError
 from k8slab.units import duration_ns
-
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.trials import Trials
+lazy from k8slab.analysis.trials.trials import Trials
 
 DOUBT_MARK: Final = "(*)"
 OWN: Final = "trace itself"

@@ -5,15 +5,13 @@ from __future__ import annotations
 import math
 import re
 from numbers import Real
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
 from k8slab.domain.directions import HIGHER
 from k8slab.domain.run_metrics import PRICES
-
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.trials import Trials
+lazy from k8slab.analysis.trials.trials import Trials
 
 # The name of a parameter that sets or limits the number of nodes or replicas.
 _CAPACITY: Final = re.compile(

@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol, Self, TypeVar
+from typing import Any, Final, Protocol, Self, TypeVar
 
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.study import Study
+lazy from k8slab.analysis.trials.study import Study
 
 MetricNames = str | Iterable[str] | None
 Better = str | Mapping[str, str] | None

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast
-
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.statistics import Difference
+lazy from k8slab.analysis.trials.statistics import Difference
 
 
 def unsettled_note(*contrasts: Contrast) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pandas as pd
 
@@ -19,9 +19,7 @@ from k8slab.analysis.page import (
     template,
 )
 from k8slab.analysis.what_if import text
-
-if TYPE_CHECKING:
-    from k8slab.operations.what_if.answers import Answer
+lazy from k8slab.operations.what_if.answers import Answer
 
 _MAX_ROWS: Final = 2000
 _MAX_NOTEBOOK_ROWS: Final = 50

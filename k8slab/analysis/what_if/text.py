@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import pandas as pd
 
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.operations.what_if.answers import Answer
+lazy from k8slab.operations.what_if.answers import Answer
 
 _TITLES: Final = {
     "pending": "Pods that stay Pending",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -16,9 +15,7 @@ from k8slab.domain.ports import ClockPort, ClusterStatePort
 from k8slab.domain.resources import CPU
 from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.application.jobs.progress import JobProgress
+lazy from k8slab.application.jobs.progress import JobProgress
 
 
 class JobInputs(OrderInputs):

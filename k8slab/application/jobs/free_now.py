@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from operator import le
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -14,9 +13,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import with_room
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.state_codes import BOUND_EVENT, POD_ADDED_EVENT
-
-if TYPE_CHECKING:
-    from k8slab.kernels.jobs.capacity import FreeCapacity
+lazy from k8slab.kernels.jobs.capacity import FreeCapacity
 
 
 class FreeNow:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -21,11 +20,9 @@ from k8slab.domain.topology.columns import request_of
 from k8slab.domain.topology.placement import fitting_pods, place
 from k8slab.domain.topology.request import TopologyRequest
 from k8slab.errors import InputError, UnknownName
-
-if TYPE_CHECKING:
-    from k8slab.application.jobs.scheduling_pass import QueueParts
-    from k8slab.application.jobs.tracker import WaitingJob
-    from k8slab.kernels.jobs.capacity import FreeCapacity
+lazy from k8slab.application.jobs.scheduling_pass import QueueParts
+lazy from k8slab.application.jobs.tracker import WaitingJob
+lazy from k8slab.kernels.jobs.capacity import FreeCapacity
 
 
 @dataclass(frozen=True)

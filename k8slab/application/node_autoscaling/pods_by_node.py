@@ -7,7 +7,7 @@ costs time proportional to the pods that it returns.
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -16,9 +16,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import with_room
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.domain.state_codes import BOUND_EVENT
-
-if TYPE_CHECKING:
-    from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
+lazy from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
 
 # By event type: whether the event takes a pod off its node.
 _FREES: Final = np.isin(EVENT_TYPES, ("UNBOUND", "FINISHED", "POD_REMOVED"))

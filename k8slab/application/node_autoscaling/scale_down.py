@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import numpy.typing as npt
@@ -55,9 +55,7 @@ from k8slab.domain.reservations import move_reservations
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.trial import DRAINED, Drains
-
-if TYPE_CHECKING:
-    from k8slab.kernels.node_autoscaling.scale_down import EligibilityRules
+lazy from k8slab.kernels.node_autoscaling.scale_down import EligibilityRules
 
 _IS_READY: Final = np.array([state not in (NodeState.NOT_READY, NodeState.UNKNOWN) for state in NODE_STATES])
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
@@ -28,9 +29,6 @@ from k8slab.domain.pod_autoscaling.vertical.estimates import (
     UPPER,
 )
 from k8slab.domain.pod_autoscaling.vertical.histogram import CPU_CORES, HALF_LIFE_NS, MEMORY_BYTES, ExponentialBuckets
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 # The weight of each CPU sample in its histogram.
 CPU_WEIGHT: Final = 0.1

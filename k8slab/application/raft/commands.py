@@ -6,7 +6,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from k8slab.application.raft.entries import COMMAND_KEY, Command
 from k8slab.domain.models import ConsensusRole
@@ -14,9 +14,7 @@ from k8slab.domain.ports import TimePort
 from k8slab.domain.ports.storage import StoredPartPort
 from k8slab.domain.raft.errors import IncompatibleLog, MemberStopped, NotCommitted, NotLeader
 from k8slab.domain.serial_numbers import serial_numbers
-
-if TYPE_CHECKING:
-    from k8slab.application.raft.consensus_manager import ConsensusManager
+lazy from k8slab.application.raft.consensus_manager import ConsensusManager
 
 # The version of the parts in a snapshot. Those of format 1 have no version.
 SNAPSHOT_FORMAT: Final = 4

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Cordon, DrainProgress, Evictor
@@ -15,10 +15,8 @@ from k8slab.application.storage.values import AdmittedEvictions, Drain, TableRow
 from k8slab.domain.models import AutoScalingConfig, SelfHealingEvent
 from k8slab.domain.ports import StateReadPort
 from k8slab.domain.run_tables import TABLES
-
-if TYPE_CHECKING:
-    from k8slab.application.health.self_healer import SelfHealer
-    from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
+lazy from k8slab.application.health.self_healer import SelfHealer
+lazy from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
 
 
 @dataclass(frozen=True)

@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from k8slab.cli.console import print_json, print_table, show_answer
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 
 def print_document(result: Comparison, files: Mapping[str, Path]) -> None:

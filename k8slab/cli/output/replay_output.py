@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from rich.console import Console
 
 from k8slab.cli.console import plain, print_json, print_table, show_answer
 from k8slab.cli.remedies import print_remedies, remedies_document
 from k8slab.cli.simulate import parse_time
-
-if TYPE_CHECKING:
-    from k8slab.experiments.explain.remedies.result import Remedies
-    from k8slab.experiments.jobs.comparison import QueueComparison
+lazy from k8slab.experiments.explain.remedies.result import Remedies
+lazy from k8slab.experiments.jobs.comparison import QueueComparison
 
 _INTERVAL_METRICS: Final = ("jct_mean", "wait_mean", "wait_p50")
 _SHOWN_METRICS: Final = (

@@ -5,17 +5,15 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.suites.suite import Suite, SuiteInput
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 SCORE: Final = "score"
 # A run begins with the replicas that the default HPA would keep: one for each 800 mCPU of load.

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import pandas as pd
 
 from k8slab import limits
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.headings import squash
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _COUNTS: Final = ("num_switch", "num_node_p_switch")
 _SIZES: Final = {"num_gpu_p_node": "gpu", "num_cpu_p_node": "cpu (cores)", "mem_p_node": "memory (GB)"}

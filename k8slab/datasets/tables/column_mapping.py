@@ -7,16 +7,15 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.headings import squash
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import Header, find_header
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 type Columns = Mapping[str, str | int | None] | Sequence[str | None] | None
 type Units = Mapping[str, str] | None

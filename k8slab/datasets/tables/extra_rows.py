@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
 
 from k8slab.datasets.tables.amounts import read_floats
 from k8slab.datasets.tables.column import skipped_rows
@@ -19,9 +20,6 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, check_extra_cells
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _TOTAL: Final = re.compile(
     r"(?:.*\s)?[*(=]*(?:(?:sub-?|grand[-_]?)?total[es]?|totaal|sum|summe|somme|suma|gesamt(?:summe)?)(?:[\s:*)].*)?",

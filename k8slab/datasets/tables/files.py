@@ -8,9 +8,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
 from k8slab.datasets.tables.extra_rows import check_short_rows, data_rows, drop_last_total, drop_total_rows
@@ -32,9 +33,6 @@ from k8slab.files.output import output_file
 from k8slab.files.text import TextSource, read_bytes, source_name
 from k8slab.limits import PODS
 from k8slab.units import amount, counted
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _QUANTITY: Final = r"\d+(?:\.\d+)?(?:[umkMGT]|[KMGT]i)?"
 _EMPTY_LABEL: Final = "''"  # a label's value may be empty, and an empty cell means that the label is absent

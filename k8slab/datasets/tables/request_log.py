@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _SECOND_US: Final = 10**6
 # The intervals of evenly spaced samples may differ from their median by this share.

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.extra_rows import data_rows
@@ -15,9 +16,6 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, read_rows
 from k8slab.files.data_frames import as_pandas, as_printed
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 
 def read_series_frame(

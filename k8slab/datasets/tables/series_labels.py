@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import cell_text
@@ -15,9 +16,6 @@ from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import DAY_S
 from k8slab.errors import InputError
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _OBJECT: Final = re.compile(
     "name|(?:pod|container|namespace|workload|deployment|service|app|node|host|instance|machine|server|vm"

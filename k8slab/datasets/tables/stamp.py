@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 STAMP_KEY: Final = "k8slab"
 _STAMP: Final = re.compile(r"k8slab:rows=([0-9]{1,18})(?::id=([0-9a-f]+))?(?::parts=([a-z+]+))?")

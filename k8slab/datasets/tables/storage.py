@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -31,10 +31,8 @@ from k8slab.errors import InputError, OutputError
 from k8slab.files.documents import parse_json
 from k8slab.files.output import OutputFolder
 from k8slab.files.text import STDIN, TextSource, read_text
-
-if TYPE_CHECKING:
-    from k8slab.datasets.cluster import Cluster
-    from k8slab.datasets.workload import Workload
+lazy from k8slab.datasets.cluster import Cluster
+lazy from k8slab.datasets.workload import Workload
 
 _PARTS: Final = {"bound": "running pods", "nominated": "nominated pods", "objects": "API objects"}
 # The format of the storage and device objects within the API objects.

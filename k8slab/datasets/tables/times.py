@@ -10,9 +10,10 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import date
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import AmbiguousCell
 from k8slab.datasets.tables.column import MISSING, Cells, Numbers, show_cell, without_placeholders
@@ -20,9 +21,6 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import READ_AS, Notice
 from k8slab.errors import InputError
 from k8slab.units import DURATION_UNITS, format_duration, parse_duration
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 DAY_S: Final = 86_400
 MAX_SECONDS: Final = 2**33  # 272 years, which int64 nanoseconds can hold

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, Literal, cast
+from typing import Final, Literal, cast
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Cells, Numbers
@@ -26,9 +27,6 @@ from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.files.text import TextSource
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 type Subject = Literal["pod", "job", "workload"]
 type Clock = Literal["run", "date", "age"]

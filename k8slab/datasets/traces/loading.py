@@ -15,9 +15,10 @@ from dataclasses import replace
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.opendc import looks_like_topology
 from k8slab.datasets.tables.advice import TableAdvice
@@ -52,9 +53,6 @@ from k8slab.files.data_frames import as_pandas
 from k8slab.files.documents import parse_json
 from k8slab.files.loaders import Content, advising_loader
 from k8slab.files.text import STDIN, TextSource, decode, named_stream, read_bytes, read_limited, source_name, text_start
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 TRACE_FORMATS: Final = ("swf", "batsim", "workload", *FORMATS)
 _KNOWN_HEADINGS: Final = {

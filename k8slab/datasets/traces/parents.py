@@ -5,9 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.dependencies import SEPARATOR, job_names, parents_in, read_dependencies, resolve_stages
 from k8slab.domain.columns import Codes
@@ -15,12 +16,8 @@ from k8slab.domain.job_columns import DEPENDS_ON, STAGE
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.datasets.traces.rows import JobRows
-    from k8slab.datasets.workload import Workload
+lazy from k8slab.datasets.traces.rows import JobRows
+lazy from k8slab.datasets.workload import Workload
 
 COLUMN: Final = "depends_on"
 _REMEDY: Final = (

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.dependencies import SEPARATOR
 from k8slab.datasets.tables.job_cells import nanoseconds
@@ -20,12 +21,10 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.limits import BLOCKS
 from k8slab.units import counted, format_duration
+lazy from k8slab.datasets.workload import Workload
 
 if TYPE_CHECKING:
-    import pandas as pd
-
     from k8slab.datasets.traces.trace import Trace
-    from k8slab.datasets.workload import Workload
 
 DOUBTFUL_BLOCKS: Final = "doubtful-blocks"
 MIN_BLOCKS: Final = 5

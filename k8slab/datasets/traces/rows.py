@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
 
 from k8slab.datasets import _parts
 from k8slab.datasets.tables.column import Mask, Numbers, show_cell
@@ -21,9 +22,6 @@ from k8slab.domain.columns import Names
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 # The columns of `Trace.jobs`, with the value of each in a trace that lacks it.
 _DEFAULTS: Final[dict[str, Any]] = {

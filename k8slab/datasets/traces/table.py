@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells, Mask, Numbers
@@ -19,9 +20,6 @@ from k8slab.datasets.tables.times import check_seconds, read_times
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header, read_rows
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 NUMBER: Final = re.compile(r"-?[0-9]+(?:[.,][0-9]+)?")
 _NUMBER_FORMAT_ROWS: Final = 2000

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.files import parquet_frame
@@ -26,9 +27,6 @@ from k8slab.files.csv_reader import Header
 from k8slab.files.json_records import holds_records
 from k8slab.files.text import TextSource, decode, read_bytes, source_name, text_start
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _SNIFFED_BYTES: Final = 4096
 # The first seven of the 19 or 20 fields of task_usage. The memory is the "canonical memory usage".

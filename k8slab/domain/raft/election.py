@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from k8slab.domain.raft.messages import NO_MEMBER, RESPONSE_OF, TRANSFER, Message, VoteKind
 from k8slab.domain.raft.replication import broadcast_append
-
-if TYPE_CHECKING:
-    from k8slab.domain.raft.core import Raft
+lazy from k8slab.domain.raft.core import Raft
 
 Campaign = Literal["pre_vote", "vote", "transfer"]
 

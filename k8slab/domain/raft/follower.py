@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.domain.raft import election
 from k8slab.domain.raft.messages import NO_MEMBER, Message, ReadState, Snapshot
-
-if TYPE_CHECKING:
-    from k8slab.domain.raft.core import Raft
+lazy from k8slab.domain.raft.core import Raft
 
 # A handler returns False if it rejects the message.
 Handler = Callable[["Raft", Message], bool | None]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.domain.raft.config import RaftConfig
 from k8slab.domain.raft.errors import EntryTooLarge
@@ -10,9 +10,7 @@ from k8slab.domain.raft.log import total_payload_size
 from k8slab.domain.raft.messages import Entry, Message
 from k8slab.domain.raft.progress import NO_LIMIT, Progress
 from k8slab.domain.raft.quorum import MemberId
-
-if TYPE_CHECKING:
-    from k8slab.domain.raft.core import Raft
+lazy from k8slab.domain.raft.core import Raft
 
 
 def check_entry_sizes(config: RaftConfig, data: tuple[Any, ...]) -> None:

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.experiments.bin_packing.result import Packing
+lazy from k8slab.experiments.bin_packing.result import Packing
 
 
 def fill_plot(packing: Packing, ax: Axes | None = None) -> Axes:

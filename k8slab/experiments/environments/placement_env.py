@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 from gymnasium import spaces
@@ -28,11 +28,9 @@ from k8slab.experiments.environments.placement_episodes import Episodes, new_epi
 from k8slab.experiments.environments.placement_task import PlacementTask
 from k8slab.policies import PolicyLike
 from k8slab.validation import check_integer
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.experiments.scheduling.placement import Placement
-    from k8slab.policies import Policy
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.policies import Policy
 
 # The step limit of an episode that is never truncated.
 _NO_LIMIT: Final = 2**62

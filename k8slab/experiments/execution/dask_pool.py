@@ -13,15 +13,14 @@ import uuid
 from collections.abc import Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from distributed import Client
 
 from k8slab.errors import InputError, K8slabError
 from k8slab.experiments.execution.job import Job, ReceivedJob
 from k8slab.experiments.execution.run_warnings import THREAD_RECORDER
 from k8slab.extras import install_hint
-
-if TYPE_CHECKING:
-    from distributed import Client
 
 # An adaptive cluster grows with its queue, so some tasks are queued even if there are no workers yet.
 _MIN_QUEUED_TASKS: Final = 64

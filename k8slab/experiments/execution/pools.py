@@ -10,13 +10,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from contextlib import contextmanager, suppress
 from multiprocessing import Pipe, resource_tracker
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
+lazy from multiprocessing.connection import Connection
 
 from k8slab.experiments.execution.job import Job, ReceivedJob
 from k8slab.kernels._numba import compile_notice
-
-if TYPE_CHECKING:
-    from multiprocessing.connection import Connection
 
 # The stop event of a pool's thread, and the job of a pool's process.
 _worker = threading.local()

@@ -5,19 +5,17 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final, Literal
 
+lazy import pandas as pd
+
 from k8slab.analysis.explain.causes import Cause, reason_text
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.units import duration_ns, format_duration
 from k8slab.validation import is_integer
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.explain.diagnosis import Diagnosis
-    from k8slab.analysis.explain.reporter import WaitTables
-    from k8slab.experiments.explain.clusters import PastCluster
-    from k8slab.experiments.explain.result import RunExplanation
+lazy from k8slab.analysis.explain.diagnosis import Diagnosis
+lazy from k8slab.analysis.explain.reporter import WaitTables
+lazy from k8slab.experiments.explain.clusters import PastCluster
+lazy from k8slab.experiments.explain.result import RunExplanation
 
 _NO_JOURNAL: Final = (
     "a loaded run has frames.pod_intervals, the default wait_causes() and longest_waits(), and explain() for those "

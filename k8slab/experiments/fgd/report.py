@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
@@ -11,9 +11,7 @@ from k8slab.analysis.fgd.reproduction import CURVE_LABELS, NAMES, ORDER, figures
 from k8slab.analysis.methods.paragraphs import paragraph, seeds_text, software
 from k8slab.analysis.page import Cell, Section, embed_plot, inputs_section, report_page, section
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.experiments.fgd.reproduction import Reproduction
+lazy from k8slab.experiments.fgd.reproduction import Reproduction
 
 _NUMBERING: Final = (
     "Figures are numbered as in the paper. As in its experiments, pods never depart and unschedulable pods are dropped."

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -22,10 +22,8 @@ from k8slab.domain.run_metrics import STRANDED, WORKFLOW_JCT
 from k8slab.experiments.jobs.doubts import Doubt
 from k8slab.experiments.jobs.ranking import OrderDoubt, Rank, format_ratio
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.contrast import Contrast
-    from k8slab.experiments.jobs.comparison import QueueComparison
+lazy from k8slab.analysis.trials.contrast import Contrast
+lazy from k8slab.experiments.jobs.comparison import QueueComparison
 
 _EQUAL_SEEDS: Final = (
     "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, overload
+from typing import Any, Final, overload
 
 from k8slab.analysis.trials.question import Better, MetricNames, Question
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue, as_queues
@@ -29,13 +29,11 @@ from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
 from k8slab.experiments.seeds import seed_list
 from k8slab.units import duration_ns
-
-if TYPE_CHECKING:
-    from k8slab.datasets.suites.catalog import SuiteLike
-    from k8slab.datasets.suites.suite import Suite
-    from k8slab.experiments.suites.result import SuiteComparison
-    from k8slab.simulation.kueue.settings import Kueue
-    from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
+lazy from k8slab.datasets.suites.catalog import SuiteLike
+lazy from k8slab.datasets.suites.suite import Suite
+lazy from k8slab.experiments.suites.result import SuiteComparison
+lazy from k8slab.simulation.kueue.settings import Kueue
+lazy from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
 Jobs = Trace | Workload | str | PathLike[str]
 Queues = QueueLike | Sequence[QueueLike] | Mapping[str, QueueLike]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -13,9 +13,7 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.domain.overcommit import physical_size
 from k8slab.domain.resources import CPU, ResourceSchema
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
+lazy from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
 _MAX_CORES_PER_POD: Final = 16
 _MAX_ADDED_NODES: Final = 512  # per node group, for sizing pods

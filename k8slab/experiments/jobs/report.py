@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
+lazy from matplotlib.axes import Axes
 
 from k8slab._collector import infrequent_gc
 from k8slab._typography import typeset
@@ -30,11 +31,7 @@ from k8slab.experiments.jobs.ranking import format_ratio
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.result_report import differences_sections, page
 from k8slab.units import counted, format_duration
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-
-    from k8slab.experiments.jobs.comparison import QueueComparison
+lazy from k8slab.experiments.jobs.comparison import QueueComparison
 
 _GANTT_JOBS: Final = 100
 _LONGEST_WAITS: Final = 3

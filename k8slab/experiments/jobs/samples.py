@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+
+lazy import pandas as pd
 
 from k8slab.analysis.jobs.job_frames import after_warmup
 from k8slab.application.jobs.speed import Speed, SpeedLike, SpeedTable, as_speeds
@@ -15,11 +17,7 @@ from k8slab.errors import InputError
 from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, wait_doubts
 from k8slab.units import duration_ns, format_duration, joined
 from k8slab.validation import check_integer
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.experiments.runtime.run import Metrics
+lazy from k8slab.experiments.runtime.run import Metrics
 
 DEFAULT_SAMPLES: Final = 20
 UNRELIABLE_INTERVAL: Final = "unreliable-interval"

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
 
 from k8slab.analysis import style
 from k8slab.analysis.overlays import shares_axes
@@ -20,12 +22,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.experiments.result_report import differences_sections, means_section, page
 from k8slab.units import counted, format_duration, joined
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
-
-    from k8slab.experiments.node_autoscaling.backtest import Backtest
+lazy from k8slab.experiments.node_autoscaling.backtest import Backtest
 
 _CURVES: Final = {"replicas": "Serving replicas", "nodes": "Ready nodes"}
 # The title and the axis label of the panel for each elasticity metric.

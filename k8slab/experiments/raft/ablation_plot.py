@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.analysis.overlays import shares_axes
-
-if TYPE_CHECKING:
-    from k8slab.experiments.raft.ablation import Ablation
+lazy from k8slab.experiments.raft.ablation import Ablation
 
 _LEVEL_LABELS: Final = {
     "loss": "Message loss rate (%)",

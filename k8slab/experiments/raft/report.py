@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from k8slab.analysis.page import embed_plot, section
 from k8slab.analysis.raft.report import HEIGHT, LAB, TIMES, lab_page, setup_fields, variant_sentence
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.experiments.raft.ablation import Ablation
-    from k8slab.experiments.raft.soak import Soak
+lazy from k8slab.experiments.raft.ablation import Ablation
+lazy from k8slab.experiments.raft.soak import Soak
 
 
 def ablation_report(result: Ablation) -> str:

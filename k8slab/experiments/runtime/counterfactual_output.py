@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence, Sized
 from dataclasses import fields, is_dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab._user_code.redaction import is_shown_attribute, redacted, redacted_value
 from k8slab._user_code.run_code import has_same_code, is_state
@@ -22,11 +22,9 @@ from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.runtime.setting_text import object_rows, value_text, without_internal_labels
 from k8slab.units import counted, format_duration
-
-if TYPE_CHECKING:
-    from k8slab.experiments.explain.result import RunExplanation
-    from k8slab.experiments.runtime.counterfactual import Counterfactual
-    from k8slab.experiments.runtime.simulation import Simulation
+lazy from k8slab.experiments.explain.result import RunExplanation
+lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
+lazy from k8slab.experiments.runtime.simulation import Simulation
 
 Redact = Callable[[Any], Any]
 

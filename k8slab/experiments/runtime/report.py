@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pandas as pd
 
@@ -24,9 +24,7 @@ from k8slab.analysis.trials.amounts import gap_number
 from k8slab.experiments.methods import run_methods
 from k8slab.experiments.result_report import means_figure
 from k8slab.units import format_duration
-
-if TYPE_CHECKING:
-    from k8slab.experiments.runtime.counterfactual import Counterfactual
+lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
 
 _MAX_PODS_LISTED: Final = 10
 _LEAD_HEIGHT: Final = 3.7  # inches

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -19,11 +19,9 @@ from k8slab.simulation.health.specs import DisruptionBudget, Health
 from k8slab.simulation.node_autoscaling.node_labels import launch_labels
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet
 from k8slab.units import duration_ns
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster
-    from k8slab.experiments.runtime.scenario import _Reader
-    from k8slab.simulation.health.fault_base import Fault
+lazy from k8slab.datasets import Cluster
+lazy from k8slab.experiments.runtime.scenario import _Reader
+lazy from k8slab.simulation.health.fault_base import Fault
 
 Table = Mapping[str, Any]
 FAULTS: Final = {kind: f"{fault.__module__}:{fault.__name__}" for kind, fault in KINDS.items()}

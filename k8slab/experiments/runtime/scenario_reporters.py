@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab import analysis
-
-if TYPE_CHECKING:
-    from k8slab.analysis.runtime.reporter import Reporter
-    from k8slab.experiments.runtime.scenario import Table, _Reader
+lazy from k8slab.analysis.runtime.reporter import Reporter
+lazy from k8slab.experiments.runtime.scenario import Table, _Reader
 
 # kind -> the name of the class in `k8slab.analysis`. The other keys of the table are its arguments.
 REPORTERS: Final = {

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.simulation.workloads.random_usage import RandomUsage
 from k8slab.simulation.workloads.recorded_usage import RecordedUsage
 from k8slab.simulation.workloads.usage import Usage
 from k8slab.simulation.workloads.usage_input import WORKLOADS
-
-if TYPE_CHECKING:
-    from k8slab.experiments.runtime.scenario import _Reader
+lazy from k8slab.experiments.runtime.scenario import _Reader
 
 _WHERE: Final = "[usage]"
 

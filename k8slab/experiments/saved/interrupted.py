@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab._interrupts import OutOfTime, end_of_wrap_up_s, time_limit
 from k8slab.domain.run_tables import TABLES
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.saved.folder import TABLES_KIND, ResultWriter
 from k8slab.files.output import OutputFolder
-
-if TYPE_CHECKING:
-    from k8slab.experiments.jobs.comparison import QueueComparison
+lazy from k8slab.experiments.jobs.comparison import QueueComparison
 
 
 def write_interrupted(result: Run | QueueComparison, output: OutputFolder, **options: Any) -> bool:

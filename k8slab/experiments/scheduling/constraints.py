@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import numpy as np
 
@@ -32,9 +32,7 @@ from k8slab.policies.plugins import (
 )
 from k8slab.policies.plugins.node_state import TAINT_BY_STATE
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.policies import Policy
+lazy from k8slab.policies import Policy
 
 P = TypeVar("P")
 

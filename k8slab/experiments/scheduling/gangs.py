@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -15,10 +14,8 @@ from k8slab.domain.job_columns import GANG
 from k8slab.policies.batch import batch_of
 from k8slab.policies.engine.gangs import Gangs
 from k8slab.policies.results import Evaluation
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.experiments.scheduling.placement import Placement
 
 
 def gangs_of(cluster: Cluster | None, workload: Workload) -> Gangs | None:

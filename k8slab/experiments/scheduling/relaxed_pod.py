@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 import numpy as np
 
@@ -32,9 +32,7 @@ from k8slab.policies.filtering import FilterResult
 from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, NodeAffinity, PodTopologySpread
 from k8slab.policies.plugins.gpu_fit import has_accepted_model
 from k8slab.policies.snapshot import SchedulingSnapshot
-
-if TYPE_CHECKING:
-    from k8slab.policies import Policy
+lazy from k8slab.policies import Policy
 
 V = TypeVar("V")
 

@@ -5,14 +5,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.kernels._numba.tiers import NotWorthCompiling, optional_kernels
 from k8slab.policies.engine.dispatch import SMALL_TOTAL
 from k8slab.policies.incremental import scan_cache
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.experiments.scheduling.placement import Placement
 
 
 class SmallCalls:

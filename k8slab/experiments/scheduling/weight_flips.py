@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.errors import InputError
 from k8slab.experiments.progress import progress_bar
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.experiments.scheduling.placement import Placement
-    from k8slab.policies import Evaluation
+lazy from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.policies import Evaluation
 
 
 def weight_flips(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -12,9 +12,7 @@ from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.trials.question import study_of
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.experiments.suites.result import SuiteComparison
+lazy from k8slab.experiments.suites.result import SuiteComparison
 
 _MIN_RATIO_FOR_LOG_AXIS: Final = 4
 

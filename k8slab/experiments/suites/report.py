@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.analysis.methods.paragraphs import seeds_text
 from k8slab.analysis.page import Section, embed_plot, section
 from k8slab.experiments.result_report import page
 from k8slab.experiments.suites import text
 from k8slab.experiments.suites.scaling_plots import SuiteBacktestPlots
-
-if TYPE_CHECKING:
-    from k8slab.experiments.suites.result import SuiteComparison
+lazy from k8slab.experiments.suites.result import SuiteComparison
 
 
 def render(result: SuiteComparison, methods: str, has_replicas: bool) -> str:

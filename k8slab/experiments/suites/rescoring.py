@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy import pandas as pd
 
 from k8slab.analysis.trials.question import Question
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.trials.trials import Trials
+lazy from k8slab.analysis.trials.trials import Trials
 
 
 def counts_placed_work(metric: str) -> bool:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods.input_sentences import checksum_sentence
 from k8slab.analysis.methods.paragraphs import paragraph
 from k8slab.experiments.suites import text
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.experiments.suites.scaling_result import SuiteBacktest
+lazy from k8slab.experiments.suites.scaling_result import SuiteBacktest
 
 DEFAULT_HPA: Final = "default HPA"
 TUNED_HPA: Final = "tuned HPA"

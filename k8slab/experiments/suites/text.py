@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy import pandas as pd
 
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods.input_sentences import checksum_sentence
@@ -17,11 +19,7 @@ from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.study_metrics import SUITE_SOURCES, direction_of
 from k8slab.experiments.suites.aggregates import differ_in_scale
 from k8slab.units import comment, counted, joined
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.experiments.suites.result import SuiteComparison
+lazy from k8slab.experiments.suites.result import SuiteComparison
 
 _FAILED_RUNS: Final = (
     "A run that left out more pods or jobs than another policy, overfilled a node, or had no finite value, counted as "

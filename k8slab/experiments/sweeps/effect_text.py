@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pandas as pd
 
@@ -17,10 +17,8 @@ from k8slab.analysis.trials.findings import Finding, named_finding
 from k8slab.analysis.trials.labels import label_text
 from k8slab.analysis.trials.question import study_of
 from k8slab.analysis.trials.text import NumberFormat
-
-if TYPE_CHECKING:
-    from k8slab.experiments.sweeps.parameter_effects import ParameterEffect
-    from k8slab.experiments.sweeps.result import Sweep
+lazy from k8slab.experiments.sweeps.parameter_effects import ParameterEffect
+lazy from k8slab.experiments.sweeps.result import Sweep
 
 EFFECTS_METHOD: Final = (
     "The effect of a parameter is averaged over the other parameters and paired by seed. Its sign-flip test covers all "

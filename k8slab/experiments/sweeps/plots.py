@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
@@ -26,9 +26,7 @@ from k8slab.domain.run_metrics import DETECTOR_TRADEOFF
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result_plots import TrialPlots
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.experiments.sweeps.result import Sweep
+lazy from k8slab.experiments.sweeps.result import Sweep
 
 Where = Mapping[str, Label] | None
 _MAX_LINES: Final = 12

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pandas as pd
 
@@ -17,9 +17,7 @@ from k8slab.domain.run_metrics import DETECTOR_TRADEOFF
 from k8slab.experiments.result_report import differences_sections, means_section, page
 from k8slab.experiments.sweeps.effect_text import EFFECTS_METHOD, effects_table
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.experiments.sweeps.result import Sweep
+lazy from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_FAILURES: Final = 20
 

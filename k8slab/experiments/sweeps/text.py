@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.analysis.cautions import with_cautions
 from k8slab.analysis.methods.input_sentences import checksum_sentence
@@ -20,9 +20,7 @@ from k8slab.analysis.trials.labels import Label, describe_combination, label_tex
 from k8slab.analysis.trials.question import question_of, study_of
 from k8slab.experiments.sweeps.effect_text import EFFECTS_METHOD
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.experiments.sweeps.result import Sweep
+lazy from k8slab.experiments.sweeps.result import Sweep
 
 _MAX_VALUES_LISTED: Final = 8
 _MAX_CAUTIONS: Final = 3

@@ -7,15 +7,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from prometheus_client import CollectorRegistry
+lazy from prometheus_client.core import Metric
 
 from k8slab.domain.models import ConsensusRole, PodPhase, SelfHealingEvent
 from k8slab.errors import K8slabError
 from k8slab.infrastructure.prometheus.status import ClusterStatus, ObservedOrchestrator, cluster_status
-
-if TYPE_CHECKING:
-    from prometheus_client import CollectorRegistry
-    from prometheus_client.core import Metric
 
 _LOG: Final = logging.getLogger("k8slab")
 _RESULTS: Final = ("scheduled", "unschedulable", "error")

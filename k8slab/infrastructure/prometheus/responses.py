@@ -7,16 +7,14 @@ import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import warn_of_input
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _SERIES_SHOWN: Final = 3
 # The labels that name a workload in kubernetes-mixin and kube-state-metrics.

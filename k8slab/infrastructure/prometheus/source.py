@@ -14,10 +14,11 @@ from contextlib import suppress
 from datetime import date
 from http.client import HTTPException
 from textwrap import shorten
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import SplitResult, unquote, urlencode, urlsplit
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.domain.instants import MILLISECOND_NS
 from k8slab.domain.object_store import AccessDenied, StoreUnavailable
@@ -28,9 +29,6 @@ from k8slab.infrastructure.prometheus.responses import listed_series, parse_comp
 from k8slab.infrastructure.prometheus.usage_replies import UsageReplies, usage_query
 from k8slab.units import duration_ns
 from k8slab.validation import check_positive, is_number
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 Time = date | str | float
 _Parser = Callable[[bytes], Any]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.domain.raft import ConnectionPort, Envelope
 from k8slab.domain.raft.errors import PeerUnreachable
@@ -13,9 +13,7 @@ from k8slab.extras import require
 from k8slab.infrastructure.addresses import Address, is_loopback, parse_address
 from k8slab.infrastructure.raft import codec
 from k8slab.validation import check_number
-
-if TYPE_CHECKING:
-    from k8slab.infrastructure.raft.zmq_connection import ZmqConnection
+lazy from k8slab.infrastructure.raft.zmq_connection import ZmqConnection
 
 MIN_SECRET_CHARS: Final = 16
 _NEW_SECRET: Final = "Generate one with `openssl rand -hex 32`, and give it to every member."

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from k8slab._collector import infrequent_gc
 from k8slab.datasets.kubernetes.dump import Dump
@@ -22,11 +22,9 @@ from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.adoption.node_autoscalers.group_members import group_name
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.validation import check_integer, check_number
-
-if TYPE_CHECKING:
-    from k8slab.operations.plans.effort import Effort
-    from k8slab.operations.plans.sizing.trial import Trial
-    from k8slab.simulation.workloads.usage_input import UsageLike
+lazy from k8slab.operations.plans.effort import Effort
+lazy from k8slab.operations.plans.sizing.trial import Trial
+lazy from k8slab.simulation.workloads.usage_input import UsageLike
 
 type Requests = UsageLike | Mapping[str, Any]
 Catalogue = InstanceCatalogue | str | PathLike[str]

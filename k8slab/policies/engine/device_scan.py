@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -21,12 +21,10 @@ from k8slab.policies.engine.compiled import EncodedProblem
 from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.snapshot import SchedulingSnapshot
-
-if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.gpu_fit import Gpus
-    from k8slab.kernels.scheduling.node_plugins import NodePlugins
-    from k8slab.policies.engine.device_scores import ScoredDevices
-    from k8slab.policies.policy import Policy
+lazy from k8slab.kernels.scheduling.gpu_fit import Gpus
+lazy from k8slab.kernels.scheduling.node_plugins import NodePlugins
+lazy from k8slab.policies.engine.device_scores import ScoredDevices
+lazy from k8slab.policies.policy import Policy
 
 DeviceScores = Sequence[tuple[plugins.GpuScore, float]]
 # The limit on requests for a node whose devices are not tracked, which a negative device size marks.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -21,9 +21,7 @@ from k8slab.policies.node_plugins.plugin import NodePlugin
 from k8slab.policies.random_plugins import custom_plugins
 from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.snapshot import ResidentPod
-
-if TYPE_CHECKING:
-    from k8slab.policies.policy import Policy
+lazy from k8slab.policies.policy import Policy
 
 _UNDONE: Final = "The pods of a gang may have to be withdrawn, which only NumPy can do."
 

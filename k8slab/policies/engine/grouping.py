@@ -9,17 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.policies.engine.compiled import group_equal_rows
-
-if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.inter_pod import InterPodTables
-    from k8slab.kernels.scheduling.scan import NodeUsage, StaticTables
+lazy from k8slab.kernels.scheduling.inter_pod import InterPodTables
+lazy from k8slab.kernels.scheduling.scan import NodeUsage, StaticTables
 
 Ints32 = npt.NDArray[np.int32]
 # A topology key splits groups only while the number of groups stays within this fraction of the nodes.

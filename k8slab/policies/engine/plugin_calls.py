@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager
 from ctypes import CFUNCTYPE, c_void_p
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 import numpy as np
 
@@ -27,9 +27,7 @@ from k8slab.policies.node_plugins.views import Nodes, Pods, SomePods
 from k8slab.policies.plugins import Decision
 from k8slab.policies.snapshot import SchedulingSnapshot, SnapshotColumns
 from k8slab.policies.user import UserFilter, UserPlugin, UserScore, check_overflow, checked_scores, read_only
-
-if TYPE_CHECKING:
-    from k8slab.policies.policy import Policy
+lazy from k8slab.policies.policy import Policy
 
 _Callback: Final = CFUNCTYPE(None)
 NO_DECISIONS: Final = np.zeros(0, dtype=np.int64)

@@ -15,7 +15,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, cached_property, partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -39,13 +39,11 @@ from k8slab.policies.plugins.pod_topology_spread import SpreadCount
 from k8slab.policies.results import Decisions
 from k8slab.policies.selection.counters import Layout
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
-
-if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.inter_pod import InterPodTables
-    from k8slab.kernels.scheduling.node_plugins import NodePlugins
-    from k8slab.kernels.scheduling.sampling import Sample
-    from k8slab.kernels.scheduling.scan import NodeUsage, PodClasses
-    from k8slab.policies.policy import Policy
+lazy from k8slab.kernels.scheduling.inter_pod import InterPodTables
+lazy from k8slab.kernels.scheduling.node_plugins import NodePlugins
+lazy from k8slab.kernels.scheduling.sampling import Sample
+lazy from k8slab.kernels.scheduling.scan import NodeUsage, PodClasses
+lazy from k8slab.policies.policy import Policy
 
 STATIC_TABLE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
 Row = tuple[int, ...]

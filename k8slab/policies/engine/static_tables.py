@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -22,10 +22,8 @@ from k8slab.policies.plugins.base import Filter
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.plugins.node_affinity import matching_nodes
 from k8slab.policies.snapshot import SchedulingSnapshot
-
-if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.scan import StaticTables
-    from k8slab.policies.policy import Policy
+lazy from k8slab.kernels.scheduling.scan import StaticTables
+lazy from k8slab.policies.policy import Policy
 
 
 class DistinctRows:

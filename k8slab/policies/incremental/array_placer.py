@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -34,9 +34,7 @@ from k8slab.policies.random_plugins import custom_plugins, takes_rng
 from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.results import Decisions
 from k8slab.policies.user import UserFilter, UserScore
-
-if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.score_index import ScoreIndex
+lazy from k8slab.kernels.scheduling.score_index import ScoreIndex
 
 _CALLED: Final = "The array plugins are called for each pod, and the score index supplies the other filters and scores."
 _SCANNED: Final = "The array plugins are called for each pod, and the scan supplies the other filters and scores."

@@ -24,10 +24,10 @@ from k8slab.policies.incremental.node_classes import (
 from k8slab.policies.pod_class_index import NO_CLASS
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
+lazy from k8slab.kernels.scheduling.gpu_fit import Gpus
 
 if TYPE_CHECKING:
     from k8slab.domain.arrays import Floats
-    from k8slab.kernels.scheduling.gpu_fit import Gpus
     from k8slab.kernels.scheduling.score_index import ScoreIndex
 
 

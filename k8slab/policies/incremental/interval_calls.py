@@ -22,7 +22,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 import numpy as np
 
@@ -44,9 +44,7 @@ from k8slab.policies.node_plugins.lifetimes import ESTIMATE_LABEL, expected_s
 from k8slab.policies.node_plugins.pod_facts import WORK_LEFT
 from k8slab.policies.node_plugins.views import Pods, SomePods
 from k8slab.policies.user import UserPlugin
-
-if TYPE_CHECKING:
-    from k8slab.policies.incremental.loop_call import LoopCall
+lazy from k8slab.policies.incremental.loop_call import LoopCall
 
 _REPORT_EVERY_S: Final = 0.1
 

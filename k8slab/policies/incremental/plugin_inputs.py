@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from k8slab.domain.arrays import Ints
@@ -14,10 +12,8 @@ from k8slab.policies.node_plugins.inputs import PRIORITY, TIME, physical_inputs,
 from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
-
-if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.node_plugins import NodePlugins
-    from k8slab.kernels.scheduling.score_index import ScoreIndex
+lazy from k8slab.kernels.scheduling.node_plugins import NodePlugins
+lazy from k8slab.kernels.scheduling.score_index import ScoreIndex
 
 
 class PluginInputs:

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -38,9 +38,7 @@ from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import UserScore
-
-if TYPE_CHECKING:
-    from k8slab.policies.engine.device_scores import ScoredDevices
+lazy from k8slab.policies.engine.device_scores import ScoredDevices
 
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])

@@ -6,17 +6,13 @@ of them back each time that a run returns to the checkpoint would take too long.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.kernels.scheduling.inter_pod import INCREMENTS
 from k8slab.kernels.scheduling.scan import SELECTOR_KEY
 from k8slab.kernels.trials.tables import COUNTER, Tables
-
-if TYPE_CHECKING:
-    from k8slab.policies.resident.tables import ResidentTables
+lazy from k8slab.policies.resident.tables import ResidentTables
 
 
 class SavedCounts:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -16,9 +15,7 @@ from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.selection.specs import spec_table
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.policies.trials.trial import Trial
-
-if TYPE_CHECKING:
-    from k8slab.policies.resident.tables import ResidentTables
+lazy from k8slab.policies.resident.tables import ResidentTables
 
 
 class TrialPlacement:

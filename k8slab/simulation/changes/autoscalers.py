@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.plausible_amounts import with_unit
@@ -15,9 +15,7 @@ from k8slab.simulation.node_autoscaling.instance_types import InstanceType, Node
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter, NodePool
 from k8slab.units import Quantity, amount, scaled_up
 from k8slab.validation import check_number
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 NodeAutoscaler = ClusterAutoscaler | Karpenter
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -22,9 +22,7 @@ from k8slab.errors import UnknownName
 from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.specs import DaemonSet, Part, PodStream
 from k8slab.simulation.workloads.updates import WorkloadUpdate
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 # A Deployment, StatefulSet or Job.
 Template = Any

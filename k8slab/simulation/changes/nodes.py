@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import count as count_from
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -25,9 +25,7 @@ from k8slab.limits import PODS as MAX_PODS
 from k8slab.simulation.changes.autoscalers import node_autoscalers, with_larger_types
 from k8slab.simulation.health.specs import Health
 from k8slab.validation import check_integer, check_number
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 STATE_TAINTS: Final = (NOT_READY, UNREACHABLE, UNSCHEDULABLE)
 _LARGEST_AMOUNT: Final = 2**53 - 1

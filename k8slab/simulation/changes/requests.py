@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.datasets import Workload
 from k8slab.domain.dates import with_attributes
@@ -17,10 +17,8 @@ from k8slab.simulation.workloads.specs import Part, PodStream
 from k8slab.simulation.workloads.usage import Usage
 from k8slab.units import Quantity, amount, scaled_up
 from k8slab.validation import check_number
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.settings import RunInputs
-    from k8slab.simulation.workloads.usage_input import GivenUsage
+lazy from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.workloads.usage_input import GivenUsage
 
 
 def higher_memory_requests(simulation: RunInputs, factor: float) -> dict[str, Any]:

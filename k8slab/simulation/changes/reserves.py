@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.application.node_autoscaling.karpenter.pools import CAPACITY_TYPE
 from k8slab.datasets import Cluster
@@ -28,9 +28,7 @@ from k8slab.simulation.node_autoscaling.instance_types import (
 )
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL, Karpenter, NodePool
 from k8slab.validation import check_integer, check_number
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 ON_DEMAND_PRICE_FACTOR: Final = 3
 

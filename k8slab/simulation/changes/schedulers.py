@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from k8slab import policies
 from k8slab.application.jobs.queue_policy import as_queue
@@ -18,10 +18,8 @@ from k8slab.simulation.changes.autoscalers import higher_maximum
 from k8slab.simulation.changes.nodes import larger_nodes, more_nodes
 from k8slab.units import scaled_up
 from k8slab.validation import check_number
-
-if TYPE_CHECKING:
-    from k8slab.simulation.kueue.settings import Kueue
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.kueue.settings import Kueue
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 Owner = TypeVar("Owner", bound=Cohort)
 

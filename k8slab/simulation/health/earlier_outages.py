@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -13,12 +12,10 @@ from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.state_codes import UNKNOWN
 from k8slab.simulation.disruption.evictor import node_bound_pods
 from k8slab.simulation.workloads.ready_start import start_ready
-
-if TYPE_CHECKING:
-    from k8slab.domain.arrays import Ints
-    from k8slab.simulation.health.fault_base import Fault
-    from k8slab.simulation.health.fault_times import FaultTimes
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.domain.arrays import Ints
+lazy from k8slab.simulation.health.fault_base import Fault
+lazy from k8slab.simulation.health.fault_times import FaultTimes
+lazy from k8slab.simulation.runtime.world import World
 
 
 def nodes_down_before(faults: Sequence[Fault], drawn: FaultTimes) -> Ints:

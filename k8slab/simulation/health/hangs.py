@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.simulation.health.pod_faults import ContainerFaults, CrashTimes
 from k8slab.simulation.workloads.availability import HANG
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 
 class Hangs(ContainerFaults):

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -35,9 +34,7 @@ from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
 from k8slab.simulation.health.simulated_heartbeats import SimulatedHeartbeats
 from k8slab.state import EVENT_TYPES
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 
 class NodeTimelines:

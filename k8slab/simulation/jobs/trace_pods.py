@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -18,9 +18,7 @@ from k8slab.datasets.dependencies import filled_cells, job_names, read_dependenc
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.job_columns import DEPENDS_ON, GANG, WORKFLOW
-
-if TYPE_CHECKING:
-    from k8slab.simulation.jobs.sources import BarePods
+lazy from k8slab.simulation.jobs.sources import BarePods
 
 
 class TracePods:

@@ -9,7 +9,9 @@ from functools import cache
 from importlib import resources
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy import pandas as pd
 
 from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsKeys
@@ -32,9 +34,6 @@ from k8slab.simulation.node_autoscaling.instance_types import InstanceType, form
 from k8slab.simulation.node_autoscaling.node_labels import REGION
 from k8slab.simulation.node_autoscaling.providers import with_named_hardware
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _FIELDS: Final = (
     "instance_type", "family", "price_per_hour", "boot", "boot_sigma", "launch_failure", "limit", "labels", "taints",

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -56,9 +56,7 @@ from k8slab.simulation.runtime.fast_forward import attach_cloud
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_positive, check_unique, error_context, is_integer
-
-if TYPE_CHECKING:
-    from k8slab.application.node_autoscaling.karpenter.controller import KarpenterConfig
+lazy from k8slab.application.node_autoscaling.karpenter.controller import KarpenterConfig
 
 POOL_LABEL: Final = "karpenter.sh/nodepool"
 # The maximum size of each of a pool's groups. In practice, the pool's resource limits bound its size.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -16,9 +16,7 @@ from k8slab.domain.pod_spec import HOSTNAME, PodSpec, Requirement
 from k8slab.domain.selectors import node_value_matches
 from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS
 from k8slab.simulation.workloads.specs import Part, PodStream
-
-if TYPE_CHECKING:
-    from k8slab.datasets.cluster import Cluster
+lazy from k8slab.datasets.cluster import Cluster
 
 OS: Final = "kubernetes.io/os"
 ARCH: Final = "kubernetes.io/arch"

@@ -6,16 +6,14 @@ the number of containers, and T the number of samples.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.state.tables import Column
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
-    from k8slab.simulation.workloads.usage_series import Containers
+lazy from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.workloads.usage_series import Containers
 
 
 class Moments(NamedTuple):

@@ -11,7 +11,7 @@ The peak of a load is taken over a window of time. It is the longest of `_WINDOW
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -28,9 +28,7 @@ from k8slab.simulation.workloads.specs import Job
 from k8slab.simulation.workloads.usage import differs_by_pod
 from k8slab.state import EVENT_TYPES
 from k8slab.state.tables import Column, Rows2D
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 # The position of each resource. Its two columns of headroom begin at twice this number.
 _AXES: Final = {CPU: 0, MEMORY: 1}

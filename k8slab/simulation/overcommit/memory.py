@@ -9,7 +9,7 @@ at any time. Pods and nodes are identified by their rows in the cluster state.
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -30,9 +30,7 @@ from k8slab.simulation.overcommit.delivered import DeliveredUsage, capacity_for_
 from k8slab.simulation.overcommit.headroom import Headroom
 from k8slab.state.tables import Column
 from k8slab.units import format_amount
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 # The reasons in the table `healing`.
 OOM_KILLED: Final = "OOMKilled"

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
 from k8slab.application.pod_autoscaling.vertical_containers import apportioned
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.simulation.workloads.declared_containers import AXES, DeclaredPod
-
-if TYPE_CHECKING:
-    from k8slab.simulation.overcommit.pod_containers import PodContainers
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.overcommit.pod_containers import PodContainers
+lazy from k8slab.simulation.runtime.world import World
 
 
 class _Size(NamedTuple):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -12,11 +12,9 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU
 from k8slab.state.tables import Column
-
-if TYPE_CHECKING:
-    from k8slab.simulation.overcommit.delivered import DeliveredUsage
-    from k8slab.simulation.overcommit.headroom import Headroom
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.overcommit.delivered import DeliveredUsage
+lazy from k8slab.simulation.overcommit.headroom import Headroom
+lazy from k8slab.simulation.runtime.world import World
 
 # How often the demand of loads is read.
 _LOAD_PERIOD_NS: Final = 60 * SECOND_NS

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -23,9 +23,7 @@ from k8slab.simulation.workloads.declared_containers import AXES, RESERVING, Dec
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.imported_templates import of_revision
 from k8slab.units import exact_quantity, format_amount
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 Amounts = Mapping[str, int]
 Imports = Mapping[int, ImportedWorkload]

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ControllerPort
 from k8slab.simulation.raft.store import Store, StoreRun
 from k8slab.state import ClusterState
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 # The first controller rank that writes through the store. Earlier ranks have no commit latency.
 FIRST_WRITER_RANK: Final = Rank.NODE_LIFECYCLE

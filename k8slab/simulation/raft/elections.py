@@ -10,10 +10,11 @@ from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
 from math import comb
 from time import perf_counter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
 
 from k8slab._html import plain_table
 from k8slab._interrupts import call_in_thread
@@ -28,11 +29,7 @@ from k8slab.limits import TRIALS
 from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations, is_duration
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.raft.plots import DistributionPlots
+lazy from k8slab.analysis.raft.plots import DistributionPlots
 
 Integers = npt.NDArray[np.int64]
 _UNTIL: Final = {

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab._html import plain_table
 from k8slab._results import Reported
@@ -23,11 +23,7 @@ from k8slab.kernels.raft import replication as kernels
 from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.analysis.raft.plots import DistributionPlots
+lazy from k8slab.analysis.raft.plots import DistributionPlots
 
 
 @accepts_durations("client_delay", "request_cpu", "message_cpu", "entry_cpu", "heartbeat", ranges=("delay", "disk"))

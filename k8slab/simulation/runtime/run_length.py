@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -15,9 +15,7 @@ from k8slab.errors import InputError
 from k8slab.simulation.runtime.timed_inputs import timed_inputs
 from k8slab.simulation.workloads.arrivals import Replay
 from k8slab.units import duration_ns, format_duration
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 
 class DefaultLength(str):

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from k8slab.application.runtime.labels import REVISION
 from k8slab.domain.arrays import Ints
 from k8slab.simulation.workloads.imported import ImportedWorkload
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 
 class Template(NamedTuple):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column_units import PERCENT, any_unit, heading_unit, resource_units, states_rate
 from k8slab.datasets.tables.headings import squash
@@ -18,9 +19,6 @@ from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_POD_CORES
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_tracks import almost_only_rises
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 # The name of a Prometheus counter. The suffix _total alone is not enough, since a column cpu_total may be a sum.
 _COUNTER_NAME: Final = re.compile(r"\w+(?:_seconds_total|_total\{.*\})")

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy import pandas as pd
 
 from k8slab.domain.api_parsing import describe_type
 from k8slab.domain.notices import collected_warnings
@@ -17,9 +19,6 @@ from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, StatefulSet, as_load
 from k8slab.simulation.workloads.usage import Load
 from k8slab.units import duration_ns
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 type LoadsLike = Mapping[str, Any] | pd.DataFrame | str | os.PathLike[str]
 _Controlled = Deployment | StatefulSet | Job | DaemonSet

@@ -6,7 +6,7 @@ import hashlib
 import math
 from dataclasses import dataclass
 from statistics import NormalDist
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -17,9 +17,7 @@ from k8slab.simulation.distributions import Duration
 from k8slab.simulation.workloads.usage import KeepsDefaultShares, Usage, check_usage_fraction
 from k8slab.simulation.workloads.usage_series import Assignment, Track
 from k8slab.units import duration_ns
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 # All pods read one long, repeating series of each resource, each from a position of its own.
 _STEPS: Final = 2**16

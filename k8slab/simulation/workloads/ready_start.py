@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -15,10 +14,8 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.simulation.workloads.imported import ExistingPods, Imported
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, StatefulSet
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.settings import RunInputs
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.simulation.runtime.world import World
 
 
 def owners_starting_empty(state: ClusterStatePort, workloads: WorkloadController) -> list[int]:

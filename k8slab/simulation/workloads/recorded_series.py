@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -29,10 +29,8 @@ from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, 
 from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Assignment, Containers, Track
 from k8slab.simulation.workloads.usage_tracks import Samples, SampleTimes, as_track, samples_of
 from k8slab.simulation.workloads.workload_usage import ONLY_MEAN, MeasuredLoad, Segment, WorkloadUsage
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
-    from k8slab.simulation.workloads.recorded_usage import RecordedUsage
+lazy from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.workloads.recorded_usage import RecordedUsage
 
 _KINDS: Final = {Deployment: "Deployment", StatefulSet: "StatefulSet", DaemonSet: "DaemonSet", Job: "Job"}
 _Controlled = Deployment | StatefulSet | DaemonSet | Job

@@ -5,7 +5,7 @@ All outcomes read this. Controllers must not, because they can observe only a po
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
@@ -22,9 +22,7 @@ from k8slab.simulation.workloads.availability import (
     while_nodes_up,
 )
 from k8slab.simulation.workloads.ready_start import ReadyStart
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 # A sample is read this long after it was taken, at the latest.
 _MAX_SAMPLE_AGE_NS: Final = 60 * SECOND_NS

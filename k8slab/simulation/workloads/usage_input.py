@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeGuard
+from typing import Any, Final, Literal, TypeGuard
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets import Workload
 from k8slab.domain.api_parsing import describe_type
@@ -23,11 +24,7 @@ from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, 
 from k8slab.simulation.workloads.usage import Usage
 from k8slab.simulation.workloads.usage_series import PodSeries
 from k8slab.units import counted, duration_ns, format_duration
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 type GivenUsage = Usage | RandomUsage | RecordedUsage | dict[str, Usage] | Literal["workloads"]
 type UsageLike = GivenUsage | Mapping[str, Usage] | UsageReplies | pd.DataFrame | str | os.PathLike[str]

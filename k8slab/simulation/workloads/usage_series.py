@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import numpy as np
 
@@ -19,9 +19,7 @@ from k8slab.domain.resources import CPU, GPU, is_gpu
 from k8slab.kernels.runtime.usage_samples import add_integrals, current_samples, list_steps
 from k8slab.state.migrations import Migrations
 from k8slab.state.tables import Column
-
-if TYPE_CHECKING:
-    from k8slab.simulation.runtime.world import World
+lazy from k8slab.simulation.runtime.world import World
 
 
 class Track(NamedTuple):

@@ -9,7 +9,7 @@ samples. If no part has a sample, as when scrapes fail, the last sum holds.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -20,9 +20,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_series import Containers, Track
-
-if TYPE_CHECKING:
-    from k8slab.datasets.tables.usage_samples import UsageSamples
+lazy from k8slab.datasets.tables.usage_samples import UsageSamples
 
 # Samples that are further apart than this many steps have a gap between them. Scrapes jitter by less.
 GAP_STEPS: Final = 1.5

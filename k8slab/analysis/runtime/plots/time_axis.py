@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
+lazy from matplotlib.axes import Axes
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
-
-if TYPE_CHECKING:
-    import pandas as pd
-    from matplotlib.axes import Axes
-
-    from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.runtime.record import RunRecord
 
 UNIT_SECONDS: Final = {"days": 86_400, "hours": 3600, "minutes": 60, "s": 1}
 _UNIT_OF_AXES: Final[WeakKeyDictionary[Axes, str]] = WeakKeyDictionary()

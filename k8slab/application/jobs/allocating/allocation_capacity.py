@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from numbers import Integral, Real
 from types import MappingProxyType
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
@@ -27,10 +27,8 @@ from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    from k8slab.application.jobs.scheduling_pass import QueueParts
-    from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
+lazy from k8slab.application.jobs.scheduling_pass import QueueParts
+lazy from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
 
 
 class NodeCapacity(NamedTuple):

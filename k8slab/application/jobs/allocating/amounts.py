@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
-if TYPE_CHECKING:
-    from k8slab.application.jobs.active_job import ActiveJob
-    from k8slab.application.jobs.allocating.allocation_capacity import Capacity, NodeCapacity
-    from k8slab.domain.arrays import Floats
+lazy from k8slab.application.jobs.active_job import ActiveJob
+lazy from k8slab.application.jobs.allocating.allocation_capacity import Capacity, NodeCapacity
+lazy from k8slab.domain.arrays import Floats
 
 # The index of the milli-GPU in a vector.
 GPUS: Final = 2

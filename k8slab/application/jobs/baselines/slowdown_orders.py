@@ -5,12 +5,11 @@ Each function uses only NumPy and the public attributes of a job, so that it can
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
-if TYPE_CHECKING:
-    from k8slab.application.jobs.planning import QueuedJob
+lazy from k8slab.application.jobs.planning import QueuedJob
 
 
 def wfp3(job: QueuedJob) -> Any:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
@@ -39,10 +39,8 @@ from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.plugins import NodeResourcesFit
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.cache import TableCache
-
-if TYPE_CHECKING:
-    from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
-    from k8slab.kernels.trials.tables import Tables
+lazy from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
+lazy from k8slab.kernels.trials.tables import Tables
 
 
 class _Encoding(NamedTuple):

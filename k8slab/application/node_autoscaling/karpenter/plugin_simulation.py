@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import reduce
 from operator import and_
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
@@ -56,9 +56,7 @@ from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
 from k8slab.policies.random_plugins import custom_plugins
 from k8slab.policies.trials.inputs import without_nodes
-
-if TYPE_CHECKING:
-    from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
+lazy from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
 
 
 class RelationalSimulator:

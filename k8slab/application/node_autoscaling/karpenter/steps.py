@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from k8slab.application.node_autoscaling.karpenter.domains import keys_of
@@ -14,9 +12,7 @@ from k8slab.domain.columns import NodeColumns, with_room
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels.node_autoscaling.node_claims_columns import RelaxationSteps
-
-if TYPE_CHECKING:
-    from k8slab.policies.resident.tables import ResidentTables
+lazy from k8slab.policies.resident.tables import ResidentTables
 
 
 class StepTable:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.files import parse_table, read_table
 from k8slab.datasets.tables.headings import PRICE, TIME_FIELD, Layout
@@ -15,9 +16,6 @@ from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
 from k8slab.files.text import decode, read_bytes, source_name, starts_as_json, text_start
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _WHAT: Final = "the price history"
 _LAYOUT: Final = Layout(

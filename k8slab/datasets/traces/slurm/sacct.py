@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column import Mask, Numbers
 from k8slab.datasets.tables.times import check_seconds, read_durations
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 # Recognizes the headings of sacct, joined with "|": one heading that is typical of sacct, or JobID together with a
 # time. Other tables have some of these words too, but not with these capitals.

@@ -7,7 +7,7 @@ has a second obstacle or "", and `weight_ns` has the waiting time that the momen
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import pandas as pd
 
@@ -15,9 +15,7 @@ from k8slab.analysis.explain.causes import Cause
 from k8slab.experiments.explain.remedies import options
 from k8slab.experiments.explain.remedies.change import Change
 from k8slab.experiments.explain.remedies.evidence import Evidence
-
-if TYPE_CHECKING:
-    from k8slab.analysis.explain.diagnosis import Diagnosis
+lazy from k8slab.analysis.explain.diagnosis import Diagnosis
 
 # A cause with a smaller share of the wait is not worth a run.
 MIN_SHARE_PERCENT: Final = 2.0

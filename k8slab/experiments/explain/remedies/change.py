@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from k8slab.experiments.runtime.simulation import Simulation
+lazy from k8slab.experiments.runtime.simulation import Simulation
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError, PluginError
@@ -13,9 +13,7 @@ from k8slab.experiments.explain.remedies.change import Change
 from k8slab.experiments.explain.remedies.subject import Outcome, Subject, first_arrival_ns, measure
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.runtime.counterfactual import repeat, span_of
-
-if TYPE_CHECKING:
-    from k8slab.experiments.runtime.run import Run
+lazy from k8slab.experiments.runtime.run import Run
 
 
 class _Original(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -18,9 +18,7 @@ from k8slab.domain.resources import is_gpu
 from k8slab.domain.taints import any_untolerated
 from k8slab.simulation.changes.constraints import Constraint, relaxed_spec
 from k8slab.simulation.changes.nodes import STATE_TAINTS
-
-if TYPE_CHECKING:
-    from k8slab.analysis.explain.diagnosis import Diagnosis
+lazy from k8slab.analysis.explain.diagnosis import Diagnosis
 
 _EXAMPLES: Final = 20
 # A set of nodes, a setting or a queue gets a remedy if it accounts for this much of its cause.

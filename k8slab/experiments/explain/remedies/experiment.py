@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab._user_code.run_code import code_of
 from k8slab.analysis.explain import waits
@@ -22,10 +22,8 @@ from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.experiments.runtime.counterfactual import repeat, span_of
 from k8slab.units import counted
 from k8slab.validation import check_integer
-
-if TYPE_CHECKING:
-    from k8slab.experiments.explain.remedies.subject import Outcome
-    from k8slab.experiments.runtime.run import Run
+lazy from k8slab.experiments.explain.remedies.subject import Outcome
+lazy from k8slab.experiments.runtime.run import Run
 
 # A stronger form of a remedy is tested if the remedy removed less than this fraction of its cause's share of waiting.
 _ENOUGH: Final = 0.8

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+
+lazy import pandas as pd
 
 from k8slab.analysis.explain.causes import Cause
 from k8slab.domain.instants import SECOND_NS
@@ -13,12 +15,8 @@ from k8slab.experiments.explain.remedies.chance import NEGLIGIBLE_PERCENT, SeedC
 from k8slab.experiments.explain.remedies.change import Change
 from k8slab.experiments.explain.remedies.subject import Outcome, Subject
 from k8slab.units import counted, format_duration, joined
-
-if TYPE_CHECKING:
-    import pandas as pd
-
-    from k8slab.experiments.runtime.run import Run
-    from k8slab.simulation.runtime.settings import RunInputs
+lazy from k8slab.experiments.runtime.run import Run
+lazy from k8slab.simulation.runtime.settings import RunInputs
 
 # A smaller increase does not count as a longer wait.
 _NOTICEABLE_NS: Final = SECOND_NS

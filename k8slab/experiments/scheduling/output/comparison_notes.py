@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.trials.question import study_of
@@ -12,9 +12,7 @@ from k8slab.analysis.trials.table import means_table
 from k8slab.experiments.scheduling.output.metric_text import label_of, number
 from k8slab.policies.feasibility import gpu_model_matters, tracks_devices
 from k8slab.units import joined, shortened
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 _MAX_NAMED: Final = 3
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
@@ -17,10 +17,8 @@ from k8slab.domain.directions import LOWER
 from k8slab.domain.study_metrics import NODE_COUNTS
 from k8slab.errors import UnknownName
 from k8slab.experiments.scheduling.output.metric_text import number
-
-if TYPE_CHECKING:
-    from k8slab.experiments.bin_packing.placement_bounds import Bound
-    from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.bin_packing.placement_bounds import Bound
+lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 _ALLOCATED: Final = "_allocated_percent"
 _ARRIVED: Final = "Arrived demand (% of allocatable)"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
@@ -11,9 +11,7 @@ from matplotlib.axes import Axes
 
 from k8slab.analysis import style
 from k8slab.domain.arrays import Floats
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.explanation import Explanation
+lazy from k8slab.experiments.scheduling.explanation import Explanation
 
 _SUFFIX: Final = ":weighted"
 

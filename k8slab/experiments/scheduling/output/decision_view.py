@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from html import escape
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pandas as pd
 
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.explanation import Explanation
+lazy from k8slab.experiments.scheduling.explanation import Explanation
 
 _NODES_SHOWN: Final = 5
 _WEIGHTED: Final = ":weighted"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import pandas as pd
@@ -13,9 +13,7 @@ from k8slab.analysis import style
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.utilization import stranded, utilization
 from k8slab.domain.resources import PODS
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.experiments.scheduling.placement import Placement
 
 # By measure: the function that gives its frame, the title, and the label of the axis.
 _MEASURES: Final[dict[str, tuple[Callable[..., pd.DataFrame], str, str]]] = {

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
 
 from k8slab.analysis.frames import percent_column, stem_of
 from k8slab.analysis.trials.records import record_of
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 
 def label_of(metric: str) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pandas as pd
 
@@ -14,9 +14,7 @@ from k8slab.domain.job_columns import ignored_job_columns
 from k8slab.experiments.methods import placement_methods
 from k8slab.experiments.scheduling.output.packing_plots import packing
 from k8slab.units import counted
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.experiments.scheduling.placement import Placement
 
 _UNSCHEDULABLE_GROUPS: Final = 10
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pandas as pd
 
@@ -31,9 +31,7 @@ from k8slab.experiments.scheduling.output.report_figures import figure_sections,
 from k8slab.policies.batch import batch_of
 from k8slab.policies.given_assignment import GivenAssignment
 from k8slab.units import counted, joined
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 _UNSCHEDULABLE_GROUPS: Final = 5
 

@@ -5,16 +5,14 @@ from __future__ import annotations
 import json
 import re
 import textwrap
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from k8slab.analysis.methods.paragraphs import has_earlier_score
 from k8slab.analysis.methods.policy_text import is_built_in
 from k8slab.analysis.trials.question import question_of
 from k8slab.policies import ALL_POLICY_NAMES, as_policy
 from k8slab.units import comment
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 _DEFAULT_POLICY: Final = "kube-default"
 

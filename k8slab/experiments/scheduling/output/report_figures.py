@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.analysis import style
 from k8slab.analysis.page import Draw, embed_plot, folded, section
@@ -19,10 +19,8 @@ from k8slab.experiments.scheduling.output.distribution_plots import by_placement
 from k8slab.experiments.scheduling.output.metric_text import label_of
 from k8slab.experiments.scheduling.output.packing_plots import packing
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.comparison import Comparison
-    from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.placement import Placement
 
 
 def lead_figure(comparison: Comparison) -> dict[str, str]:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from k8slab.domain.metric import Metric
 from k8slab.policies.batch import batch_of
 from k8slab.units import joined
-
-if TYPE_CHECKING:
-    from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.comparison import Comparison
 
 SECONDS: Final = Metric("seconds", "placement time", "s")
 _METHOD: Final = (

@@ -12,9 +12,10 @@ from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from textwrap import shorten
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 import pandas as pd
+lazy from matplotlib.axes import Axes
 
 from k8slab._results import built, users_copies, users_copy
 from k8slab.domain.notices import Notice
@@ -25,9 +26,6 @@ from k8slab.operations.plans.commands.steps import DRAIN as DRAIN
 from k8slab.operations.plans.commands.steps import LEAST_MINUTES, Comment, Patch, Step, script
 from k8slab.operations.what_if.answers import UNSAFE, Answer
 from k8slab.units import counted, joined, shortened
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
 
 _HOURS_PER_MONTH: Final = 730
 _MAX_NAMED: Final = 3

@@ -7,14 +7,12 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from string import Template
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from k8slab.domain.columns import Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.operations.plans.commands.shell import command, comment_lines, filled, quoted
-
-if TYPE_CHECKING:
-    from k8slab.operations.plans.commands.simulated_cluster import SimulatedCluster
+lazy from k8slab.operations.plans.commands.simulated_cluster import SimulatedCluster
 
 DRAIN: Final = "kubectl drain --ignore-daemonsets --delete-emptydir-data"
 LEAST_MINUTES: Final = 30

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -27,9 +27,7 @@ from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedC
 from k8slab.operations.what_if.outcomes import Outcome
 from k8slab.operations.what_if.reasons import WORDING, Reason
 from k8slab.policies.plugins.base import RejectionKind
-
-if TYPE_CHECKING:
-    from k8slab.operations.what_if.answers import ChangeAnswer
+lazy from k8slab.operations.what_if.answers import ChangeAnswer
 
 
 class Finding(NamedTuple):
