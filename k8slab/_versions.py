@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from functools import cache
 from typing import Any, Final
+lazy from importlib import metadata
 
 import k8slab
 
@@ -23,8 +24,6 @@ def versions() -> dict[str, str]:
 
 @cache
 def _installed_version(package: str) -> str:
-    from importlib import metadata
-
     try:
         return metadata.version(package)
     except metadata.PackageNotFoundError:

@@ -13,6 +13,8 @@ from __future__ import annotations
 from importlib.util import find_spec
 from typing import Any
 
+lazy from gymnasium import register
+
 from k8slab._lazy import lazy_exports
 from k8slab.extras import require
 
@@ -29,8 +31,6 @@ def __getattr__(name: str) -> Any:
 
 
 def _register() -> None:
-    from gymnasium import register
-
     vector = f"{__name__}:PlacementVectorEnv"
     register("k8slab/Placement-v0", f"{__name__}:PlacementEnv", vector_entry_point=vector)
     register("k8slab/JobQueue-v0", f"{__name__}:JobQueueEnv")

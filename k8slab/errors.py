@@ -49,6 +49,7 @@ from typing import TYPE_CHECKING, Any
 
 from k8slab._lazy import lazy_getattr
 from k8slab._suggestions import MANY_NAMES, nearest_heading, suggestion
+lazy from k8slab._tracebacks import short_traceback
 
 __all__ = [
     "AdmissionRefused",
@@ -82,8 +83,6 @@ class K8slabError(Exception):
 
     def _render_traceback_(self) -> list[str]:
         """Return the lines that IPython and Jupyter show instead of the whole traceback."""
-        from k8slab._tracebacks import short_traceback
-
         return short_traceback(self)
 
 

@@ -20,6 +20,9 @@ from k8slab._user_code.frozen_code import FunctionCopier, copy_of_data
 from k8slab._user_code.function_copies import original_of
 from k8slab._user_code.source_code import is_helper_of, loaded_values, values_read
 from k8slab._user_code.user_values import code_in, is_users, variables_of
+lazy from k8slab.kernels._numba import user_functions
+lazy from k8slab.kernels._numba.callbacks import inlined
+lazy from k8slab.kernels._numba.user_functions import definition_of
 
 # Numba unrolls the code for a tuple, so a longer list becomes an array.
 _MAX_TUPLE_LENGTH: Final = 64
@@ -46,8 +49,6 @@ class CompiledCopy:
     def of(cls, value: Any) -> CompiledCopy | None:
         """Describe a result of `numba.jit` or `numba.vectorize`. Return None for any other value."""
         if type(value).__module__.startswith("numba."):
-            from k8slab.kernels._numba.user_functions import definition_of
-
             return None if (definition := definition_of(value)) is None else cls(*definition)
         return value if isinstance(value, cls) else None
 
@@ -107,9 +108,6 @@ class NumbaCopier(FunctionCopier):
         self._uses_arrays = uses_arrays
 
     def _copy(self, value: Any) -> Any:
-        from k8slab.kernels._numba import user_functions
-        from k8slab.kernels._numba.callbacks import inlined
-
         if (compiled := CompiledCopy.of(value)) and is_helper_of(compiled.py_func, self._root):
             wrap = partial(user_functions.decorated, options=compiled.options, is_vectorized=compiled.is_vectorized)
             if compiled.options.get("forceobj"):

@@ -15,6 +15,7 @@ from k8slab.analysis.methods.clauses import AMOUNT_PATTERN, Clause
 from k8slab.analysis.methods.seeded_clauses import FIRST_SEED, SeededClauses
 from k8slab.datasets.kubernetes.report import CODES as DUMP_CODES
 from k8slab.datasets.traces.card import CHANGE_CODES
+lazy from k8slab.analysis.latex import latex_table
 lazy from k8slab.domain.notices import Notice
 
 # Every notice that is not listed here is a caution, so that a new kind of notice is not lost. The listed ones are
@@ -179,6 +180,4 @@ class TableWithCautions:
         -------
         str
         """
-        from k8slab.analysis.latex import latex_table
-
         return latex_table(self.table(), path, caption, label, note=with_cautions("", self.caveats()), width=width)

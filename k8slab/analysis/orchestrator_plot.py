@@ -7,6 +7,7 @@ from typing import Any, Final, Protocol
 
 import numpy as np
 import pandas as pd
+lazy import matplotlib.pyplot as plt
 lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
@@ -30,8 +31,6 @@ class Frames(Protocol):
 
 
 def _timeline(frames: Frames) -> Figure:
-    import matplotlib.pyplot as plt
-
     read = {name: frames[name] for name in ("loads", "replicas", "healing", "roles", "utilization")}
     cluster = read["utilization"]
     start_ns, end_ns = int(cluster["start_ns"].iloc[0]), int(cluster["end_ns"].iloc[-1])

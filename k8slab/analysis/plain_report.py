@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, ClassVar, Final
 
 from k8slab._results import Reported
+lazy from k8slab.analysis.page import embed_plot, report_page, section
 
 _PLOT_INCHES: Final = 3.5
 
@@ -19,8 +20,6 @@ class PlainReport(Reported):
 
 
 def _page(result: Any, title: str) -> str:
-    from k8slab.analysis.page import embed_plot, report_page, section
-
     lead = embed_plot(lambda ax: result.plot(ax=ax), _PLOT_INCHES, title) if hasattr(type(result), "plot") else None
     rows = result.to_frame()
     table = section("Rows", table=rows.round(3).astype(object).where(rows.notna(), ""), plain=True)

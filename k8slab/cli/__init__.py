@@ -26,6 +26,7 @@ from k8slab.cli.simulate import simulate_command
 from k8slab.cli.snapshot import snapshot_command
 from k8slab.cli.sweep import sweep_command
 from k8slab.cli.what_if import what_if_command
+lazy from k8slab.experiments.manifest import versions
 
 app = typer.Typer(
     name="k8slab",
@@ -55,8 +56,6 @@ def main() -> None:
 
 def _version(requested: bool) -> None:
     if requested:
-        from k8slab.experiments.manifest import versions
-
         print(" ".join(f"{name} {version}" for name, version in versions().items()))
         raise typer.Exit
 

@@ -16,12 +16,11 @@ from k8slab.cli.options import JsonOption, out_option
 from k8slab.errors import InputError
 from k8slab.files.inputs import record_input
 from k8slab.files.output import check_output_file, is_stream, write_text
-lazy from k8slab.conformance.runner import Case, Conformance, Outcome
+lazy from k8slab.conformance import runner
+lazy from k8slab.conformance.runner import Case, Conformance, Outcome, suite_names
 
 
 def _complete_suite(incomplete: str) -> list[str]:
-    from k8slab.conformance.runner import suite_names
-
     return [name for name in suite_names() if name.startswith(incomplete)]
 
 
@@ -85,8 +84,6 @@ def conform_command(
       1   a case failed, or no cases were found
       2   an error, such as an unreadable file, or Ctrl-C
     """
-    from k8slab.conformance import runner
-
     chosen = runner.suite(suite)
     _check_outputs(runner.case_files(files), actual, report)
     with _actual_lines(actual, chosen.verdicts) as on_case:

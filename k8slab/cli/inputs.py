@@ -10,8 +10,11 @@ import typer
 
 from k8slab.cli.console import print_message
 from k8slab.errors import InputError
-lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.datasets import Cluster, Workload, openb
+lazy from k8slab.datasets.inputs import read_inputs, with_mapped_tables
+lazy from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER
 lazy from k8slab.policies import Policy
+lazy from k8slab.policies.versions import version_reason
 
 _CLUSTER_HELP = (
     "The nodes: a table (CSV or Parquet with the columns node, cpu, memory), the JSON or YAML output of "
@@ -39,10 +42,6 @@ def load_inputs(
     `schedulers` names the schedulers whose pods are placed; by default, the default scheduler. The mappings have
     the arguments `columns` and `units` of the tables.
     """
-    from k8slab.datasets import Cluster, Workload, openb
-    from k8slab.datasets.inputs import read_inputs, with_mapped_tables
-    from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER
-
     node_sources = with_mapped_tables(Cluster, cluster or [], **node_mapping)
     pod_sources = with_mapped_tables(Workload, workload or [], **pod_mapping)
     if not cluster and not workload:
@@ -63,8 +62,6 @@ def load_inputs(
 
 def report_version(cluster: Cluster, policies: Iterable[Policy]) -> None:
     """Say which Kubernetes version the policies take from the cluster, and why."""
-    from k8slab.policies.versions import version_reason
-
     for policy in policies:
         if reason := version_reason(policy, cluster.objects):
             print_message(f"{policy.name} follows {reason}.")

@@ -10,6 +10,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from k8slab import limits
+lazy from k8slab.policies import ALL_POLICY_NAMES, policy
 
 # In the help of an option, this stands for the names of the built-in queues.
 QUEUE_NAMES: Final = "{queue names}"
@@ -48,8 +49,6 @@ class Group(TyperGroup):
 
 def complete_policy(incomplete: str) -> list[tuple[str, str]]:
     """Return the built-in policies that start with a text, and their descriptions."""
-    from k8slab.policies import ALL_POLICY_NAMES, policy
-
     return [(name, policy(name).summary) for name in ALL_POLICY_NAMES if name.startswith(incomplete)]
 
 

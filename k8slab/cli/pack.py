@@ -20,7 +20,12 @@ from k8slab.cli.options import JsonOption, out_option, seed_option
 from k8slab.errors import InputError
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import check_output_file, output_file, write_text
-lazy from k8slab.datasets import Workload
+lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.datasets.inputs import classify, load_table, with_mapped_tables
+lazy from k8slab.datasets.joining import join_workloads
+lazy from k8slab.datasets.kubernetes.sources import has_manifest_suffix
+lazy from k8slab.datasets.vbp import read_vbp
+lazy from k8slab.experiments.bin_packing.pack import pack
 lazy from k8slab.experiments.bin_packing.result import Packing
 
 _FILE_HELP = "A .vbp instance or, with --node or --cluster, the pods. Use - for stdin. Default: a generated example."
@@ -66,8 +71,6 @@ def pack_command(
       k8slab pack instance.vbp --time-limit 1
       k8slab pack --workload pods.csv --node cpu=16,memory=64Gi --out bins.csv
     """
-    from k8slab.experiments.bin_packing.pack import pack
-
     if plot is not None and plot.suffix.lower() not in _PLOT_SUFFIXES:
         raise InputError(f"--plot {str(plot)!r}: expected a name that ends in .png, .pdf or .svg")
     node_mapping = read_mapping("--cluster-", cluster_column, cluster_unit)
@@ -88,11 +91,6 @@ def _read(
     files: list[Path], node: str | None, cluster: Path | None, node_mapping: dict[str, Any], pod_mapping: dict[str, Any]
 ) -> tuple[Any, Any]:
     """Return the first two arguments of `pack`."""
-    from k8slab.datasets import Cluster, Workload
-    from k8slab.datasets.inputs import classify, load_table, with_mapped_tables
-    from k8slab.datasets.kubernetes.sources import has_manifest_suffix
-    from k8slab.datasets.vbp import read_vbp
-
     if node is not None and cluster is not None:
         raise InputError("--node and --cluster both give the node shape. Use one of them.")
     nodes = with_mapped_tables(Cluster, [cluster] if cluster else [], **node_mapping)
@@ -119,10 +117,6 @@ def _read(
 
 def _read_pods(files: list[Any]) -> Workload:
     """Read pending and running pods alike, because packing starts from empty nodes."""
-    from k8slab.datasets import Workload
-    from k8slab.datasets.inputs import classify, load_table
-    from k8slab.datasets.joining import join_workloads
-
     sources = list(map(classify, files))
     manifests = [source for is_table, source in sources if not is_table]
     parts = [Workload.from_kubernetes(manifests, "all")] if manifests else []

@@ -22,6 +22,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.files.text import read_text
 from k8slab.units import duration_ns, joined
+lazy from k8slab.infrastructure.prometheus.source import PrometheusSource
 lazy from k8slab.operations.plans.answers import Plan
 lazy from k8slab.operations.what_if.questions import ClusterWhatIf
 
@@ -191,8 +192,6 @@ class PlanOptions:
 
     def _fetch(self, url: str) -> Any:
         """Return the usage that a Prometheus server has."""
-        from k8slab.infrastructure.prometheus.source import PrometheusSource
-
         token = read_text(self.token_file, "a token") if self.token_file else os.environ.get(_TOKEN) or None
         pairs = [text.partition(":") for text in self.header or ()]
         headers = {name: value.strip() for name, _, value in pairs}

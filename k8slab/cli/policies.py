@@ -11,6 +11,10 @@ from rich.table import Table
 
 from k8slab.cli.console import print_json
 from k8slab.cli.options import JsonOption, policy_option
+lazy from k8slab.experiments.warmup import warm_up
+lazy from k8slab.policies import LEAST_USED, gpu_policy_names, plugin_policy_names, policy, policy_names
+lazy from k8slab.policies.python_file import load_policy
+lazy from k8slab.units import counted
 
 
 def policies_command(as_json: JsonOption = False) -> None:
@@ -19,8 +23,6 @@ def policies_command(as_json: JsonOption = False) -> None:
     --policy also accepts a KubeSchedulerConfiguration file, and FILE.py:NAME
     for a policy in Python; see k8slab.node_score.
     """
-    from k8slab.policies import LEAST_USED, gpu_policy_names, plugin_policy_names, policy, policy_names
-
     groups = {
         "General policies (compared by default)": policy_names(),
         "\nThe orchestrator's default": (LEAST_USED.name,),
@@ -73,10 +75,6 @@ def warmup_command(
       0   the kernels are in the cache
       2   an error, such as no writable cache folder, or Ctrl-C
     """
-    from k8slab.experiments.warmup import warm_up
-    from k8slab.policies.python_file import load_policy
-    from k8slab.units import counted
-
     saved = warm_up(commands or (), [load_policy(name) for name in policy or ()])
     folder = os.path.commonpath(saved) if saved else None
     if as_json:

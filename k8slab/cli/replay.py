@@ -55,8 +55,9 @@ from k8slab.cli.suite import SuiteOption, suite_command
 from k8slab.cli.usage_option import UsageOption, read_usage_option
 from k8slab.errors import InputError, Interrupted, UnknownName
 lazy from k8slab.application.jobs.progress import Checkpoints
-lazy from k8slab.application.jobs.queue_policy import QueuePolicy
-lazy from k8slab.datasets import Trace
+lazy from k8slab.application.jobs.queue_policy import QueuePolicy, load_queue
+lazy from k8slab.datasets import Trace, example_trace, load_trace
+lazy from k8slab.experiments.jobs.replay import DEFAULT_QUEUES
 lazy from k8slab.simulation.kueue.settings import Kueue
 
 _NODES_PANEL: Final = "Nodes"
@@ -460,23 +461,16 @@ def _replay_suite(context: typer.Context, texts: list[str], baseline: str | None
 
 def _queue_name(text: str | None, queues: list[str]) -> str | None:
     """Return the name of a queue that is spelled as in --queue, such as FILE.py:NAME. Other text is a name already."""
-    from k8slab.application.jobs.queue_policy import load_queue
-
     return load_queue(text).name if text is not None and text in queues else text
 
 
 def _read_queues(texts: list[str] | None, *, has_kueue: bool) -> list[QueuePolicy]:
     """Return the distinct queues. Kueue configurations take the place of the default queues."""
-    from k8slab.application.jobs.queue_policy import load_queue
-    from k8slab.experiments.jobs.replay import DEFAULT_QUEUES
-
     defaults = () if has_kueue else DEFAULT_QUEUES
     return list(dict.fromkeys(load_queue(text) for text in texts or defaults))
 
 
 def _read_checkpoints(interval: str | None, restart_cost: str | None, cost: str | None) -> Checkpoints | None:
-    from k8slab.application.jobs.progress import Checkpoints
-
     interval_time = parse_time(interval)
     restart_time = parse_time(restart_cost)
     if interval_time is None and restart_time is None and cost is None:
@@ -487,8 +481,6 @@ def _read_checkpoints(interval: str | None, restart_cost: str | None, cost: str 
 def _read_kueue(
     paths: list[Path] | None, local_queues: list[str] | None, delay: str | None, fair_sharing: bool | None
 ) -> list[Kueue]:
-    from k8slab.simulation.kueue.settings import Kueue
-
     queue_of_tenant = read_pairs(local_queues, "--local-queue")
     delay_time = parse_time(delay or "0") or 0
     if not paths and (local_queues or delay or fair_sharing is not None):
@@ -500,8 +492,6 @@ def _read_kueue(
 
 
 def _read_trace(path: Path | None, seed: int, **options: Any) -> Trace:
-    from k8slab.datasets import example_trace, load_trace
-
     if path is not None:
         return load_trace(path, **options)
     if any(options.values()):

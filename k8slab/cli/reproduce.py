@@ -26,7 +26,8 @@ from k8slab.cli.output.results import (
 )
 from k8slab.errors import InputError
 from k8slab.extras import install_hint
-lazy from k8slab.experiments.fgd.reproduction import Reproduction
+lazy from k8slab.experiments.fgd.reproduce import SEEDS, reproduce_fgd
+lazy from k8slab.experiments.fgd.reproduction import Reproduction, short_name
 
 
 class Study(StrEnum):
@@ -109,8 +110,6 @@ def reproduce_command(
       0   success
       2   an error, or Ctrl-C
     """
-    from k8slab.experiments.fgd.reproduce import SEEDS, reproduce_fgd
-
     consecutive = seed_range(seed[0] if seed else SEEDS[0], seeds or 1, workers)
     if seeds is not None:
         if seed and len(seed) > 1:
@@ -141,8 +140,6 @@ def reproduce_command(
 
 
 def _print_summary(result: Reproduction, report: Path | None) -> None:
-    from k8slab.experiments.fgd.reproduction import short_name
-
     runs = result.results
     means = runs.groupby(["trace", "policy"])["alloc_100"].mean().unstack()
     cells = (100 - means.loc[runs["trace"].unique(), runs["policy"].unique()]).map("{:.2f}".format)

@@ -30,6 +30,9 @@ from k8slab.errors import InputError
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import check_output_file, write_text
 lazy from k8slab.experiments.scheduling.placement import Placement
+lazy from k8slab.experiments.scheduling.schedule import schedule
+lazy from k8slab.policies.python_file import load_policy
+lazy from k8slab.policies.routing import scheduler_names
 
 
 def schedule_command(
@@ -59,10 +62,6 @@ def schedule_command(
       k8slab schedule --policy best-fit > placement.csv
       k8slab schedule --cluster dump.json --out placement.csv
     """
-    from k8slab.experiments.scheduling.schedule import schedule
-    from k8slab.policies.python_file import load_policy
-    from k8slab.policies.routing import scheduler_names
-
     chosen = load_policy(policy)
     node_mapping = read_mapping("--cluster-", cluster_column, cluster_unit)
     pod_mapping = read_mapping("--workload-", workload_column, workload_unit)

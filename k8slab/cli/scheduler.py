@@ -17,7 +17,15 @@ from k8slab.cli.console import plain, print_message, warn
 from k8slab.cli.options import PolicyOption, seed_option
 from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
+lazy from k8slab.application.cluster_scheduler.scheduler import ClusterScheduler, SchedulerSettings
 lazy from k8slab.application.scheduling.observer import SchedulerObserver
+lazy from k8slab.datasets.kubernetes.pruning import ObjectShrinker
+lazy from k8slab.datasets.live.cache import ClusterCache
+lazy from k8slab.infrastructure.addresses import LOOPBACK
+lazy from k8slab.infrastructure.clocks import WallClock
+lazy from k8slab.infrastructure.kubernetes.api import KubernetesApi
+lazy from k8slab.infrastructure.prometheus.exporter import SchedulerExporter
+lazy from k8slab.policies.python_file import load_policy
 
 # The name is also that of the Lease and of the Events' reporting controller, which has at most 63 characters.
 _NAME: Final = re.compile(r"(?=.{1,63}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
@@ -81,13 +89,6 @@ def scheduler_command(
       k8slab scheduler --scheduler-name lab --policy best-fit
       k8slab scheduler --scheduler-name lab --policy mine.py:policy --bind
     """
-    from k8slab.application.cluster_scheduler.scheduler import ClusterScheduler, SchedulerSettings
-    from k8slab.datasets.kubernetes.pruning import ObjectShrinker
-    from k8slab.datasets.live.cache import ClusterCache
-    from k8slab.infrastructure.clocks import WallClock
-    from k8slab.infrastructure.kubernetes.api import KubernetesApi
-    from k8slab.policies.python_file import load_policy
-
     _check_name("--scheduler-name", scheduler_name)
     _check_name("--lease-namespace", lease_namespace)
     chosen = load_policy(policy)
@@ -123,9 +124,6 @@ def _check_name(option: str, name: str) -> None:
 
 @contextmanager
 def _serving_metrics(scheduler_name: str, port: int | None, host: str | None) -> Iterator[SchedulerObserver | None]:
-    from k8slab.infrastructure.addresses import LOOPBACK
-    from k8slab.infrastructure.prometheus.exporter import SchedulerExporter
-
     if port is None:
         if host is not None:
             raise InputError("--metrics-host needs --metrics-port")

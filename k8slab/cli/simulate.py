@@ -52,9 +52,12 @@ from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
 lazy from k8slab.experiments.explain.remedies.result import Remedies
 lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
-lazy from k8slab.experiments.runtime.run import Run
+lazy from k8slab.experiments.runtime.run import Run, check_table_format
+lazy from k8slab.experiments.runtime.scenario import example_scenario
 lazy from k8slab.files.output import OutputFolder
 lazy from k8slab.policies import Policy
+lazy from k8slab.policies.python_file import load_policy
+lazy from k8slab.policies.routing import scheduler_names
 
 _DIFFERENCES: Final = "differences.csv"
 
@@ -153,11 +156,6 @@ def simulate_command(
       0   success
       2   an error, or Ctrl-C; the tables up to the interruption are saved
     """
-    from k8slab.experiments.runtime.run import check_table_format
-    from k8slab.experiments.runtime.scenario import example_scenario
-    from k8slab.policies.python_file import load_policy
-    from k8slab.policies.routing import scheduler_names
-
     if example:
         print_file(example_scenario())
         return
@@ -209,8 +207,6 @@ def _write_differences(
     run: Run, policy: Policy, output: OutputFolder, files: dict[str, Path], seeds: int, workers: int | None
 ) -> Counterfactual:
     """Compare with a second policy, and add the table to the folder and to `files`. Ctrl-C keeps the finished pairs."""
-    from k8slab.experiments.runtime.counterfactual import Counterfactual
-
     try:
         other = run.counterfactual(policy=policy, seeds=seeds, workers=workers)
     except Interrupted as error:

@@ -10,7 +10,13 @@ from k8slab.cli.console import warn
 from k8slab.errors import InputError
 from k8slab.files.archives import TAR_SUFFIXES
 from k8slab.files.text import STDIN, named_stream, read_text, source_name
-lazy from k8slab.experiments.runtime.scenario import Scenario
+lazy from k8slab.datasets.kubernetes.sources import has_manifest_suffix
+lazy from k8slab.experiments.runtime.scenario import Scenario, parse_scenario
+lazy from k8slab.experiments.runtime.simulation import Simulation
+lazy from k8slab.policies.python_file import load_policy
+lazy from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+lazy from k8slab.simulation.runtime.run_length import ONE_DAY
+lazy from k8slab.units import duration_ns
 
 # JSON, or YAML with a kind. A TOML file can begin with "[" too, but not with "[{".
 _OBJECTS: Final = re.compile(r"""\A\s*+(?:\[\s*+)?\{|^[ \t-]*+["']?(?:kind|apiVersion)["']?:\s""", re.MULTILINE)
@@ -18,9 +24,6 @@ _OBJECTS: Final = re.compile(r"""\A\s*+(?:\[\s*+)?\{|^[ \t-]*+["']?(?:kind|apiVe
 
 def load_simulation(paths: list[Path], overrides: dict[str, Any], catalogue: Path | None = None) -> Scenario:
     """Read the files. `overrides` holds the keyword arguments of `parse_scenario`. `catalogue` is for a dump."""
-    from k8slab.datasets.kubernetes.sources import has_manifest_suffix
-    from k8slab.experiments.runtime.scenario import parse_scenario
-
     first, *others = paths
     if first.is_dir() or has_manifest_suffix(first) or first.name.lower().endswith(TAR_SUFFIXES):
         return _continue_dump([*paths], overrides, catalogue)
@@ -38,13 +41,6 @@ def load_simulation(paths: list[Path], overrides: dict[str, Any], catalogue: Pat
 
 
 def _continue_dump(sources: list[Any], overrides: dict[str, Any], catalogue: Path | None) -> Scenario:
-    from k8slab.experiments.runtime.scenario import Scenario
-    from k8slab.experiments.runtime.simulation import Simulation
-    from k8slab.policies.python_file import load_policy
-    from k8slab.simulation.node_autoscaling.karpenter import Karpenter
-    from k8slab.simulation.runtime.run_length import ONE_DAY
-    from k8slab.units import duration_ns
-
     until = ONE_DAY if overrides["until"] is None else overrides["until"]
     duration_ns(until, "--until", least_ns=1)
     settings = {key: overrides[key] for key in ("policy", "seed", "usage") if overrides.get(key) is not None}

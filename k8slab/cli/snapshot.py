@@ -13,6 +13,13 @@ from rich.console import Console
 from k8slab.cli.console import plain, print_message, warn
 from k8slab.cli.options import out_option
 from k8slab.files.output import check_output_file
+lazy from k8slab.application.cluster_scheduler.timestamps import second_time
+lazy from k8slab.datasets.kubernetes.pruning import ObjectShrinker, redact
+lazy from k8slab.datasets.live.config_maps import ConfigMapFinder
+lazy from k8slab.datasets.live.snapshot import write_snapshot
+lazy from k8slab.infrastructure.clocks import WallClock
+lazy from k8slab.infrastructure.kubernetes.api import KubernetesApi
+lazy from k8slab.infrastructure.kubernetes.kinds import SNAPSHOT_KINDS
 
 KubeconfigOption = Annotated[
     Path | None,
@@ -45,14 +52,6 @@ def snapshot_command(
       k8slab snapshot --context staging -o cluster.json.gz
       k8slab compare --cluster cluster.json.gz
     """
-    from k8slab.application.cluster_scheduler.timestamps import second_time
-    from k8slab.datasets.kubernetes.pruning import ObjectShrinker, redact
-    from k8slab.datasets.live.config_maps import ConfigMapFinder
-    from k8slab.datasets.live.snapshot import write_snapshot
-    from k8slab.infrastructure.clocks import WallClock
-    from k8slab.infrastructure.kubernetes.api import KubernetesApi
-    from k8slab.infrastructure.kubernetes.kinds import SNAPSHOT_KINDS
-
     shrink = ObjectShrinker()
     finder = ConfigMapFinder()
 

@@ -15,6 +15,8 @@ from k8slab.cli.options import seed_range
 from k8slab.cli.output.results import REPORT, partial_result_saved, result_folder, saved_on_interrupt
 from k8slab.domain.notices import collected_warnings, warn_of_input
 from k8slab.errors import InputError
+lazy from k8slab.datasets.suites.catalog import load_suite
+lazy from k8slab.experiments.suites import text
 lazy from k8slab.experiments.suites.result import SuiteComparison
 
 _FILES: Final = (REPORT, "runs.csv", "summary.csv", "by_input.csv", "profile.csv", "manifest.json", "result.json")
@@ -41,9 +43,6 @@ def suite_command(
     spellings   : the text on the command line for each policy name
     run         : runs the comparison, given the suite, the seeds, the metric and its direction
     """
-    from k8slab.datasets.suites.catalog import load_suite
-    from k8slab.experiments.suites import text
-
     options = context.params
     _check_options(context, [*_SHARED_OPTIONS, *own_options])
     suite = load_suite(options["suite"])

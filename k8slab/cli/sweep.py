@@ -26,7 +26,13 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 lazy from k8slab.analysis.trials.labels import Label
-lazy from k8slab.experiments.sweeps.result import Sweep
+lazy from k8slab.analysis.trials.question import Question
+lazy from k8slab.experiments.execution.dask_pool import connect
+lazy from k8slab.experiments.sweeps.grid import baseline_values
+lazy from k8slab.experiments.sweeps.journal import mark_finished
+lazy from k8slab.experiments.sweeps.result import SWEEP_FILES, Sweep
+lazy from k8slab.experiments.sweeps.scenario_grid import parse_settings, parse_value, scenario_plan
+lazy from k8slab.experiments.sweeps.sweep import run_plan
 
 _MAX_ROWS_PRINTED = 60
 
@@ -96,13 +102,6 @@ def sweep_command(
       1   some runs failed; the others are saved
       2   an error, or Ctrl-C; finished runs are saved
     """
-    from k8slab.analysis.trials.question import Question
-    from k8slab.experiments.execution.dask_pool import connect
-    from k8slab.experiments.sweeps.journal import mark_finished
-    from k8slab.experiments.sweeps.result import SWEEP_FILES
-    from k8slab.experiments.sweeps.scenario_grid import parse_settings, parse_value, scenario_plan
-    from k8slab.experiments.sweeps.sweep import run_plan
-
     # Only to validate --seeds and --workers.
     seed_range(0, seeds, workers)
     grid = parse_settings(settings or ())
@@ -143,9 +142,6 @@ def sweep_command(
 
 def _baseline(texts: list[str], grid: Mapping[str, Sequence[Label]]) -> dict[str, Label] | None:
     """Return the values of --baseline by key. The key is optional if no other one has the value."""
-    from k8slab.experiments.sweeps.grid import baseline_values
-    from k8slab.experiments.sweeps.scenario_grid import parse_value
-
     values: dict[str, Label] = {}
     for text in texts:
         key, has_key, rest = text.partition("=")

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from k8slab.errors import InputError
+lazy from k8slab.simulation import RandomUsage, RecordedUsage, Usage
 lazy from k8slab.simulation.workloads.usage_input import GivenUsage
 
 _RESOURCES: Final = ("cpu", "memory", "gpu")
@@ -30,8 +31,6 @@ def read_usage_option(
 
     `mapping` has the arguments `columns`, `units` and `where` of a table.
     """
-    from k8slab.simulation import RandomUsage, RecordedUsage, Usage
-
     if mapping and texts in (None, [], ["workloads"], ["random"]):
         raise InputError(f"--usage-column, --usage-unit and --usage-where require {option} with a table")
     match texts:

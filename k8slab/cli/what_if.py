@@ -32,7 +32,7 @@ from k8slab.errors import InputError
 from k8slab.files.output import check_output_file, write_text
 from k8slab.operations.what_if.findings.kinds import ROWS
 from k8slab.units import counted, joined
-lazy from k8slab.analysis.what_if.text import FindingGroup, Section
+lazy from k8slab.analysis.what_if.text import FindingGroup, Section, finding_groups, sections
 lazy from k8slab.domain.notices import Notice
 lazy from k8slab.operations.plans.answers import Plan
 lazy from k8slab.operations.what_if.answers import Answer
@@ -485,8 +485,6 @@ def _deferred_warnings() -> Iterator[set[str]]:
 
 
 def _print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None:
-    from k8slab.analysis.what_if.text import finding_groups, sections
-
     console = Console(soft_wrap=True)
     console.print(plain(answer.headline), style=_VERDICT_STYLES[answer.verdict])
     if answer.scope:
@@ -511,8 +509,6 @@ def _print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None
 
 def _print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
     """Print the overview, every reason for a failure, and the commands. The rest needs `verbose`."""
-    from k8slab.analysis.what_if.text import sections
-
     console = Console(soft_wrap=True)
     console.print(plain("\n".join(plan.headline_lines)), style=_VERDICT_STYLES[plan.verdict])
     for line in plan.overview[len(plan.headline_lines) :]:

@@ -20,8 +20,13 @@ from k8slab.errors import InputError
 lazy from k8slab.datasets import Cluster, Workload
 lazy from k8slab.domain.arrays import Ints
 lazy from k8slab.domain.columns import NodeColumns, PodColumns
+lazy from k8slab.experiments.scheduling.placement_inputs import build_columns
 lazy from k8slab.policies import Policy
+lazy from k8slab.policies.engine.compiled import tie_break_args
+lazy from k8slab.policies.incremental.pod_classes import class_label_keys
+lazy from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
 lazy from k8slab.policies.incremental.service import PlacementService
+lazy from k8slab.policies.resident.cache import TableCache
 lazy from k8slab.policies.results import Decisions, Path
 lazy from k8slab.state import ClusterState
 
@@ -42,8 +47,6 @@ class CompiledChoices:
 
     def check_pod(self, cluster: Cluster, workload: Workload, policy: Policy, recorded: Mapping[str, Any]) -> None:
         """Check the node of a single pod, and the victims if the recording has a preemption."""
-        from k8slab.experiments.scheduling.placement_inputs import build_columns
-
         nodes, pods = build_columns(cluster, workload)
         best = recorded.get("best", ())
         if cluster.nominated is None or cluster.nominated.names.row(workload.names[0]) < 0:
@@ -109,12 +112,6 @@ def _tree_attempts(service: PlacementService) -> int:
 
 def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterator[dict[str, int]]:
     """Yield each pod's node by compiled path, on the state as it is when the next item is requested."""
-    from k8slab.policies.engine.compiled import tie_break_args
-    from k8slab.policies.incremental.pod_classes import class_label_keys
-    from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
-    from k8slab.policies.incremental.service import PlacementService
-    from k8slab.policies.resident.cache import TableCache
-
     service = PlacementService(policy, state)
     nodes = state.node_columns()
     pods = state.pod_columns(rows)

@@ -12,6 +12,9 @@ from k8slab.domain.notices import warn_of_input
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
+lazy from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, HorizontalAutoscaler, ThresholdAutoscaler
+lazy from k8slab.simulation.workloads.specs import as_load
+lazy from k8slab.simulation.workloads.usage import Load
 
 # A daily load gets a new value every 15 s, which is the default period of the autoscalers.
 _STEPS_PER_PERIOD: Final = 5760
@@ -23,8 +26,6 @@ def stored_autoscaler(name: Any, given: Any) -> tuple[str, HorizontalPodAutoscal
     """Return the Deployment and the autoscaler in the arguments of `KubernetesOrchestrator.autoscale`."""
     if isinstance(name, str) and isinstance(given, HorizontalPodAutoscaler | None):
         return name, given
-    from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, HorizontalAutoscaler, ThresholdAutoscaler
-
     scaler = name if given is ... else given
     if not isinstance(scaler, HorizontalAutoscaler | ThresholdAutoscaler):
         raise InputError(
@@ -46,9 +47,6 @@ def stored_autoscaler(name: Any, given: Any) -> tuple[str, HorizontalPodAutoscal
 
 def stored_load(name: str, given: Any, start_ns: int) -> LoadSteps:
     """Return the steps of a load whose time 0 is `start_ns`."""
-    from k8slab.simulation.workloads.specs import as_load
-    from k8slab.simulation.workloads.usage import Load
-
     is_quantity = bool(np.isscalar(given))
     load = as_load(Load(given) if is_quantity else given, f"deployment {name!r}")
     period_ns = 0

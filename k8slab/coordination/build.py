@@ -18,6 +18,8 @@ from k8slab.domain.resources import GPU, ResourceSchema, is_known
 from k8slab.errors import InputError
 from k8slab.policies import PolicyLike
 lazy from k8slab.application.admission.namespaces import Namespace
+lazy from k8slab.coordination.durable import DurableCoordinator
+lazy from k8slab.coordination.replicated import ReplicatedCoordinator
 lazy from k8slab.domain.ports.storage import ElectionPort, StoragePort
 
 if TYPE_CHECKING:
@@ -91,13 +93,9 @@ def new_coordinator(
     # The first three resources of a schema are cpu, memory and pods.
     cache = open_cache(storage, consensus, pods, nodes, peers, options.store, options.clock, options.schema.names[3:])
     if cache is not None:
-        from k8slab.coordination.durable import DurableCoordinator
-
         return DurableCoordinator(options, cache, consensus)
     if not peers:
         return LocalCoordinator(options, pods, nodes)
     if pods is not None or nodes is not None:
         raise InputError("Raft members store their own pods and nodes: pass peers or repositories, not both")
-    from k8slab.coordination.replicated import ReplicatedCoordinator
-
     return ReplicatedCoordinator(options, peers, network)

@@ -11,12 +11,11 @@ from k8slab.domain.models import Pod
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError
 from k8slab.units import Quantity, amount
+lazy from k8slab.simulation.workloads.specs import Deployment
 
 
 def deployment_spec(live: LiveCluster, name: str, template: Pod | Mapping[str, Quantity]) -> WorkloadSpec:
     """Return a Deployment of one pod. A mapping has the pod's requests, as in `k8slab.Deployment`."""
-    from k8slab.simulation.workloads.specs import Deployment
-
     if isinstance(template, Pod):
         return live.deployment_spec(name, template)
     if not isinstance(name, str) or not isinstance(template, Mapping) or "kind" in template:

@@ -14,8 +14,10 @@ from k8slab.domain.notices import emit_warnings, warn_of_input
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.errors import InputError
 from k8slab.policies import Policy
+lazy from k8slab.application.workloads.restorable import has_constraints
 lazy from k8slab.coordination.services import Services
 lazy from k8slab.datasets import Cluster, Workload
+lazy from k8slab.datasets.kubernetes.missing_labels import label_notices
 
 OWN_REPOSITORIES: Final = "which `Pod` and `Node` cannot express. Use the default repositories or SqlStorage"
 
@@ -28,8 +30,6 @@ def refuse_arrays(what: str, source: Cluster | Workload) -> None:
 
 def check_pods(pods: Workload, services: Services) -> list[str]:
     """Raise InputError for a pod that would run differently than it is written. Return the parts that are ignored."""
-    from k8slab.application.workloads.restorable import has_constraints
-
     refuse_arrays("workload", pods)
     if (name := pods.names.repeated()) is not None:
         raise InputError(f"two pods are named {name!r}; an orchestrator needs names that are unique across namespaces")
@@ -57,8 +57,6 @@ def warn_of_ignored(ignored: list[str], what: str) -> None:
 def warn_of_missing_labels(specs: Codes[PodSpec], services: Services, added: Iterable[str] = ()) -> None:
     """Warn of the labels that these pods require and the nodes lack. `added` has the keys that nodes will get."""
     if services.columns is not None and (specs.codes >= 0).any():
-        from k8slab.datasets.kubernetes.missing_labels import label_notices
-
         emit_warnings(label_notices(specs, {*services.columns.state.node_columns().labels, *added}, ()))
 
 

@@ -22,6 +22,16 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import UnknownName
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState
+lazy from k8slab.analysis.orchestrator_frames import (
+    healing_frame,
+    loads_frame,
+    nodes_frame,
+    pods_frame,
+    replicas_frame,
+    roles_frame,
+    scaling_frame,
+    utilization_frame,
+)
 
 _NAMES: Final = ("pods", "nodes", "scaling", "healing", "roles", "replicas", "utilization", "loads")
 
@@ -61,40 +71,30 @@ class OrchestratorFrames:
     @property
     def pods(self) -> pd.DataFrame:
         """One row per pod, with its Deployment, node, phase (`outcome`), restarts and requests."""
-        from k8slab.analysis.orchestrator_frames import pods_frame
-
         with self._reading():
             return pods_frame(current_state(self._services), self._services.deployment_names())
 
     @property
     def nodes(self) -> pd.DataFrame:
         """One row per node, with its state, its number of pods, and the requested share of each resource."""
-        from k8slab.analysis.orchestrator_frames import nodes_frame
-
         with self._reading():
             return nodes_frame(current_state(self._services))
 
     @property
     def scaling(self) -> pd.DataFrame:
         """One row per decision of an HPA or of the threshold autoscaler."""
-        from k8slab.analysis.orchestrator_frames import scaling_frame
-
         with self._reading():
             return _limited("scaling", scaling_frame(self._services.rows.recent("scaling")), ROWS_KEPT)
 
     @property
     def healing(self) -> pd.DataFrame:
         """One row per healing event, such as a restart or an eviction."""
-        from k8slab.analysis.orchestrator_frames import healing_frame
-
         with self._reading():
             return _limited("healing", healing_frame(self._services.healer.events), EVENTS_KEPT)
 
     @property
     def roles(self) -> pd.DataFrame:
         """One row per change of this member's Raft role, of its term, or of the leader that it knows."""
-        from k8slab.analysis.orchestrator_frames import roles_frame
-
         with self._reading():
             frame = roles_frame(self._history.roles.rows.copy(), self._services.options.node_id)
         return _limited("roles", frame, CHANGES_KEPT)
@@ -102,24 +102,18 @@ class OrchestratorFrames:
     @property
     def replicas(self) -> pd.DataFrame:
         """One row per change of a deployment's pods: all (`replicas`), `running`, `ready` and `desired`."""
-        from k8slab.analysis.orchestrator_frames import replicas_frame
-
         with self._reading():
             return _limited("replicas", replicas_frame(self._history.replicas), CHANGES_KEPT)
 
     @property
     def loads(self) -> pd.DataFrame:
         """One row per change of the CPU demand that `set_load` has given a Deployment."""
-        from k8slab.analysis.orchestrator_frames import loads_frame
-
         with self._reading():
             return _limited("loads", loads_frame(self._history.loads), CHANGES_KEPT)
 
     @property
     def utilization(self) -> pd.DataFrame:
         """One row per interval with constant counts of pods and nodes, and constant requests on the ready nodes."""
-        from k8slab.analysis.orchestrator_frames import utilization_frame
-
         with self._reading():
             frame = utilization_frame(self._history.cluster, self._history.until_ns)
         return _limited("utilization", frame, CHANGES_KEPT)

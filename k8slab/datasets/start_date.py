@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from datetime import datetime
 
+lazy import pandas as pd
+
 from k8slab.errors import InputError
 
 
 def seconds_since_1970(start: str | datetime, where: str) -> float:
     """Return the argument `start` as Unix time. Raises InputError if it is no date."""
-    import pandas as pd
-
     try:
         return float(pd.Timestamp(datetime.fromisoformat(start) if isinstance(start, str) else start).timestamp())
     except (TypeError, ValueError) as error:

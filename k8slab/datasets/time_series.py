@@ -178,8 +178,6 @@ class SeriesTable:
         label_fields: Collection[str] = ("series",),
     ) -> None:
         """Read a table with the fields time, value and `label_fields`. See `RecordedLoad.from_file`."""
-        import pandas as pd
-
         for given, known in ((mapping.columns, ("time", "value", *label_fields)), (mapping.units, ("time", "value"))):
             if unknown := [field for field in given if field not in known]:
                 raise UnknownName("field", unknown[0], known, likely="value" if unknown[0] == resource else None)
@@ -241,8 +239,6 @@ class SeriesTable:
         self, others: pd.DataFrame, fields: Mapping[str, pd.Series[Any]], label_fields: Collection[str]
     ) -> pd.DataFrame:
         """Return the values with their labels. `fields` are the mapped columns, and `others` have no role yet."""
-        import pandas as pd
-
         columns = {squash(str(heading)): cells for heading, cells in others.items()} | dict(fields)
         if "value" not in columns:
             raise InputError(f"{self.name}: the table has no column of values. {self.advice.for_missing(['value'])}")
@@ -296,8 +292,6 @@ class SeriesTable:
         self, columns: Mapping[str, pd.Series[Any]], parse: Parser | None = None, expected: str = _EXPECTED
     ) -> dict[str, pd.Series[Any]]:
         """Convert the cells of each series to numbers, indexed by seconds. See `read_each_series` for the arguments."""
-        import pandas as pd
-
         texts = {name: {cell for cell in cells.tolist() if isinstance(cell, str)} for name, cells in columns.items()}
         common = NumberFormat.infer(set().union(*texts.values()), self.separator or ",")
         # An export can have thousands of short series, so all that are written alike are converted together.
@@ -455,8 +449,6 @@ class SeriesTable:
 
     def seconds(self, lines: Ints, numbers: NumberFormat) -> pd.Series[float]:
         """Return the time of each of the lines, once."""
-        import pandas as pd
-
         times = self._cells(self.times[self.times.index.isin(lines)], numbers, "time")
         if self.days is not None:
             times = replace(times, days=self._cells(self.days.loc[times.values.index], numbers, "time"))

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 
 from k8slab.errors import InputError
 from k8slab.files.loaders import loader_advice
+lazy from k8slab.datasets import Cluster, Trace, Workload
+lazy from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet
 
 
 def check_kind(value: object, kind: type) -> None:
@@ -20,9 +22,6 @@ def check_kind(value: object, kind: type) -> None:
 
 def kind_advice(value: object, kind: type) -> str:
     """Return a further sentence on how to get a Cluster or a Workload from the value, or ""."""
-    from k8slab.datasets import Cluster, Trace, Workload
-    from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet
-
     expected = f"k8slab.{kind.__name__}"
     item = value[0] if isinstance(value, list | tuple) and value else value
     is_controlled = isinstance(item, PodStream | Deployment | StatefulSet | Job | DaemonSet)

@@ -32,6 +32,10 @@ from k8slab.policies.versions import KubernetesVersion, at_release
 from k8slab.units import joined
 lazy from k8slab.datasets import Cluster, Workload
 lazy from k8slab.policies import Policy
+lazy from k8slab.policies import plugins as p
+lazy from k8slab.policies.preemption import DefaultPreemption
+lazy from k8slab.policies.sampling import Sampling
+lazy from k8slab.policies.ties import check_ties
 
 # Makes a replacement from the manifest entry of a custom plugin.
 Substitute = Callable[[Mapping[str, Any]], Any] | None
@@ -275,10 +279,6 @@ def custom_text(plugin: Mapping[str, Any]) -> str:
 
 
 def _rebuild_policy(entry: Mapping[str, Any], substitute: Substitute) -> Policy:
-    from k8slab.policies import Policy
-    from k8slab.policies.sampling import Sampling
-    from k8slab.policies.ties import check_ties
-
     if "profiles" in entry:
         profiles = [
             replace(_rebuild_policy(profile, substitute), scheduler_name=profile["scheduler_name"])
@@ -319,9 +319,6 @@ def _rebuild_policy(entry: Mapping[str, Any], substitute: Substitute) -> Policy:
 
 
 def _builtin_plugins() -> dict[str, Any]:
-    from k8slab.policies import plugins as p
-    from k8slab.policies.preemption import DefaultPreemption
-
     filters = (
         p.NodeUnschedulable,
         p.NodeName,

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import numpy as np
 from matplotlib.axes import Axes
+lazy import matplotlib.pyplot as plt
 
 from k8slab.analysis import style
 from k8slab.analysis.plot_namespace import PlotNamespace
@@ -135,8 +136,6 @@ class TrialPlots(PlotNamespace):
             return self.means(metric, ax)
         if ax is not None:
             return self.differences(ax=ax)
-        import matplotlib.pyplot as plt
-
         contrasts = study_of(self._result).contrasts
         return draw_question(plt.figure(layout="constrained", FigureClass=style.PaperFigure), contrasts)
 

@@ -16,6 +16,9 @@ from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 from k8slab.policies import Policy
+lazy from k8slab.datasets.live.cache import ClusterCache
+lazy from k8slab.experiments.runtime.report import render
+lazy from k8slab.kernels._numba.cache_entry import saved_in
 
 # Without given policies, each example runs once with None, which stands for its default policy.
 _DEFAULT: Final = (None,)
@@ -49,8 +52,6 @@ def warm_up(commands: Sequence[str], policies: Sequence[Policy]) -> list[Path]:
 
 def _run_example(policies: Sequence[Policy], name: str) -> list[Path | None]:
     """Run one example. Return the cache folder of each kernel that it compiled, or None for one that was not saved."""
-    from k8slab.kernels._numba.cache_entry import saved_in
-
     first = len(saved_in)
     with hidden_progress(), warnings.catch_warnings(action="ignore", category=InputWarning):
         for policy in policies or _DEFAULT:
@@ -59,8 +60,6 @@ def _run_example(policies: Sequence[Policy], name: str) -> list[Path | None]:
 
 
 def _simulate(policy: Policy | None) -> None:
-    from k8slab.experiments.runtime.report import render
-
     scenario = parse_scenario(example_scenario())
     render(scenario.simulation.replaced(policy=policy or "kube-default").run(scenario.until), None)
     # Array plugins have kernels of their own, with and without built-in scores. They need over 256 pods.
@@ -100,7 +99,6 @@ def _what_if(policy: Policy | None) -> None:
 
 def _scheduler(policy: Policy | None) -> None:
     from k8slab.application.cluster_scheduler.warm_up import warm_up
-    from k8slab.datasets.live.cache import ClusterCache
 
     warm_up(policy or k8slab.policy("kube-default"), ClusterCache("k8slab"), "k8slab")
 

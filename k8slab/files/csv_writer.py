@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterable
 from typing import Any, Final
 
+lazy import numpy as np
 lazy import pandas as pd
 
 _FORMULA: Final = re.compile(r"(?![+-][0-9]+(?:\.[0-9]+)?(?:e[+-]?[0-9]+)?\Z)'*[=+\-@\t\r]")
@@ -54,9 +55,6 @@ def csv_text(frame: pd.DataFrame) -> str:
 
 def _plain_cells(column: pd.Series[Any]) -> list[str]:
     """Return the cells of a column of numbers, or of text that needs no quotes or escapes. Otherwise return none."""
-    import numpy as np
-    import pandas as pd
-
     if column.dtype == np.float64:
         # Compare the bits, because -0.0 equals 0.0.
         codes, bits = pd.factorize(column.to_numpy().view(np.int64))

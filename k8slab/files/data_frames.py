@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 import numpy as np
+lazy import pandas as pd
 
 
 def as_pandas(value: Any, is_text: Callable[[str], bool] = lambda heading: False) -> Any:
@@ -18,8 +19,6 @@ def as_pandas(value: Any, is_text: Callable[[str], bool] = lambda heading: False
     if _is_instance(value, "polars", "DataFrame", "LazyFrame", "Series"):
         value = _from_polars(value)
     elif _is_instance(value, "pyarrow", "Table", "RecordBatch", "Array", "ChunkedArray"):
-        import pandas as pd
-
         value = value.to_pandas(types_mapper=pd.ArrowDtype)
     elif not _is_instance(value, "pandas", "DataFrame", "Series"):
         return value
@@ -59,8 +58,6 @@ def _is_instance(value: Any, package: str, *classes: str) -> bool:
 
 def _from_polars(data: Any) -> Any:
     """Convert a frame or a Series. Their own `to_pandas` needs PyArrow, and rounds large integers beside a null."""
-    import pandas as pd
-
     if not _is_instance(data, "polars", "Series"):
         return pd.DataFrame({column.name: _from_polars(column) for column in data.lazy().collect()})
     if _is_instance(data.dtype, "polars", "Int128", "UInt128"):  # NumPy has no such integers.
@@ -81,8 +78,6 @@ def _from_polars(data: Any) -> Any:
 
 def _from_arrow(cells: Any) -> Any:
     """Convert a column to a Series. Cells that pandas cannot represent become text, which only their reader rejects."""
-    import pandas as pd
-
     try:
         return cells.to_pandas(date_as_object=False, integer_object_nulls=True, maps_as_pydicts="strict")
     except (ValueError, TypeError, KeyError, OverflowError, sys.modules["pyarrow"].ArrowException) as error:
@@ -91,8 +86,6 @@ def _from_arrow(cells: Any) -> Any:
 
 def _plain_values(column: Any, *, is_text: bool = False) -> Any:
     """Return the cells of a Series or an Index as an array of a usual dtype, or None if they have one."""
-    import pandas as pd
-
     # Integers keep their Arrow dtype beside a null, where they would become floats.
     if isinstance(column.dtype, pd.ArrowDtype) and not (column.dtype.kind in "iu" and column.hasnans):
         plain = _from_arrow(column.array.__arrow_array__())

@@ -35,8 +35,6 @@ def holds_records(content: bytes) -> bool:
 
 def records_frame(content: bytes, name: str) -> pd.DataFrame:
     """Return the records as rows. A missing key, null and "" are empty cells."""
-    import pandas as pd
-
     text = decode(content, name)
     records = parse_json(text, name) if text.lstrip().startswith("[") else parse_documents(text, name)
     PODS.check(len(records), name)

@@ -8,6 +8,13 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, TypeVar
 from urllib.parse import unquote, urlsplit
 
+lazy import redis
+lazy from redis import exceptions
+lazy from redis.backoff import NoBackoff
+lazy from redis.connection import SSLConnection, parse_url
+lazy from redis.retry import Retry
+lazy from redis.sentinel import MasterNotFoundError, Sentinel
+
 from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.errors import InputError
 from k8slab.infrastructure.urls import ServerUrl
@@ -52,8 +59,6 @@ class RedisPrimary:
             raise
 
     def _check_data_server(self, key: str) -> None:
-        from redis import exceptions
-
         try:
             self.client.exists(key)  # A Sentinel answers PING too.
         except exceptions.ResponseError as error:
@@ -66,8 +71,6 @@ class RedisPrimary:
 
     def _check_sentinels(self) -> None:
         """Raise an error unless a Sentinel knows the service. A wrong setting is reported even if another does."""
-        from redis import exceptions
-
         outages: list[StoreError] = []
         services: set[str] = set()
         for sentinel, url in zip(self._sentinels, self._sentinel_urls, strict=True):
@@ -93,8 +96,6 @@ class RedisPrimary:
 
     def follow_failover(self) -> None:
         """Leave a primary that the Sentinels have replaced. It may accept writes for a while, and lose them."""
-        from redis import exceptions
-
         if self._sentinels:
             # This drops the idle connections if the address has changed. Without an answer, they remain usable.
             with suppress(exceptions.RedisError):
@@ -125,8 +126,6 @@ class RedisPrimary:
         return epoch_elsewhere > epoch_here
 
     def _sentinel_views(self) -> Iterator[dict[str, Any]]:
-        from redis import exceptions
-
         for number, sentinel in enumerate(self._sentinels):
             if number in self._silent:
                 continue
@@ -157,9 +156,6 @@ class RedisPrimary:
 
     def request(self, send: Callable[[], Result]) -> Result:
         """Return the result of a function that uses `client`, or raise StoreError."""
-        from redis import exceptions
-        from redis.sentinel import MasterNotFoundError
-
         try:
             return send()
         except MasterNotFoundError:
@@ -186,8 +182,6 @@ class RedisPrimary:
 
 
 def _translate(error: Exception, url: ServerUrl) -> StoreError:
-    from redis import exceptions
-
     message = f"{url}: {url.redact(error)}"
     if isinstance(error, exceptions.AuthenticationError | exceptions.NoPermissionError):
         return AccessDenied(f"{message}. Check the user name and password")
@@ -202,16 +196,11 @@ def _translate(error: Exception, url: ServerUrl) -> StoreError:
 
 
 def _client(url: str, shown: ServerUrl, timeout_s: float) -> Any:
-    import redis
-
     with _checking_url(shown):
         return redis.Redis.from_url(url, **_connection_options(timeout_s))
 
 
 def _client_through(sentinels: Sequence[Any], service: str, url: str, shown: ServerUrl, timeout_s: float) -> Any:
-    from redis.connection import SSLConnection, parse_url
-    from redis.sentinel import Sentinel
-
     manager: Any = Sentinel([])
     manager.sentinels = list(sentinels)  # Its constructor takes only hosts and ports, and one password for all.
     with _checking_url(shown):
@@ -222,9 +211,6 @@ def _client_through(sentinels: Sequence[Any], service: str, url: str, shown: Ser
 
 
 def _connection_options(timeout_s: float) -> dict[str, Any]:
-    from redis.backoff import NoBackoff
-    from redis.retry import Retry
-
     return {
         "decode_responses": True,
         "socket_timeout": timeout_s,

@@ -18,6 +18,7 @@ from k8slab.domain.running_requests import running_requests
 from k8slab.errors import InputError
 from k8slab.infrastructure.recent_reports import RecentReports
 from k8slab.units import cores_to_milli, mib_to_bytes
+lazy from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 
 # A report expires after this time, and the pod or metric then has no sample.
 REPORT_TTL_NS: Final = 60 * SECOND_NS
@@ -114,8 +115,6 @@ class ReportedMetrics:
         with self._lock:
             report = self._values.get(name, now_ns)
         if report is None:
-            from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
-
             raise MetricUnavailable("no_value", f"metric {name!r} was not reported in the last minute")
         return (report[0],)
 

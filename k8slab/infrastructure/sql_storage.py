@@ -14,8 +14,10 @@ from k8slab.extras import require
 from k8slab.infrastructure.clocks import WallClock
 from k8slab.infrastructure.urls import ServerUrl
 from k8slab.validation import check_positive
+lazy from k8slab.infrastructure.sql import engines, schema
 lazy from k8slab.infrastructure.sql.cache import SqlCache
 lazy from k8slab.infrastructure.sql.object_store import SqlObjectStore
+lazy from k8slab.infrastructure.sql.session import Session
 
 
 class SqlStorage:
@@ -82,9 +84,6 @@ class SqlStorage:
         check_positive(timeout_s, "timeout_s")
         for module in ("sqlalchemy", "alembic", "msgspec"):
             require(module, "sql", "SqlStorage")
-        from k8slab.infrastructure.sql import engines, schema
-        from k8slab.infrastructure.sql.session import Session
-
         if hasattr(url, "render_as_string"):
             url = url.render_as_string(hide_password=False)
         self._url = ServerUrl(url, engines.EXAMPLE_URLS)
@@ -130,15 +129,10 @@ class SqlStorage:
         resources : sequence of str, optional
             Extended resources of the state, besides those that are stored.
         """
-        from k8slab.infrastructure.sql.cache import SqlCache
-
         return SqlCache(self, self.open_objects, clock, resources)
 
     def open_objects(self) -> SqlObjectStore:
         """Return the stored objects as an `ObjectSourcePort` and `ObjectWriterPort`, with a connection of their own."""
-        from k8slab.infrastructure.sql.object_store import SqlObjectStore
-        from k8slab.infrastructure.sql.session import Session
-
         store = SqlObjectStore(Session(self._engine, self._url, self._timeout_s))
         self._stores.add(store)
         return store

@@ -14,6 +14,7 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.ties import Ties
 from k8slab.policies.versions import DEFAULT_LATER_PLUGINS, LaterPlugins
+lazy from k8slab.policies.gpu_shapes import counted_shapes
 
 _FIT: Final = plugins.NodeResourcesFit()
 _SPREAD: Final = plugins.PodTopologySpread()
@@ -100,8 +101,6 @@ def _gpu_factory(name: str, summary: str, *scores: plugins.GpuScore) -> Callable
     def make(typical: Any = None, largest_cpu_milli: int | None = None, largest_gpus: int | None = None) -> Policy:
         shape_counts = None
         if typical is not None:
-            from k8slab.policies.gpu_shapes import counted_shapes
-
             shape_counts = counted_shapes(typical)
         devices = plugins.GpuDevices.for_score(
             next(iter(scores), None),

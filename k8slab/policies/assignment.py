@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Names, NodeColumns, PodColumns
@@ -26,6 +27,8 @@ from k8slab.policies.random_plugins import custom_plugins
 from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes
 from k8slab.units import counted, format_amount
 from k8slab.validation import is_number
+lazy from k8slab.policies.bin_packing.instance import Instance
+lazy from k8slab.policies.bin_packing.search import search
 
 _DEVICE_ITERATIONS: Final = 2000
 # Up to this many names, looking up each is faster than building an index of all.
@@ -34,8 +37,6 @@ _FEW_NAMES: Final = 16
 
 def read_assignment(node_names: Names, pod_names: Names, assignment: Any) -> tuple[Ints, Ints]:
     """Return the node row of each pod, or -1, and the order in which to check the pods."""
-    import pandas as pd
-
     order = np.arange(len(pod_names))
     is_by_pod_row = type(assignment) is dict and _are_rows(assignment, 0, pod_names)
     if is_by_pod_row and _are_rows(assignment.values(), -1, node_names):
@@ -86,8 +87,6 @@ def _are_rows(cells: Collection[Any], least: int, names: Names) -> bool:
 
 def rows_of(names: Names, cells: npt.NDArray[Any], kind: str) -> Ints:
     """Return `_row` of each cell, but look up all valid names, or all valid row numbers, at once."""
-    import pandas as pd
-
     if _are_rows(cells, -1, names):
         return cells.astype(np.int64)
     rows = np.full(len(cells), -1)
@@ -211,9 +210,6 @@ def _alternate_zones(nodes: NodeColumns, rows: Ints, pods: Ints) -> Ints:
 
 def _by_device(snapshot: SchedulingSnapshot, rows: Ints, order: Ints, crowded: set[int]) -> Ints:
     """Pack the GPU shares of some nodes into devices, and order them device by device, from the fullest one."""
-    from k8slab.policies.bin_packing.instance import Instance
-    from k8slab.policies.bin_packing.search import search
-
     pods, gpus = snapshot.pods, snapshot.devices
     assert gpus is not None, "the filter that found no free device tracks them"
     milli, order = pods.requests @ milli_units(pods.schema.names), order.copy()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 
-lazy from k8slab.analysis.explorer.view import Explorer
+lazy from k8slab.analysis.explorer.view import Explorer, explore_runs
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 
@@ -37,6 +37,4 @@ class Explorable(ABC):
             If the extra `explore` is not installed, a comparison was loaded from a folder, or a run was saved before
             release 0.3.0.
         """
-        from k8slab.analysis.explorer.view import explore_runs
-
         return explore_runs(self._explored_runs(), start, end)

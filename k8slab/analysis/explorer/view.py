@@ -11,6 +11,8 @@ from html import escape
 from importlib.resources import files
 from typing import Final
 
+lazy from bokeh.settings import settings
+
 from k8slab._results import WritesHtml
 from k8slab._suggestions import SuggestsNames
 from k8slab.analysis.explorer.document import Window, build_document
@@ -141,8 +143,6 @@ def _static(name: str) -> str:
 
 @cache
 def _packed_bokeh() -> str:
-    from bokeh.settings import settings
-
     folder = settings.bokehjs_path() / "js"
     return _packed("\n".join((folder / name).read_text("utf-8") for name in ("bokeh.min.js", "bokeh-api.min.js")))
 

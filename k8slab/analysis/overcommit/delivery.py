@@ -19,6 +19,7 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.overcommit.delivered import capacity_for_pods
 from k8slab.simulation.runtime.history import Outages
 lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.kernels.overcommit.cpu_shares import integrate_steps
 
 # The hosts times the bins of one batch, which bounds the memory.
 _MAX_CELLS: Final = 10_000_000
@@ -155,8 +156,6 @@ class Delivery:
 
         `chosen` has all containers of the hosts, which are sorted. The edges enclose the run.
         """
-        from k8slab.kernels.overcommit.cpu_shares import integrate_steps
-
         containers = self._containers
         bins = len(edges_ns) - 1
         # `used` is a flattened [H, B] table. A container writes to the cell `cell_of_bin_0[container] + bin`.
@@ -177,8 +176,6 @@ class Delivery:
     @cached_property
     def throttling(self) -> Throttling:
         """The CPU that pods did not get. One pass gives all parts, because it takes most of the time of the metrics."""
-        from k8slab.kernels.overcommit.cpu_shares import integrate_steps
-
         containers, world = self._containers, self._run.world
         bins = _LOAD_BINS if world.usage.loads_by_owner else 1
         edges_ns = np.array([self._run.until_ns * edge // bins for edge in range(bins + 1)])

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from k8slab.analysis.page import embed_plot, list_sections, notice_sections, report_page, section, template
 from k8slab.analysis.what_if.report import assumptions_section, page_content, table_macros
+lazy from k8slab.analysis.plans.plots import HEIGHT
 lazy from k8slab.operations.plans.answers import Plan
 
 _MAX_NOTEBOOK_ROWS: Final = 50
@@ -14,8 +15,6 @@ _MAX_NOTEBOOK_ROWS: Final = 50
 
 def render(plan: Plan) -> str:
     """Return the report as a self-contained page."""
-    from k8slab.analysis.plans.plots import HEIGHT
-
     lead, memory = [
         embed_plot(partial(plan.plot, resource=resource), HEIGHT, f"Requested {resource} by node")
         for resource in ("cpu", "memory")

@@ -16,6 +16,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.units import counted, format_amount, listed
+lazy from k8slab.analysis.pod_autoscaling.plots import recommendations
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 _PLOTS_SHOWN: Final = 3
@@ -33,8 +34,6 @@ class RecommendationReporter(Reporter):
         return [] if controller is None else _container_notices(run, controller)
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.pod_autoscaling.plots import recommendations
-
         frame = recommendations_of(run)
         if frame is None or frame.empty:
             return []

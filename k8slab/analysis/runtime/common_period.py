@@ -16,6 +16,7 @@ from k8slab.domain.arrays import Mask
 from k8slab.domain.instants import SECOND_NS
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.analysis.runtime.reporter import Metrics
+lazy from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 
 # By metric, some times in seconds and its growth per hour from each. The first time is the end of the run.
 Rates = Mapping[str, tuple[list[float], list[float]]]
@@ -45,8 +46,6 @@ def later_rates(run: RunRecord) -> Rates:
 
 def _stays_on(run: RunRecord) -> Mask:
     """Return bool[N]: the nodes that exist, apart from the empty ones above the minimum size of their group."""
-    from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
-
     stays_on = run.world.state.node_alive.copy()
     cloud = run.world.parts.cloud
     never_shrinks = any(isinstance(one, ClusterAutoscaler) and not one.scale_down for one in run.simulation.autoscalers)

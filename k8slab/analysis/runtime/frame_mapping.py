@@ -18,7 +18,8 @@ from k8slab.analysis.runtime.result_names import (
     RESERVED_FRAMES,
 )
 from k8slab.errors import UnknownName
-lazy from k8slab.analysis.jobs.share_curves import ShareCurves
+lazy from k8slab.analysis.jobs.job_frames import jobs_frame, segments_frame
+lazy from k8slab.analysis.jobs.share_curves import ShareCurves, share_curves
 
 
 class RunFrames(SuggestsKeys["pd.DataFrame"]):
@@ -84,22 +85,16 @@ class RunFrames(SuggestsKeys["pd.DataFrame"]):
     @cached_property
     def jobs(self) -> pd.DataFrame:
         """One row per submitted job, in order of submission."""
-        from k8slab.analysis.jobs.job_frames import jobs_frame
-
         return jobs_frame(self.job_outcomes)
 
     @cached_property
     def job_segments(self) -> pd.DataFrame:
         """One row per interval in which a job held a constant set of pods."""
-        from k8slab.analysis.jobs.job_frames import segments_frame
-
         return segments_frame(self.job_outcomes)
 
     @cached_property
     def share_curves(self) -> ShareCurves:
         """The data of `run.plot.tenant_shares()`."""
-        from k8slab.analysis.jobs.share_curves import share_curves
-
         return share_curves(self.job_outcomes)
 
     def __getitem__(self, name: str) -> pd.DataFrame:

@@ -110,8 +110,6 @@ def _manifest_rows(setting: Setting, recorded: Any) -> list[Row]:
 
 def inputs_table(rows: Iterable[InputRow]) -> pd.DataFrame:
     """Return the table "Inputs and settings" of a report."""
-    import pandas as pd
-
     headings = {"kind": "input", "text": "value", "defaults": "left at the default"}
     table = pd.DataFrame(list(rows), columns=list(headings)).fillna("")
     if not table["defaults"].astype(bool).any():

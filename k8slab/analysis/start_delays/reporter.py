@@ -20,6 +20,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.run_metrics import START_DELAY
 from k8slab.units import format_duration, joined, listed
 lazy from k8slab.analysis.runtime.record import RunRecord
+lazy from k8slab.analysis.start_delays.plot import start_delays
 lazy from k8slab.simulation.runtime.world import World
 lazy from k8slab.simulation.start_delays.controller import Held, Start, StartDelays
 
@@ -45,8 +46,6 @@ class StartDelayReporter(Reporter):
         return start_delay_metrics(run, 0)
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.start_delays.plot import start_delays
-
         if (items := needed_items(run.built_frames)) is None or items.empty:
             return []
         text = "The time from a pod's binding to its start. Wait times end at the binding, and do not include it."

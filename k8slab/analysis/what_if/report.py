@@ -19,6 +19,8 @@ from k8slab.analysis.page import (
     template,
 )
 from k8slab.analysis.what_if import text
+lazy from k8slab.analysis.what_if.lead import lead_figure
+lazy from k8slab.analysis.what_if.plots import plot_height, plot_zones
 lazy from k8slab.operations.what_if.answers import Answer
 
 _MAX_ROWS: Final = 2000
@@ -36,9 +38,6 @@ _ASSUMPTIONS: Final = (
 
 def render(answer: Answer) -> str:
     """Return the report as a self-contained page."""
-    from k8slab.analysis.what_if.lead import lead_figure
-    from k8slab.analysis.what_if.plots import plot_height, plot_zones
-
     tables = answer.tables
     figures = []
     if "workloads" in tables:

@@ -29,6 +29,7 @@ from k8slab.domain.pod_autoscaling.vertical.estimates import (
     UPPER,
 )
 from k8slab.domain.pod_autoscaling.vertical.histogram import CPU_CORES, HALF_LIFE_NS, MEMORY_BYTES, ExponentialBuckets
+lazy from k8slab.kernels.pod_autoscaling.vertical import add_samples, memory_peaks, percentiles
 
 # The weight of each CPU sample in its histogram.
 CPU_WEIGHT: Final = 0.1
@@ -52,8 +53,6 @@ class Recommendations:
 
     def to_frame(self, names: Sequence[str]) -> pd.DataFrame:
         """Return the `recommendations` frame, with one row per workload."""
-        import pandas as pd
-
         return pd.DataFrame({"workload": np.array(names, dtype=object), **vars(self)})
 
 
@@ -69,8 +68,6 @@ class _Histograms:
         self._reference_ns = np.full(workloads, NEVER)
 
     def add(self, workload: Ints, value: Floats, weight: Floats, at_ns: Ints) -> None:
-        from k8slab.kernels.pod_autoscaling.vertical import add_samples
-
         buckets = self._buckets
         add_samples(
             workload,
@@ -88,8 +85,6 @@ class _Histograms:
 
     def percentiles(self) -> Floats:
         """Return float64[W, 3]: the target, lower and upper percentiles."""
-        from k8slab.kernels.pod_autoscaling.vertical import percentiles
-
         buckets = self._buckets
         out = np.empty((len(self._total), len(_QUANTILES)))
         percentiles(
@@ -154,8 +149,6 @@ class VerticalRecommender:
         return np.asarray(fresh)
 
     def _add_memory(self, pod: Ints, workload: Ints, value: Floats, at_ns: Ints, oom: Mask) -> None:
-        from k8slab.kernels.pod_autoscaling.vertical import memory_peaks
-
         # float64 holds nanosecond times exactly for 104 days, which is precise enough for histogram weights.
         out = np.empty((2 * len(pod), 4))
         count = memory_peaks(

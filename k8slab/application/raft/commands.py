@@ -15,6 +15,7 @@ from k8slab.domain.ports.storage import StoredPartPort
 from k8slab.domain.raft.errors import IncompatibleLog, MemberStopped, NotCommitted, NotLeader
 from k8slab.domain.serial_numbers import serial_numbers
 lazy from k8slab.application.raft.consensus_manager import ConsensusManager
+lazy from k8slab.application.raft.format_1 import upgrade
 
 # The version of the parts in a snapshot. Those of format 1 have no version.
 SNAPSHOT_FORMAT: Final = 4
@@ -283,8 +284,6 @@ class CommandLog:
     def _restore_snapshot(self, snapshot: dict[str, Any]) -> None:
         parts = snapshot["parts"]
         if "format" not in snapshot:
-            from k8slab.application.raft.format_1 import upgrade
-
             parts = upgrade(parts)
         self._at_ns = snapshot["at_ns"]
         try:

@@ -7,7 +7,14 @@ from dataclasses import asdict
 from pathlib import Path
 
 from k8slab.cli.console import print_json, print_table, show_answer
+lazy from k8slab.analysis.trials.guardrails import with_guardrails
 lazy from k8slab.experiments.scheduling.comparison import Comparison
+lazy from k8slab.experiments.scheduling.output.comparison_notes import (
+    bound_note,
+    gpu_model_note,
+    node_order_note,
+    ranking_table,
+)
 
 
 def print_document(result: Comparison, files: Mapping[str, Path]) -> None:
@@ -29,14 +36,6 @@ def print_document(result: Comparison, files: Mapping[str, Path]) -> None:
 
 def print_summary(result: Comparison, report: Path | None) -> None:
     """Print the ranking, the conclusion, its caveats and the path of the report."""
-    from k8slab.analysis.trials.guardrails import with_guardrails
-    from k8slab.experiments.scheduling.output.comparison_notes import (
-        bound_note,
-        gpu_model_note,
-        node_order_note,
-        ranking_table,
-    )
-
     notes = []
     if result.leading_metrics:  # The gaps and the notes are about the headline metric.
         print_table(result.table())

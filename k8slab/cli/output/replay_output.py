@@ -11,8 +11,14 @@ from rich.console import Console
 from k8slab.cli.console import plain, print_json, print_table, show_answer
 from k8slab.cli.remedies import print_remedies, remedies_document
 from k8slab.cli.simulate import parse_time
+lazy from k8slab.analysis.jobs.shown_waits import completion_metric, with_total_wait
+lazy from k8slab.analysis.kueue.reporter import queue_tables
+lazy from k8slab.analysis.trials.guardrails import with_guardrails
+lazy from k8slab.analysis.trials.question import question_of, study_of
+lazy from k8slab.analysis.trials.table import means_table
 lazy from k8slab.experiments.explain.remedies.result import Remedies
 lazy from k8slab.experiments.jobs.comparison import QueueComparison
+lazy from k8slab.experiments.jobs.report import metric_table
 
 _INTERVAL_METRICS: Final = ("jct_mean", "wait_mean", "wait_p50")
 _SHOWN_METRICS: Final = (
@@ -58,13 +64,6 @@ def print_replay_json(
 
 def print_replay_tables(comparison: QueueComparison, credit: str, *, is_resampled: bool) -> None:
     """Print the trace's credit, the metrics of each queue, Kueue's queues and the confidence intervals."""
-    from k8slab.analysis.jobs.shown_waits import completion_metric, with_total_wait
-    from k8slab.analysis.kueue.reporter import queue_tables
-    from k8slab.analysis.trials.guardrails import with_guardrails
-    from k8slab.analysis.trials.question import question_of, study_of
-    from k8slab.analysis.trials.table import means_table
-    from k8slab.experiments.jobs.report import metric_table
-
     Console().print(plain(f"{credit}\n"))
     metrics = [name for name in with_total_wait(_SHOWN_METRICS, comparison.frame) if name in comparison.frame]
     if any(comparison.frame["job_preemptions"]):

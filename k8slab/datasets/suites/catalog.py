@@ -8,6 +8,8 @@ from typing import Final
 
 from k8slab.datasets.suites.suite import REPORT, Suite
 from k8slab.errors import InputError, UnknownName
+lazy from k8slab.datasets.suites import autoscaling_v1, gpu_v1, packing_v1, queues_v1, queues_v2, services_v1
+lazy from k8slab.datasets.suites.files import read_suite
 
 SuiteLike = Suite | str | os.PathLike[str]
 
@@ -41,9 +43,6 @@ def load_suite(suite: SuiteLike) -> Suite:
     >>> load_suite("gpu:tune")
     <Suite gpu-v1:tune: 25 inputs for compare(), by gpu_allocated_percent>
     """
-    from k8slab.datasets.suites import autoscaling_v1, gpu_v1, packing_v1, queues_v1, queues_v2, services_v1
-    from k8slab.datasets.suites.files import read_suite
-
     if isinstance(suite, Suite):
         return suite
     if not isinstance(suite, str | os.PathLike):

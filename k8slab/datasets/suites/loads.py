@@ -45,8 +45,6 @@ class ServiceLoad:
 
     def to_series(self) -> pd.Series[float]:
         """Return the load in cores by the time in seconds, for the `load` of a Deployment."""
-        import pandas as pd
-
         # The last value is repeated at the end of the run, so that the samples cover a long last step.
         cores = np.append(self.cpu_milli, self.cpu_milli[-1]) / 1000
         return pd.Series(cores, index=self.edges_ns / SECOND_NS, name="cores")

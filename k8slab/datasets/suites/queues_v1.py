@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.suites.draws import Draws
@@ -48,8 +49,6 @@ class Family(NamedTuple):
     batch: int = 1
 
     def __call__(self, draws: Draws) -> tuple[Cluster, Workload]:
-        import pandas as pd
-
         size = np.array(list(self.sizes), dtype=np.int64)[draws.weighted(list(self.sizes.values()), _JOBS)]
         shortest_s = _SHORTEST_S * 2 ** draws.weighted(self.run_times, _JOBS)
         run_s = shortest_s + draws.below(shortest_s, _JOBS)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.suites import job_models
@@ -35,8 +36,6 @@ class Machine(NamedTuple):
     is_exact: bool = False
 
     def __call__(self, draws: Draws) -> tuple[Cluster, Workload]:
-        import pandas as pd
-
         limit_s = self.limit_h * job_models.HOUR_S
         size = job_models.sizes(draws, _JOBS, self.processors)
         run_s = np.minimum(job_models.run_times(draws, size), limit_s)

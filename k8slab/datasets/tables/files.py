@@ -76,8 +76,6 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
 
 def open_table(source: Any, layout: Layout, what: str, mapping: ColumnMapping = UNMAPPED) -> Table:
     """Return the selected rows of a file, a frame, a mapping of columns or a list of rows."""
-    import pandas as pd
-
     source = as_pandas(source)
     if isinstance(source, pd.DataFrame):
         table = _frame_table(source, layout, what, mapping)
@@ -251,8 +249,6 @@ def parquet_frame(
     content: bytes, name: str, what: str, is_text: Callable[[str], bool] = lambda heading: False
 ) -> pd.DataFrame:
     """Parse a Parquet file. `what` describes it in messages, and `is_text` is as for `as_pandas`."""
-    import pandas as pd
-
     require("pyarrow", "parquet", f"{name}: Parquet instead of CSV")
     import pyarrow.parquet  # type: ignore[import-untyped, unused-ignore]
 

@@ -90,8 +90,6 @@ class CheckedTable:
 
 def read_power_curves(source: TableSource) -> CheckedTable:
     """Return `node_type`, the `CURVE_COLUMNS` and `EMPTY_COLUMN` of the table, and `GPU_COLUMNS`. NaN is empty."""
-    import pandas as pd
-
     table = open_table(source, _POWER, "the power table")
     table.require("node_type", "idle_watts", "max_watts")
     frame = pd.DataFrame({"node_type": _names(table, "node_type")})
@@ -117,8 +115,6 @@ def _check_curve_ends(table: Table, frame: pd.DataFrame, idle: str, peak: str, *
 
 def read_carbon_intensity(source: TableSource, *, has_start: bool = False) -> CheckedTable:
     """Return `zone` ("" for all), `time_s`, `is_date` and `grams_per_kwh`, sorted by zone and time."""
-    import pandas as pd
-
     source = as_pandas(source)
     if isinstance(source, pd.Series):
         if isinstance(source.index, pd.RangeIndex) and source.index.step == 1:
@@ -153,8 +149,6 @@ def _states_grams(heading: str) -> bool:
 
 def read_traffic(source: TableSource) -> CheckedTable:
     """Return `source`, `destination` and `bytes_per_second`. Names start with "NAMESPACE/" if the table has it."""
-    import pandas as pd
-
     table = open_table(source, _TRAFFIC, "the traffic table")
     table.require("source", "destination", "bytes_per_second")
     frame = pd.DataFrame({end: _names(table, end) for end in ("source", "destination")})

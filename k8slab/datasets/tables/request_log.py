@@ -25,8 +25,6 @@ def sums_by_step(
 
     The steps start at multiples of their length, and one without a row gets the value `empty`.
     """
-    import pandas as pd
-
     rows = {key: series.dropna() for key, series in found.items()}
     times_us = {key: np.rint(series.index.to_numpy() * _SECOND_US).astype(np.int64) for key, series in rows.items()}
     are_ones = all((series == 1).all() for series in rows.values())

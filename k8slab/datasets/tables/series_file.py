@@ -22,8 +22,6 @@ def read_series_frame(
     content: bytes | pd.DataFrame, name: str, mapping: ColumnMapping
 ) -> tuple[pd.DataFrame, Header | None, list[Notice], str]:
     """Return the cells by heading and line, the header of a text, notices of what was skipped, and the origin."""
-    import pandas as pd
-
     if isinstance(content, pd.DataFrame):
         return content, None, [], name
     if (typed := typed_frame(content, name, "a time series")) is not None:

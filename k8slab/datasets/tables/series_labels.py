@@ -64,8 +64,6 @@ def _separates(cells: pd.Series[Any], seconds: Numbers, has_step: bool) -> bool:
     A column that only describes the samples of one series, such as a status or a weekday, does not. With `has_step`,
     the times are only row numbers, so series that follow each other count too.
     """
-    import pandas as pd
-
     codes, labels = cells.astype(str).factorize(use_na_sentinel=False)
     order = np.lexsort((codes, seconds))
     if _METRIC.fullmatch(squash(str(cells.name))) and len(labels) > 1:

@@ -52,8 +52,6 @@ class Stamp:
 
         Truncation leaves the row numbers 1, 2, ..., k. Any other sequence is the result of an edit.
         """
-        import pandas as pd
-
         found = len(column)
         numbers = pd.to_numeric(column, errors="coerce").to_numpy(dtype=np.float64, na_value=0)
         if found > self.rows or not np.array_equal(numbers[:-1], np.arange(1, found)):

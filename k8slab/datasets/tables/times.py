@@ -235,8 +235,6 @@ def _past_repeated_hour(cells: Cells, seconds: Numbers, series: Ints, unit: str)
 
     Daylight saving time then ended, or rows are out of order. Raises InputError unless the unit is `CLOCK`.
     """
-    import pandas as pd
-
     if not (np.abs(np.diff(seconds) + 2700) < 900).any():
         return seconds
     steps = pd.Series(seconds).groupby(series).diff().to_numpy()
@@ -302,8 +300,6 @@ def _read_times_of_day(columns: Sequence[Cells], unit: str, series: Ints | None)
 
 def _day_numbers(cells: Cells, clock: Numbers, series: Ints | None, *, is_stated: bool) -> Numbers:
     """Return the day of each time of day. A fall of over 12 hours in a column that otherwise rises is midnight."""
-    import pandas as pd
-
     times = pd.Series(clock).ffill()
     codes = np.zeros(len(clock)) if series is None else series
     steps = times.groupby(codes).diff()
@@ -402,8 +398,6 @@ def _are_whole_seconds(days: Numbers) -> bool:
 
 def _compact_dates(values: Numbers) -> Numbers:
     """Convert YYYYMMDD, YYYYMMDDhhmm and YYYYMMDDhhmmss to seconds. Other numbers become NaN."""
-    import pandas as pd
-
     values = np.where((values > 0) & (values < 1e14) & (values == np.floor(values)), values, 0)
     stamps = (values * np.select([values < 1e8, values < 1e12], [1e6, 100], 1)).astype(np.int64)
     days, clock = np.divmod(stamps, 10**6)
@@ -472,8 +466,6 @@ def _read_clocks(cells: Cells, days: dict[_Day, int]) -> tuple[Ints, Numbers]:
 
 def _read_iso_dates(values: pd.Series[Any]) -> Numbers:
     """Return the seconds of typed dates and of most ISO 8601 texts, and NaN for other cells."""
-    import pandas as pd
-
     if values.dtype.kind != "M":
         values = values.astype(str).mask(values.isna())
         if not any(_ISO_DATE.fullmatch(text) for text in values.dropna().head(1000).tolist()):

@@ -98,8 +98,6 @@ def read_usage_table(
     source: TextSource | pd.DataFrame, mapping: ColumnMapping = UNMAPPED, *, prefer: str = ""
 ) -> UsageSamples:
     """Read a file or a frame, with the names in the field `prefer` if it has that. Raises InputError."""
-    import pandas as pd
-
     given = mapping
     # With a unit of time, the CPU is a counter. Its numbers are first read as they are.
     counter_unit = mapping.units[CPU] if mapping.units.get(CPU) in TIME_UNITS else ""
@@ -207,8 +205,6 @@ def _refuse_counter(table: Table) -> None:
 
 def _rates(totals: Numbers, series: Ints, seconds: Numbers) -> Numbers:
     """Return the increase per second from each total to the next of its series. The last total repeats its rate."""
-    import pandas as pd
-
     rows = pd.DataFrame({"series": series, "time": seconds, "total": totals}).dropna().sort_values(["time", "total"])
     rows = rows.drop_duplicates(["series", "time"])
     following = rows.groupby("series").shift(-1)
@@ -239,8 +235,6 @@ def since_first(seconds: Numbers, codes: Ints) -> Numbers:
 
 def distinct_names(cells: Cells, *, may_be_empty: bool = False) -> tuple[Ints, list[str]]:
     """Return the code of each row and the distinct names. An empty cell is "", or else raises InputError."""
-    import pandas as pd
-
     codes, values = cells.distinct
     cells.reject((codes < 0) & (not may_be_empty), "a name")
     # Cells that differ only in surrounding spaces get the same code. The code -1 selects the appended "".
@@ -251,8 +245,6 @@ def distinct_names(cells: Cells, *, may_be_empty: bool = False) -> tuple[Ints, l
 
 def _names(table: Table, key: str) -> tuple[Ints, list[str]]:
     """Return the code of each row and the distinct names, as "NAMESPACE/NAME" if the row has a namespace."""
-    import pandas as pd
-
     codes, names = distinct_names(table.cells(key))
     if "namespace" not in table.headings or names == [UNNAMED]:
         return codes, names

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.times import read_durations
@@ -112,8 +113,6 @@ def shockwave_jobs(table: TraceTable) -> Derived:
 
 def pai_tasks(table: TraceTable) -> Derived:
     """Group the tasks of each job, which runs from the first start to the last end among them."""
-    import pandas as pd
-
     rows = table.rows
     start, end = table.seconds("start_time", "end_time")
     # Here and below, a negated comparison also matches missing values, which are NaN.
@@ -223,8 +222,6 @@ def vm_events(table: TraceTable) -> Derived:
 
 def task_events(table: TraceTable) -> Derived:
     """Make each task a job that arrives at its first SUBMIT or SCHEDULE, and runs for the sum of its attempts."""
-    import pandas as pd
-
     rows = table.rows
     kinds = table.column("event_type")
     clock = table.column("time")

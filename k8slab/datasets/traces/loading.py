@@ -221,8 +221,6 @@ class _Reader:
         self.workbook = ""  # The name of the file, if `file` also names a sheet.
 
     def read(self, source: TextSource | pd.DataFrame) -> Trace:
-        import pandas as pd
-
         if isinstance(source, pd.DataFrame) and self.format in _FILE_FORMATS:
             raise InputError(f"the format {self.format!r} is read from a file, not from a frame")
         # The content of the file is freed before the table is read.
@@ -251,8 +249,6 @@ class _Reader:
         return TraceTable(frame, JobRows(self.file, np.arange(len(frame)), "row", notices=notices))
 
     def _from_folder(self, folder: Path) -> TraceTable | Trace:
-        import pandas as pd
-
         if self.format in _FILE_FORMATS:
             raise InputError(f"{folder} is a folder, but the format {self.format!r} is read from a file")
         files = task_files(folder)

@@ -33,8 +33,6 @@ def read_stages(
 
     The jobs of one workflow that share a name are a stage, and a child waits for all of them.
     """
-    import pandas as pd
-
     filled = np.flatnonzero(cells.notna())
     listed = list(zip(filled.tolist(), cells.iloc[filled], strict=True))
     names, listed = resolve_stages(jobs.tolist(), workflows.to_numpy(dtype=object, na_value=None).tolist(), listed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column import Cells
 from k8slab.datasets.tables.times import read_times
@@ -16,8 +17,6 @@ from k8slab.errors import InputError
 
 def philly_table(jobs: object, file: str) -> TraceTable:
     """Return the jobs of a parsed log. A job's run time is the sum of its attempts, and its size that of the first."""
-    import pandas as pd
-
     if not jobs or not isinstance(jobs, list) or not _is_list_of_objects(jobs[:1]) or "attempts" not in jobs[0]:
         raise InputError(f'{file}: expected the Philly job log, a list of jobs with "attempts". Save others as CSV.')
     rows = JobRows(file, np.arange(len(jobs)), "job")

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 lazy import pandas as pd
+lazy from scipy.sparse import coo_array
+lazy from scipy.sparse.csgraph import connected_components
 
 from k8slab.datasets.dependencies import SEPARATOR
 from k8slab.datasets.tables.job_cells import nanoseconds
@@ -233,9 +235,6 @@ def _first_of_group(jobs: pd.DataFrame, gap_s: float, longest_s: float) -> Float
 
     A tenant that submits without a pause for more than `longest_s` is a team or a program, and has no sessions.
     """
-    from scipy.sparse import coo_array
-    from scipy.sparse.csgraph import connected_components
-
     # A link is a pair of rows: a job and the previous job of its session, one of its parents, or the first
     # job of its workflow.
     links = _session_links(jobs, gap_s, longest_s)

@@ -147,8 +147,6 @@ class JobRows:
 
         With `first_task`, the rows are tasks, and it gives the row that stands for the job of each.
         """
-        import pandas as pd
-
         if not self.kept.any():
             causes = "".join(f". {notice}" for notice in self.notices if notice.code == DROPPED)
             raise InputError(f"{self.file}: no job has a run time and processors{causes}")
@@ -187,8 +185,6 @@ class JobRows:
 
     def _merge_tasks(self, columns: dict[str, Any], others: dict[str, Any], first: Ints) -> pd.DataFrame:
         """Keep one row per job, with the sum of its tasks' pods and their mean requests. Return the tasks."""
-        import pandas as pd
-
         sizes = {name: columns[name] for name in ("pods", *REQUESTS)}
         tasks = pd.DataFrame(sizes | {"line": self.lines[first]} | others)
         tasks, job = tasks[self.kept].astype(dict.fromkeys(_INTEGERS[:3], np.int64)), first[self.kept]
@@ -201,8 +197,6 @@ class JobRows:
         return tasks.reset_index(drop=True)
 
     def _unique(self, identifiers: pd.Series[Any]) -> pd.Series[str]:
-        import pandas as pd
-
         # Integers are compared faster than their texts.
         is_unique = (identifiers if self.kept.all() else identifiers[self.kept]).is_unique
         identifiers = identifiers.astype(str) if identifiers.dtype == np.int64 else identifiers

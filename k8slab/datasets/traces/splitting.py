@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.tables.column import Numbers
@@ -89,8 +90,6 @@ def split_totals(totals: Ints, recorded: Numbers, nodes: NodeSizes | None, gpus:
     gpus : int, optional
         The most GPUs in a pod.
     """
-    import pandas as pd
-
     cpu, _, gpu = totals.T
     count = np.nan_to_num(recorded, nan=1).clip(1, 2**40).astype(np.int64)
     units = np.where(cpu > 0, -(-cpu // 1000), count)

@@ -155,8 +155,6 @@ def _has_integer_keys(text: str, header: Header) -> bool:
 
 def as_texts(cells: Cells) -> pd.Series[str]:
     """Return a column as strings, with missing values for empty cells."""
-    import pandas as pd
-
     if cells.values.dtype == np.int64:
         return cells.values.astype(str)
     if isinstance(cells.values.dtype, pd.StringDtype) or pd.api.types.infer_dtype(cells.values) == "string":

@@ -132,8 +132,6 @@ def _consecutive(
     file: str, names: list[str], codes: Ints, seconds: Numbers, amounts: Mapping[str, Numbers], notices: list[Notice]
 ) -> UsageSamples:
     """Return samples that each last `seconds`, and follow one another from the start of their job."""
-    import pandas as pd
-
     # A sample starts after the total duration of the earlier samples of its job.
     age_s = pd.Series(seconds).groupby(codes).cumsum().to_numpy() - seconds
     lasts = seconds > 0

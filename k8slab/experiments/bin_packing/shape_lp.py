@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
+lazy from scipy.optimize import linprog
+lazy from scipy.sparse import csr_matrix
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.policies.bin_packing.instance import distinct_rows
@@ -127,9 +129,6 @@ def _prices(
     node_cost      : the cost of each node in use
     required_share : the share of the pods below which each missing pod has a cost
     """
-    from scipy.optimize import linprog
-    from scipy.sparse import csr_matrix
-
     classes, weights = _sample(sizes, counts)
     sample = sizes[classes]
     group_of, class_of = np.nonzero(np.array([group.fits(sample) for group in groups]))

@@ -15,7 +15,7 @@ from concurrent.futures import CancelledError, Future
 from contextlib import suppress
 from typing import Any, Final
 
-lazy from distributed import Client
+lazy from distributed import Client, KilledWorker, WorkerPlugin, get_worker
 
 from k8slab.errors import InputError, K8slabError
 from k8slab.experiments.execution.job import Job, ReceivedJob
@@ -122,8 +122,6 @@ class DaskPool:
         self._unfinished.discard(remote)
 
     def lost_worker(self, future: Future[Any]) -> bool:
-        from distributed import KilledWorker
-
         if isinstance(future.exception(), CancelledError):
             raise K8slabError("the Dask scheduler canceled the runs: it was stopped or restarted, or the client closed")
         return isinstance(future.exception(), KilledWorker)
@@ -146,8 +144,6 @@ class DaskPool:
 
 
 def _job_plugin(payload: bytes) -> Any:
-    from distributed import WorkerPlugin
-
     class JobPlugin(WorkerPlugin):
         def __init__(self, payload: bytes) -> None:
             self.payload = payload
@@ -164,8 +160,6 @@ def k8slab_tasks(plugin: str, indices: Sequence[int]) -> tuple[list[Any], float]
 
     Dask's dashboard and logs show the name of this function.
     """
-    from distributed import get_worker
-
     received = get_worker().plugins[plugin]
     THREAD_RECORDER.is_enabled = received.caller != (platform.node(), os.getpid())
     job, results, started = received.job, [], time.perf_counter()

@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from typing import Final, NamedTuple
 
+lazy import cloudpickle
+
 from k8slab.analysis.cautions import kinds_of
 from k8slab.errors import InputWarning
 
@@ -84,8 +86,6 @@ def issue_once(recorded: Sequence[RunWarning], issued: set[str]) -> None:
 
 def _portable(caught: warnings.WarningMessage) -> RunWarning:
     """Return a warning with the nearest of its classes that can be pickled, and rebuilt from the message alone."""
-    import cloudpickle
-
     message = str(caught.message)
     for category in caught.category.__mro__:
         with suppress(Exception):  # The class is the user's, so any error is possible.

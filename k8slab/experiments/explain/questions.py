@@ -14,8 +14,11 @@ from k8slab.units import duration_ns, format_duration
 from k8slab.validation import is_integer
 lazy from k8slab.analysis.explain.diagnosis import Diagnosis
 lazy from k8slab.analysis.explain.reporter import WaitTables
-lazy from k8slab.experiments.explain.clusters import PastCluster
+lazy from k8slab.analysis.explain.waits import causes_frame, find_longest
+lazy from k8slab.analysis.prose_table import ProseTable
+lazy from k8slab.experiments.explain.clusters import PastCluster, cluster_at
 lazy from k8slab.experiments.explain.result import RunExplanation
+lazy from k8slab.experiments.explain.subjects import explain
 
 _NO_JOURNAL: Final = (
     "a loaded run has frames.pod_intervals, the default wait_causes() and longest_waits(), and explain() for those "
@@ -88,8 +91,6 @@ class RunExplanations:
         >>> k8slab.Simulation(cluster, pods).run("1h").explain("b").cause
         'full'
         """
-        from k8slab.experiments.explain.subjects import explain
-
         if self._is_loaded:
             return self._saved_explanation(name, at, kind)
         return explain(self._past(), None if name is None else str(name), None if at is None else self._time(at), kind)
@@ -134,9 +135,6 @@ class RunExplanations:
         before "scale-up limit". While Karpenter avoids its only options after a spot interruption, the cause is "nodes
         unavailable".
         """
-        from k8slab.analysis.explain.waits import causes_frame
-        from k8slab.analysis.prose_table import ProseTable
-
         if samples not in (None, "all") and not (is_integer(samples) and int(samples or 0) > 0):
             raise InputError(f"samples is {samples!r}; expected a positive integer, or 'all'")
         if kind in (None, self.waiting_kind) and samples is None and self.wait_tables is not None:
@@ -163,9 +161,6 @@ class RunExplanations:
         InputError
             If `kind` is invalid. A loaded run has only the result for the default.
         """
-        from k8slab.analysis.explain.waits import find_longest
-        from k8slab.analysis.prose_table import ProseTable
-
         if kind in (None, self.waiting_kind) and self.wait_tables is not None:
             return ProseTable(self.wait_tables.longest_waits.copy())
         return ProseTable(find_longest(self._past(), kind or self.waiting_kind).frame)
@@ -193,8 +188,6 @@ class RunExplanations:
         The cluster has the volumes and resource claims of the run's start. A warning says so if the run had bound pods
         with claims.
         """
-        from k8slab.experiments.explain.clusters import cluster_at
-
         return cluster_at(self._past(), self._time(time))
 
     def _time(self, time: str | float) -> int:
@@ -214,8 +207,6 @@ class RunExplanations:
 
     def _saved_explanation(self, name: str | None, at: str | float | None, kind: str | None) -> RunExplanation:
         """Return the saved cause of one of the longest waits. Raises InputError for all else, which needs the run."""
-        from k8slab.experiments.explain.result import RunExplanation
-
         rows = self.longest_waits()
         rows = rows if name is None else rows[rows["name"] == str(name)]
         if at is not None or kind not in (None, self.waiting_kind) or not len(rows):

@@ -31,7 +31,9 @@ from k8slab.experiments.seeds import seed_list
 from k8slab.units import duration_ns
 lazy from k8slab.datasets.suites.catalog import SuiteLike
 lazy from k8slab.datasets.suites.suite import Suite
+lazy from k8slab.experiments.suites.queues import SUITE_QUEUES, QueueRuns, contestant
 lazy from k8slab.experiments.suites.result import SuiteComparison
+lazy from k8slab.experiments.suites.runs import checked_suite, run_suite
 lazy from k8slab.simulation.kueue.settings import Kueue
 lazy from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
@@ -146,8 +148,6 @@ def replay(
     True
     """
     if suite is not None:
-        from k8slab.experiments.suites.runs import checked_suite
-
         set_by_suite = {
             "trace": trace,
             "cluster": cluster,
@@ -204,9 +204,6 @@ def _replay_suite(
     progress: bool,
 ) -> SuiteComparison:
     """Run `replay` on each input of a suite."""
-    from k8slab.experiments.suites.queues import SUITE_QUEUES, QueueRuns, contestant
-    from k8slab.experiments.suites.runs import run_suite
-
     policies = _named_queues(as_queues(SUITE_QUEUES if queues is None else queues), [])
     Question(baseline=baseline).check_baseline([policy.name for policy in policies])
     return run_suite(

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 import numpy as np
+lazy import matplotlib.pyplot as plt
 lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
@@ -216,8 +217,6 @@ def elasticity(result: Backtest, name: str | None = None) -> Figure:
     InputError
         If the simulation had no such reporter.
     """
-    import matplotlib.pyplot as plt
-
     names = _elasticity_reporters(result)
     if not names:
         raise InputError(

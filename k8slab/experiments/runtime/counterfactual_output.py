@@ -22,7 +22,9 @@ from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.runtime.setting_text import object_rows, value_text, without_internal_labels
 from k8slab.units import counted, format_duration
+lazy from k8slab.analysis.page import section
 lazy from k8slab.experiments.explain.result import RunExplanation
+lazy from k8slab.experiments.result_report import differences_sections, page
 lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
 lazy from k8slab.experiments.runtime.simulation import Simulation
 
@@ -218,9 +220,6 @@ def _difference_text(row: Any) -> str:
 
 def render(result: Counterfactual, difference: RunExplanation | None) -> str:
     """Return the report as HTML with embedded plots."""
-    from k8slab.analysis.page import section
-    from k8slab.experiments.result_report import differences_sections, page
-
     changed = list(dict.fromkeys([*result.leading_metrics, *result.changed_metrics]))
     first, second = result.names
     text = (

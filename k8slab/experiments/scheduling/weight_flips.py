@@ -43,8 +43,6 @@ def weight_flips(
     InputError
         If a factor is negative or not finite, or `every` is less than 1.
     """
-    import pandas as pd
-
     if every < 1:
         raise InputError(f"every={every!r}: expected 1 or more")
     for factor in factors:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final, Literal, NamedTuple
 
 import numpy as np
+lazy from scipy.special import ndtr, stdtrit
 
 from k8slab.analysis.trials import statistics
 from k8slab.analysis.trials.statistics import CONFIDENCE, Interval
@@ -57,8 +58,6 @@ def interquartile_interval(values: Floats) -> Interval:
 
     The seeds of each input are resampled separately. The percentiles are expanded as in `bootstrap_mean`.
     """
-    from scipy.special import ndtr, stdtrit
-
     inputs, seeds = values.shape
     mean = interquartile_mean(values)
     if seeds < MIN_SEEDS_FOR_INTERVAL:

@@ -14,6 +14,9 @@ from time import monotonic
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
+lazy from urllib3 import Timeout
+lazy from urllib3.exceptions import HTTPError, ProxyError, ReadTimeoutError
+
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.object_store import (
     AccessDenied,
@@ -170,8 +173,6 @@ class Connection:
     def _send(
         self, method: str, path: str, timeout_s: float, query: Any, body: Any, patch_type: str, may_retry: bool = True
     ) -> Any:
-        from urllib3 import Timeout
-
         content_type = patch_type if method == "PATCH" else "application/json"
         headers = {"Accept": "application/json", "Content-Type": content_type, "User-Agent": "k8slab"}
         login, authorization = self._credentials()
@@ -219,8 +220,6 @@ class Connection:
 
     @contextmanager
     def _translating(self) -> Iterator[None]:
-        from urllib3.exceptions import HTTPError
-
         try:
             yield
         except (HTTPError, HTTPException, OSError) as error:
@@ -229,8 +228,6 @@ class Connection:
             raise Unauthenticated("the token has invalid characters. Check the kubeconfig.") from None
 
     def _transport_error(self, error: Exception) -> StoreError:
-        from urllib3.exceptions import ProxyError, ReadTimeoutError
-
         proxy = self._login.configuration.proxy
         target = f"{self.server} through the proxy {proxy_name(proxy)}" if proxy else self.server
         if isinstance(error, ProxyError):

@@ -11,6 +11,11 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+lazy import yaml
+lazy from kubernetes import client, config
+lazy from kubernetes.client import Configuration
+lazy from kubernetes.config.kube_config import ConfigNode, KubeConfigLoader
+
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError
 from k8slab.extras import require
@@ -35,8 +40,6 @@ class Login(NamedTuple):
 def load_configuration(kubeconfig: str | os.PathLike[str] | None, context: str | None) -> Login:
     """Read the server and the credentials. Without a path, search as kubectl does, and then use a pod's account."""
     require("kubernetes", "kubernetes", "Connecting to a cluster")
-    from kubernetes import client, config
-
     if paths := _paths(kubeconfig, context):
         with _reading(paths):
             merged = _merged(paths)
@@ -50,9 +53,6 @@ def load_configuration(kubeconfig: str | os.PathLike[str] | None, context: str |
 
 def _log_in(merged: Any, context: str, paths: str) -> Login:
     """Apply a context. The client is given the result of a plugin, which it would run for every request near expiry."""
-    from kubernetes.client import Configuration
-    from kubernetes.config.kube_config import KubeConfigLoader
-
     with _reading(paths):
         config, expires_ns = deepcopy(merged), NEVER
         renew = partial(_log_in, merged, context, paths)
@@ -146,9 +146,6 @@ def _merged(paths: str) -> Any:
 
     The client's own merger reads them in the locale's encoding, rejects empty ones, and takes the last context.
     """
-    import yaml
-    from kubernetes.config.kube_config import ConfigNode
-
     entries: dict[str, dict[str, Any]] = {"clusters": {}, "contexts": {}, "users": {}}
     current = ""
     for path in paths.split(os.pathsep):

@@ -6,6 +6,10 @@ import ssl
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
+lazy import urllib3
+lazy from kubernetes.client.rest import should_bypass_proxies
+lazy from urllib3.contrib.socks import SOCKSProxyManager
+
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.infrastructure.addresses import is_loopback
@@ -15,8 +19,6 @@ _POOL_SIZE: Final = 64
 
 def choose_proxy(configuration: Any, proxy_url: str, origin: str) -> str | None:
     """Return the kubeconfig's `proxy_url`, or else the proxy of the environment, which never applies to loopback."""
-    from kubernetes.client.rest import should_bypass_proxies
-
     server, proxy = urlsplit(configuration.host), proxy_url
     is_exempt = is_loopback(server.hostname) or should_bypass_proxies(server.geturl(), configuration.no_proxy or "")
     if not (proxy or is_exempt):
@@ -43,8 +45,6 @@ def proxy_name(proxy: str) -> str:
 
 def connection_pool(configuration: Any) -> Any:
     """Return a urllib3 pool manager for the client's `Configuration`."""
-    import urllib3
-
     context = _tls_context(configuration)
     name = configuration.tls_server_name or None
     options: dict[str, Any] = {"maxsize": _POOL_SIZE, "ssl_context": context, "server_hostname": name}
@@ -54,8 +54,6 @@ def connection_pool(configuration: Any) -> Any:
     user, password = unquote(proxy.username or ""), unquote(proxy.password or "")
     if proxy.scheme.startswith("socks"):
         require("socks", "kubernetes", "A SOCKS proxy")
-        from urllib3.contrib.socks import SOCKSProxyManager
-
         # The proxy resolves the server's name, which may exist only behind it.
         url = proxy_name(proxy._replace(scheme="socks5h").geturl())
         return SOCKSProxyManager(url, user or None, password or None, **options)

@@ -5,11 +5,14 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Self
 
+lazy from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest, start_http_server
+
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.infrastructure.addresses import LOOPBACK, Address
 from k8slab.infrastructure.prometheus.status import ObservedOrchestrator
 from k8slab.validation import check_integer
+lazy from k8slab.infrastructure.prometheus.metrics import OrchestratorMetrics, SchedulerMetrics
 
 
 class _Endpoint:
@@ -17,8 +20,6 @@ class _Endpoint:
 
     def __init__(self, feature: str) -> None:
         require("prometheus_client", "prometheus", feature)
-        from prometheus_client import CollectorRegistry, ProcessCollector
-
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
         self.port: int | None = None
@@ -26,8 +27,6 @@ class _Endpoint:
         self._cleanup = ExitStack()
 
     def _serve(self, host: str, port: int) -> None:
-        from prometheus_client import start_http_server
-
         port = check_integer(port, "the metrics port", 0, 65535)
         if not isinstance(host, str) or not host:
             raise InputError(f'the metrics host is {host!r}; expected an address such as "{LOOPBACK}"')
@@ -43,8 +42,6 @@ class _Endpoint:
 
     def text(self) -> str:
         """Return the current metrics in Prometheus's text format."""
-        from prometheus_client import generate_latest
-
         return generate_latest(self.registry).decode()
 
     def close(self) -> None:
@@ -105,8 +102,6 @@ class PrometheusExporter(_Endpoint):
         if not hasattr(orchestrator, "set_observer"):
             raise InputError(f"got a {type(orchestrator).__name__}; expected a KubernetesOrchestrator")
         super().__init__("PrometheusExporter")
-        from k8slab.infrastructure.prometheus.metrics import OrchestratorMetrics
-
         orchestrator.set_observer(OrchestratorMetrics(self.registry, orchestrator))
         self._cleanup.callback(orchestrator.set_observer, None)
         try:
@@ -122,7 +117,5 @@ class SchedulerExporter(_Endpoint):
 
     def __init__(self, scheduler_name: str, port: int, host: str = LOOPBACK) -> None:
         super().__init__("--metrics-port")
-        from k8slab.infrastructure.prometheus.metrics import SchedulerMetrics
-
         self.observer = SchedulerMetrics(self.registry, scheduler_name)
         self._serve(host, port)

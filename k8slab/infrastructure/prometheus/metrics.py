@@ -9,8 +9,8 @@ import logging
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-lazy from prometheus_client import CollectorRegistry
-lazy from prometheus_client.core import Metric
+lazy from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+lazy from prometheus_client.core import GaugeMetricFamily, Metric
 
 from k8slab.domain.models import ConsensusRole, PodPhase, SelfHealingEvent
 from k8slab.errors import K8slabError
@@ -33,8 +33,6 @@ class _AttemptMetrics:
     """Counts and times scheduling attempts, and counts preemptions."""
 
     def __init__(self, registry: CollectorRegistry, profile: str) -> None:
-        from prometheus_client import Counter, Histogram
-
         labels = ["result", "profile"]
         counts = Counter("scheduler_schedule_attempts", "Attempts to schedule a pod.", labels, registry=registry)
         durations = Histogram(
@@ -67,8 +65,6 @@ class SchedulerMetrics(_AttemptMetrics):
     """The `SchedulerObserver` of `k8slab scheduler`. Its name is also that of its profile and its Lease."""
 
     def __init__(self, registry: CollectorRegistry, scheduler_name: str) -> None:
-        from prometheus_client import Gauge
-
         super().__init__(registry, scheduler_name)
         pending = Gauge(*_PENDING, ["queue"], registry=registry)
         self._queues = [pending.labels(queue) for queue in _QUEUES]
@@ -86,8 +82,6 @@ class OrchestratorMetrics(_AttemptMetrics):
     """An `OrchestratorObserver` that counts events, and a collector that reads the gauges at each scrape."""
 
     def __init__(self, registry: CollectorRegistry, orchestrator: ObservedOrchestrator) -> None:
-        from prometheus_client import Counter
-
         super().__init__(registry, orchestrator.scheduler.policy.name)
         self._orchestrator = orchestrator
         self._unschedulable = 0
@@ -114,8 +108,6 @@ class OrchestratorMetrics(_AttemptMetrics):
         self._healing.get(event.event_type, self._healing["other"]).inc()
 
     def collect(self) -> Iterator[Metric]:
-        from prometheus_client.core import GaugeMetricFamily
-
         yield from self._consensus_gauges()
         try:
             status = cluster_status(self._orchestrator)
@@ -128,8 +120,6 @@ class OrchestratorMetrics(_AttemptMetrics):
             yield from self._cluster_gauges(status)
 
     def _consensus_gauges(self) -> Iterator[Metric]:
-        from prometheus_client.core import GaugeMetricFamily
-
         consensus = self._orchestrator.consensus
         role, term = consensus.standing
         yield _gauge(*_LEADING, "name", {"k8slab": role is ConsensusRole.LEADER})
@@ -152,8 +142,6 @@ class OrchestratorMetrics(_AttemptMetrics):
 
 
 def _gauge(name: str, description: str, label: str, values: Mapping[str, float]) -> Metric:
-    from prometheus_client.core import GaugeMetricFamily
-
     family = GaugeMetricFamily(name, description, labels=[label])
     for label_value, value in values.items():
         family.add_metric([label_value], float(value))

@@ -72,8 +72,6 @@ def workloads_of(responses: Iterable[Any], origin: str) -> pd.DataFrame:
     >>> workloads_of([[{"metric": labels, "values": [[60, "1.5"]]}]], "x").columns.tolist()
     ['shop/web']
     """
-    import pandas as pd
-
     columns = {}
     for labels, samples in _samples_by_labels(responses, origin).items():
         name = workload_name(json.loads(labels), origin)
@@ -115,8 +113,6 @@ def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]
 
 def samples_table(responses: Iterable[Any], origin: str) -> pd.DataFrame:
     """Return a row for each distinct sample, with a column for each label, the Unix time and the value."""
-    import pandas as pd
-
     parts = [
         pd.DataFrame({**{key: str(text) for key, text in labels.items()}, "time": seconds, "value": values})
         for labels, seconds, values in labeled_series(responses, origin)
@@ -223,8 +219,6 @@ def _samples_by_labels(responses: Iterable[Any], origin: str) -> dict[str, list[
 
 
 def _series(samples: list[Any], origin: str) -> pd.Series[float]:
-    import pandas as pd
-
     times_s, values = np.array([_parse_sample(sample, origin) for sample in samples]).reshape(-1, 2).T
     # Prometheus stores whole milliseconds.
     index = pd.to_datetime(np.rint(times_s * 1000).astype(np.int64), unit="ms", utc=True).as_unit("ns")

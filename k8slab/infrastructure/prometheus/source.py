@@ -239,8 +239,6 @@ class PrometheusSource:
         self, query: str, start: Time, end: Time | None, step: str | float, read: Callable[[Iterable[Any], str], Any]
     ) -> Any:
         """Return the series or the frame that `read` makes of the responses, with one row per step."""
-        import pandas as pd
-
         step_ms = duration_ns(step, "step", least_ns=MILLISECOND_NS) // MILLISECOND_NS
         times_ms = _evaluation_times(start, end, step_ms)
         responses = self._responses(query, times_ms, POINTS_PER_REQUEST, json.loads)
@@ -393,8 +391,6 @@ def _evaluation_times(start: Time, end: Time | None, step_ms: int) -> range:
 
 
 def _unix_ms(value: Time, where: str) -> int:
-    import pandas as pd
-
     with suppress(ValueError, TypeError, OverflowError):
         parsed = pd.to_datetime(value, utc=True, **({"unit": "s"} if is_number(value) else {"format": "ISO8601"}))
         if parsed is not pd.NaT:

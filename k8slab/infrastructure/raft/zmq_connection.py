@@ -17,6 +17,9 @@ from collections.abc import Callable, Mapping
 from time import monotonic
 from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 
+lazy from zmq.utils import z85
+lazy from zmq.utils.monitor import recv_monitor_message
+
 from k8slab.domain.raft import Entry, Envelope, Message, Snapshot
 from k8slab.domain.raft.errors import MemberStopped
 from k8slab.domain.raft.messages import Kind
@@ -59,7 +62,6 @@ class _KeyPair(NamedTuple):
     @classmethod
     def of(cls, material: bytes) -> _KeyPair:
         import zmq
-        from zmq.utils import z85
 
         private = z85.encode(material)
         return cls(zmq.curve_public(private), private)
@@ -101,7 +103,6 @@ class _Peer:
 
     def read_event(self) -> None:
         import zmq
-        from zmq.utils.monitor import recv_monitor_message
 
         event = recv_monitor_message(self.monitor)["event"]
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
@@ -244,8 +245,6 @@ class ZmqConnection:
             self._deliver(self._inbox.recv())
 
     def _authenticate(self) -> None:
-        from zmq.utils import z85
-
         version, request, _domain, _address, _identity, mechanism, *credentials = self._authenticator.recv_multipart()
         accepted = (
             self._keys is not None

@@ -95,8 +95,6 @@ class ZmqNetwork:
         InputError
             If the member has no address, or cannot listen on it.
         """
-        from k8slab.infrastructure.raft.zmq_connection import ZmqConnection
-
         if member not in self._addresses:
             raise UnknownName("member", member, self._addresses, "Add its address to ZmqNetwork.")
         if member in self._connections:

@@ -8,6 +8,7 @@ import sqlite3
 from typing import Any, Final
 
 import sqlalchemy as sa
+lazy import psycopg
 
 from k8slab.domain.object_store import StoreError
 from k8slab.errors import InputError
@@ -68,7 +69,6 @@ def _sqlite_engine(url: sa.URL, shown: ServerUrl) -> sa.Engine:
 
 def _postgresql_engine(url: sa.URL, timeout_s: float) -> sa.Engine:
     require("psycopg", "sql", "SqlStorage on PostgreSQL")
-    import psycopg
 
     class Connection(psycopg.Connection[Any]):
         """Gives up on a server that has stopped answering, which the server's own timeouts cannot detect."""

@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Final
 
 import sqlalchemy as sa
+lazy from alembic import command
+lazy from alembic.config import Config
 
 from k8slab.domain.object_store import NewerSchema
 from k8slab.infrastructure.sql.session import Session
@@ -69,9 +71,6 @@ def stored_format(session: Session) -> int:
 
 
 def _run_migrations(connection: sa.Connection) -> None:
-    from alembic import command
-    from alembic.config import Config
-
     config = Config(attributes={"connection": connection, "version_table": VERSION_TABLE})
     config.set_main_option("script_location", str(Path(__file__).with_name("migrations")).replace("%", "%%"))
     with _ALEMBIC_LOCK:

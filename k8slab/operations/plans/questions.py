@@ -22,8 +22,15 @@ from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.adoption.node_autoscalers.group_members import group_name
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.validation import check_integer, check_number
+lazy from k8slab.operations.plans.consolidation import consolidate
 lazy from k8slab.operations.plans.effort import Effort
+lazy from k8slab.operations.plans.make_room import make_room
+lazy from k8slab.operations.plans.new_nodes.cheapest import Survive
+lazy from k8slab.operations.plans.new_nodes.left_out import plan_usual_types
+lazy from k8slab.operations.plans.reserves import Reserves
+lazy from k8slab.operations.plans.sizing.question import plan_with_requests
 lazy from k8slab.operations.plans.sizing.trial import Trial
+lazy from k8slab.operations.plans.stranded import as_accepted, with_accepted
 lazy from k8slab.simulation.workloads.usage_input import UsageLike
 
 type Requests = UsageLike | Mapping[str, Any]
@@ -126,10 +133,6 @@ class PlanQuestions(ABC):
         InputError
             If an argument is invalid, or `requests` applies to no workload.
         """
-        from k8slab.operations.plans.consolidation import consolidate
-        from k8slab.operations.plans.reserves import Reserves
-        from k8slab.operations.plans.stranded import as_accepted, with_accepted
-
         _check_reserves(headroom, survive)
         accepted = as_accepted(accept, survive)
         prices = None if catalogue is None else as_catalogue(catalogue, "consolidate", self._baseline().dump)
@@ -215,10 +218,6 @@ class PlanQuestions(ABC):
         InputError
             If an argument is invalid, or no instance type has room for the DaemonSet pods.
         """
-        from k8slab.operations.plans.new_nodes.cheapest import Survive
-        from k8slab.operations.plans.new_nodes.left_out import plan_usual_types
-        from k8slab.operations.plans.stranded import as_accepted, with_accepted
-
         if catalogue is None:
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
         types = as_catalogue(catalogue, "cheapest_nodes", self._baseline().dump)
@@ -274,8 +273,6 @@ class PlanQuestions(ABC):
         InputError
             If the name is unknown or ambiguous, or the manifests add no pod.
         """
-        from k8slab.operations.plans.make_room import make_room
-
         limits = self._effort(effort)
         ask = partial(make_room, self._baseline(), workload, namespace, limits)
         return limits.answer(partial(ask, move_local_data=move_local_data, allow=as_allowed(allow, MOVES)))
@@ -285,8 +282,6 @@ class PlanQuestions(ABC):
         """Return the cluster without a change."""
 
     def _effort(self, factor: float) -> Effort:
-        from k8slab.operations.plans.effort import Effort
-
         baseline = self._baseline()
         return Effort(factor, baseline.seed, progress=baseline.progress)
 
@@ -299,8 +294,6 @@ class PlanQuestions(ABC):
         rule: SizingRule,
         exclude: Names = (),
     ) -> P:
-        from k8slab.operations.plans.sizing.question import plan_with_requests
-
         if requests is None and (exclude or rule != SizingRule.of()):
             raise InputError("exclude, percentile, margin and floor require requests, the usage that they apply to")
         baseline = self._baseline()

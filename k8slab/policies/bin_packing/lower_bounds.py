@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 import numpy as np
+lazy from scipy.sparse import csr_matrix
+lazy from scipy.sparse.csgraph import connected_components, maximum_bipartite_matching
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.kernels.bin_packing.bounds import select_without_triples
@@ -50,9 +52,6 @@ def incompatible_bound(instance: Instance) -> int:
 
 def matching_bound(instance: Instance) -> int:
     """If no three of some items fit together, they need one bin each, less one for each pair of a maximum matching."""
-    from scipy.sparse import csr_matrix
-    from scipy.sparse.csgraph import connected_components, maximum_bipartite_matching
-
     largest = _largest_classes(instance)
     items = np.repeat(largest, np.minimum(instance.counts[largest], _MAX_COMPARED))[:_MAX_COMPARED]
     sizes = instance.sizes[items]

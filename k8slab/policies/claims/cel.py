@@ -11,6 +11,8 @@ from fractions import Fraction
 from functools import cache, lru_cache
 from typing import Any, Final
 
+lazy import celpy
+
 from k8slab.domain.claims.objects import Attribute, Device
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.extras import require
@@ -98,8 +100,6 @@ def _evaluate(expression: str, driver: str, attributes: tuple[Attribute, ...], s
 @cache
 def _library() -> Any:
     require("celpy", "dra", "Allocating devices to a pod's resource claims")
-    import celpy
-
     return celpy
 
 

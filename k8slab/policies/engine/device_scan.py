@@ -114,8 +114,6 @@ def scan_inputs(
     policy, device_filter, device_scores = split_device_plugins(policy, nodes)
     if device_filter is None:
         return policy, policy.snapshot(nodes, pods), None
-    from k8slab.policies.engine.device_scores import ScoredDevices
-
     # The last filter is GpuDeviceFit, whose own device table would only be replaced.
     snapshot = replace(policy, filters=policy.filters[:-1]).snapshot(nodes, pods)
     snapshot.devices = devices = ScoredDevices(snapshot, device_filter, device_scores)

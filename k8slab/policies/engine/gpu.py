@@ -12,6 +12,7 @@ from k8slab.policies import plugins
 from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.results import Decisions
+lazy from k8slab.kernels.scheduling import gpu
 
 _SUPPORTED_FILTERS: Final = (
     plugins.NodeUnschedulable,
@@ -32,8 +33,6 @@ def place_by_devices(run: PlacementRun, report: Callable[[int], None]) -> Decisi
     """Place all pods as `place_stepwise` would. Return None, and change nothing, if this path does not apply."""
     if not _is_supported(run):
         return None
-    from k8slab.kernels.scheduling import gpu
-
     snapshot, table = run.snapshot, run.snapshot.devices
     columns, pods = snapshot.nodes, snapshot.pods
     free = columns.allocatable - columns.requested

@@ -16,7 +16,16 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.policies.engine.compiled import group_equal_rows
-lazy from k8slab.kernels.scheduling.inter_pod import InterPodTables
+lazy from k8slab.kernels.scheduling.group_forest import FANOUT
+lazy from k8slab.kernels.scheduling.inter_pod import (
+    AFFINITY,
+    ANTI_AFFINITY,
+    HARD_SPREAD,
+    INCREMENTS,
+    PREFERRED,
+    SOFT_SPREAD,
+    InterPodTables,
+)
 lazy from k8slab.kernels.scheduling.scan import NodeUsage, StaticTables
 
 Ints32 = npt.NDArray[np.int32]
@@ -83,8 +92,6 @@ class Grouping:
 
     def levels(self) -> tuple[Ints, Ints]:
         """Return the first row of each level of each tree, int64[G, levels], and the tree heights, int64[G]."""
-        from k8slab.kernels.scheduling.group_forest import FANOUT
-
         offset, levels = [self.first], np.ones_like(self.size)
         rows, next_row = self.size, self.leaves
         while (rows > 1).any():
@@ -115,8 +122,6 @@ def table_rows(inter_pod: InterPodTables, table: int) -> Ints:
 
 def _reads(inter_pod: InterPodTables, selector_classes: int) -> Ints:
     """Return int64[., 4]: the selector class, counter, layout and inter-pod table row of every read."""
-    from k8slab.kernels.scheduling.inter_pod import AFFINITY, ANTI_AFFINITY, HARD_SPREAD, PREFERRED, SOFT_SPREAD
-
     parts = [np.zeros((0, 4), dtype=np.int64)]
     for table in (HARD_SPREAD, SOFT_SPREAD, ANTI_AFFINITY, AFFINITY, PREFERRED):
         rows, sizes = table_rows(inter_pod, table), np.diff(inter_pod.start[table])[:selector_classes]
@@ -134,8 +139,6 @@ def _groups(inter_pod: InterPodTables, reads: Ints, static_tables: StaticTables)
     The layouts by which a spread score counts domains always define groups. The others are added, coarsest first, while
     the number of groups stays small.
     """
-    from k8slab.kernels.scheduling.inter_pod import SOFT_SPREAD
-
     soft, layout = table_rows(inter_pod, SOFT_SPREAD), inter_pod.layout
     nodes = layout.shape[1] if len(layout) else static_tables.allowed.shape[1]
     required = {int(row) for row in np.unique(soft[:, [2, 4]]) if row >= 0}
@@ -162,8 +165,6 @@ def _refine(group: Ints, columns: list[npt.NDArray[Any]]) -> Ints:
 
 
 def _leaves(group: Ints) -> dict[str, Any]:
-    from k8slab.kernels.scheduling.group_forest import FANOUT
-
     size = np.bincount(group)
     padded = np.where(size > 1, -(-size // FANOUT) * FANOUT, size)
     first = np.cumsum(padded) - padded
@@ -178,8 +179,6 @@ def _leaves(group: Ints) -> dict[str, Any]:
 
 def _list_starts(reads: Ints, inter_pod: InterPodTables, usage: NodeUsage, pods_per_selector: Ints) -> Ints:
     """Return the start of each selector class's list, int64[K + 1], sized for all nodes that can become marked."""
-    from k8slab.kernels.scheduling.inter_pod import INCREMENTS
-
     increments, selector_classes = table_rows(inter_pod, INCREMENTS), len(pods_per_selector)
     selector_of_row = np.repeat(np.arange(selector_classes), np.diff(inter_pod.start[INCREMENTS])[:selector_classes])
     expected_pods = np.bincount(

@@ -39,10 +39,18 @@ from k8slab.policies.plugins.pod_topology_spread import SpreadCount
 from k8slab.policies.results import Decisions
 from k8slab.policies.selection.counters import Layout
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
-lazy from k8slab.kernels.scheduling.inter_pod import InterPodTables
+lazy from k8slab.kernels.scheduling import sampling
+lazy from k8slab.kernels.scheduling import scan as kernels
+lazy from k8slab.kernels.scheduling.inter_pod import (
+    AFFINITY,
+    ANTI_AFFINITY,
+    CONFLICTING_PORTS,
+    HARD_SPREAD,
+    InterPodTables,
+)
 lazy from k8slab.kernels.scheduling.node_plugins import NodePlugins
 lazy from k8slab.kernels.scheduling.sampling import Sample
-lazy from k8slab.kernels.scheduling.scan import NodeUsage, PodClasses
+lazy from k8slab.kernels.scheduling.scan import KEYS, PORTS_KEY, SELECTOR_KEY, NodeUsage, PodClasses
 lazy from k8slab.policies.policy import Policy
 
 STATIC_TABLE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
@@ -167,9 +175,6 @@ class Scan:
 
     def _advance(self, start: int, stop: int) -> int:
         """Run the kernel up to `stop`, or to a pod that needs preemption. Return the index of the next pod."""
-        from k8slab.kernels.scheduling import sampling
-        from k8slab.kernels.scheduling import scan as kernels
-
         run, args = self._run, self._arguments(start, stop)
         if self._sample is None:
             return int(kernels.place_by_scan(*args, run.chosen, self._node_plugins, None))
@@ -218,9 +223,6 @@ class Scan:
 
     def _is_resource_only(self, pod: int) -> bool:
         """Return whether only resources, and no inter-pod constraint or claim, currently restrict the pod."""
-        from k8slab.kernels.scheduling.inter_pod import AFFINITY, ANTI_AFFINITY, CONFLICTING_PORTS, HARD_SPREAD
-        from k8slab.kernels.scheduling.scan import PORTS_KEY, SELECTOR_KEY
-
         if self._snapshot.pods.spec(pod).claims is not None:
             return False
         if not (len(self._usage.ports) or len(self._usage.totals)):
@@ -262,8 +264,6 @@ class Scan:
                 yield number, slot, increment
 
     def _read_usage(self) -> NodeUsage:
-        from k8slab.kernels.scheduling.scan import NodeUsage
-
         snapshot = self._snapshot
         units = self._problem.units
         counts, totals = self._encoder.counts()
@@ -288,8 +288,6 @@ def _log_table(bits: int) -> Floats:
 
 
 def _sample(run: PlacementRun) -> Sample | None:
-    from k8slab.kernels.scheduling.sampling import Sample
-
     if run.starts is None or run.policy.sampling is None:
         return None
     order = run.snapshot.search_order
@@ -323,8 +321,6 @@ class InterPodEncoder:
 
     def classes(self, problem: EncodedProblem) -> PodClasses:
         """Return the pod classes. The caller fills in their rows in the static tables."""
-        from k8slab.kernels.scheduling.scan import KEYS, PORTS_KEY, SELECTOR_KEY, PodClasses
-
         fit = next(item for item in self._policy.filters if isinstance(item, plugins.NodeResourcesFit))
         key = np.zeros((KEYS, problem.classes), dtype=np.int64)
         key[SELECTOR_KEY], key[PORTS_KEY] = self.keys()
@@ -347,8 +343,6 @@ class InterPodEncoder:
 
     def tables(self) -> InterPodTables:
         """Build all inter-pod tables."""
-        from k8slab.kernels.scheduling.inter_pod import InterPodTables
-
         scores = [score for score, _ in self._policy.scores]
         filters = self._policy.filters
         spread = plugins.PodTopologySpread

@@ -54,8 +54,6 @@ def static_tables(
     policy : one profile
     bonus  : float64[N]  the scores that are the same for all pods
     """
-    from k8slab.kernels.scheduling.scan import StaticTables
-
     scores = {type(score): (score, weight) for score, weight in active_scores(policy, snapshot)}
     specs, tolerations = [snapshot.pods.spec(pod) for pod in samples], snapshot.pods.tolerations.codes[samples].tolist()
     allowed, bonuses, taints, preferences = tables = [DistinctRows() for _ in range(4)]

@@ -24,6 +24,7 @@ from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Decision, NodeAffinity, NodeName, NodeUnschedulable, TaintToleration
 from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import SchedulingSnapshot
+lazy from k8slab.kernels.scheduling.least_used import place_least_used
 
 _NODE_FILTERS: Final = (NodeUnschedulable(), NodeName(), TaintToleration(), NodeAffinity())
 _NODE_EVENTS: Final = frozenset(code for code, name in enumerate(EVENT_TYPES) if name.startswith("NODE_"))
@@ -66,8 +67,6 @@ class LeastUsedScan:
         self._decided += len(pods)
         reason = _SMALL
         if not self._numpy_decisions or (self._decided > self._numpy_decisions and len(nodes) >= _KERNEL_NODES):
-            from k8slab.kernels.scheduling.least_used import place_least_used
-
             try:
                 with without_compiling() if self._numpy_decisions else nullcontext():
                     place_least_used(*arrays)

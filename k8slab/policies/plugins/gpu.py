@@ -20,6 +20,8 @@ from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.plugins.gpu_fit import NO_DEVICES, WRONG_MODEL, GpuDeviceFit, has_accepted_model
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.validation import check_integer
+lazy from k8slab.kernels.scheduling import gpu
+lazy from k8slab.policies.devices import DeviceTable
 
 CHOICES: Final = ("fullest", "fragmented", "random")
 
@@ -99,8 +101,6 @@ class GpuDevices(GpuDeviceFit):
         InputError
             If a pod requests a share of GPU memory.
         """
-        from k8slab.policies.devices import DeviceTable
-
         names = snapshot.nodes.schema.names
         if GPU_MEMORY in names:
             _reject_memory_requests(snapshot.pods, names.index(GPU_MEMORY))
@@ -159,8 +159,6 @@ class GpuScore:
 
     def raw(self, decision: Decision) -> Floats:
         """Return each node's integer score."""
-        from k8slab.kernels.scheduling import gpu
-
         score = decision.snapshot.devices.scores(decision.pod, getattr(gpu, self.kernel))
         return np.asarray(decision.at(score), dtype=np.float64)
 

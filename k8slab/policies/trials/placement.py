@@ -16,6 +16,7 @@ from k8slab.policies.selection.specs import spec_table
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.policies.trials.trial import Trial
 lazy from k8slab.policies.resident.tables import ResidentTables
+lazy from k8slab.policies.trials.compiled import CompiledTrial
 
 
 class TrialPlacement:
@@ -63,6 +64,4 @@ class TrialPlacement:
         is_prepared = tables.prepare(classes, samples)
         if not is_prepared:
             return None
-        from k8slab.policies.trials.compiled import CompiledTrial
-
         return CompiledTrial(self._policy, self._state, tables, classes, samples)

@@ -18,6 +18,7 @@ from k8slab.simulation.changes.autoscalers import higher_maximum
 from k8slab.simulation.changes.nodes import larger_nodes, more_nodes
 from k8slab.units import scaled_up
 from k8slab.validation import check_number
+lazy from k8slab.simulation.kueue.building import quota_resources
 lazy from k8slab.simulation.kueue.settings import Kueue
 lazy from k8slab.simulation.runtime.settings import RunInputs
 
@@ -166,8 +167,6 @@ def flavors_of_node(config: KueueConfig, cluster: Cluster, row: int) -> set[str]
 
 def _quota_amounts(config: KueueConfig, cluster: Cluster, row: int) -> dict[str, int]:
     """Return the allocatable resources of a node, with the names and units of the quotas."""
-    from k8slab.simulation.kueue.building import quota_resources
-
     names = cluster.schema.names
     allocatable = cluster.allocatable[:, row].tolist()
     amounts = {name: allocatable[column] // unit for column, name, unit in quota_resources(names, config)}

@@ -155,8 +155,6 @@ class InstanceCatalogue(SuggestsKeys[InstanceType]):
         OutputError
             If the file cannot be written.
         """
-        import pandas as pd
-
         file = _as_path(path, "write")
         if file.suffix.lower() != ".csv":
             raise InputError(f"cannot write the catalogue {str(file)!r}: expected a .csv file")
@@ -211,8 +209,6 @@ class InstanceCatalogue(SuggestsKeys[InstanceType]):
         pandas.DataFrame
             One row per instance type. See the `instance_types` frame for the columns.
         """
-        import pandas as pd
-
         names = dict.fromkeys(name for entry in self.values() for name in entry.amounts())
         frame: dict[str, Any] = {
             "instance_type": list(self),

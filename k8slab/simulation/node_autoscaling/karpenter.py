@@ -56,7 +56,9 @@ from k8slab.simulation.runtime.fast_forward import attach_cloud
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_positive, check_unique, error_context, is_integer
+lazy from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
 lazy from k8slab.application.node_autoscaling.karpenter.controller import KarpenterConfig
+lazy from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 
 POOL_LABEL: Final = "karpenter.sh/nodepool"
 # The maximum size of each of a pool's groups. In practice, the pool's resource limits bound its size.
@@ -514,8 +516,6 @@ class Karpenter:
         KarpenterConfig
             The settings, with durations in ns.
         """
-        from k8slab.application.node_autoscaling.karpenter.controller import KarpenterConfig
-
         ns = {key: duration_ns(getattr(self, key)) for key in _DURATION_FIELDS}
         if ns["batch_idle"] > ns["batch_max"]:
             raise InputError(f"{self}: batch_idle={self.batch_idle!r} is above batch_max={self.batch_max!r}")
@@ -553,9 +553,6 @@ class Karpenter:
 
         Raises InputError if a pool limits an unknown resource, or an instance type cannot fit its DaemonSets.
         """
-        from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
-        from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
-
         world.calendar.add_period("Karpenter, poll", duration_ns(self.poll))
         pools = sorted(self._pools(), key=lambda pool: (pool.weight, pool.name), reverse=True)
         cloud = Cloud(world, self.groups)

@@ -12,6 +12,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.state.tables import Column
+lazy from k8slab.kernels.runtime.usage_samples import current_samples
 lazy from k8slab.simulation.runtime.world import World
 lazy from k8slab.simulation.workloads.usage_series import Containers
 
@@ -105,8 +106,6 @@ class ContainerShares:
 
     def _evaluate(self, functions: Ints, times_ns: Ints) -> Floats:
         """Return the value of each of these step functions at its entry of `times_ns`."""
-        from k8slab.kernels.runtime.usage_samples import current_samples
-
         # The kernel evaluates function i at `now_ns - origin_ns[i]`, with one `now_ns` for all functions.
         now_ns = 0
         origin_ns = -times_ns

@@ -30,6 +30,7 @@ from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations, is_duration
 from k8slab.units import counted
 lazy from k8slab.analysis.raft.plots import DistributionPlots
+lazy from k8slab.analysis.raft.report import elections_report
 
 Integers = npt.NDArray[np.int64]
 _UNTIL: Final = {
@@ -209,8 +210,6 @@ class Elections(Reported, SuggestsNames):
     @property
     def plot(self) -> DistributionPlots:
         """The plots of this result. `plot()` draws the distribution of the election time."""
-        from k8slab.analysis.raft.plots import DistributionPlots
-
         return DistributionPlots(self, "Election time", counted(self.setup.members, "member"))
 
     @property
@@ -236,8 +235,6 @@ class Elections(Reported, SuggestsNames):
 
     def __k8slab_report__(self) -> str:
         """Return the report as one self-contained HTML page."""
-        from k8slab.analysis.raft.report import elections_report
-
         return elections_report(self)
 
     def _repr_html_(self) -> str:
@@ -256,8 +253,6 @@ class Elections(Reported, SuggestsNames):
         pandas.DataFrame
             One row per trial, with columns trial, time, term, served_share, candidacies and leaders.
         """
-        import pandas as pd
-
         columns = {name: getattr(self, name) for name in ("time", "term", "served_share", "candidacies", "leaders")}
         return pd.DataFrame({"trial": np.arange(len(self.time)), **columns})
 

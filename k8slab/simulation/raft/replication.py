@@ -24,6 +24,7 @@ from k8slab.simulation.raft.components import check_component
 from k8slab.simulation.raft.durations import accepts_durations
 from k8slab.units import counted
 lazy from k8slab.analysis.raft.plots import DistributionPlots
+lazy from k8slab.analysis.raft.report import replication_report
 
 
 @accepts_durations("client_delay", "request_cpu", "message_cpu", "entry_cpu", "heartbeat", ranges=("delay", "disk"))
@@ -175,8 +176,6 @@ class Replication(Reported, SuggestsNames):
     @property
     def plot(self) -> DistributionPlots:
         """The plots of this result. `plot()` draws the distribution of the write latency."""
-        from k8slab.analysis.raft.plots import DistributionPlots
-
         size = f"{counted(self.setup.members, 'member')}, {counted(self.setup.clients, 'client')}"
         return DistributionPlots(self, "Write latency", size)
 
@@ -196,8 +195,6 @@ class Replication(Reported, SuggestsNames):
 
     def __k8slab_report__(self) -> str:
         """Return the report as one self-contained HTML page."""
-        from k8slab.analysis.raft.report import replication_report
-
         return replication_report(self)
 
     def _repr_html_(self) -> str:
@@ -217,8 +214,6 @@ class Replication(Reported, SuggestsNames):
         pandas.DataFrame
             One row per write, with columns write, latency_ms and answered_ms.
         """
-        import pandas as pd
-
         columns = {"latency_ms": self.latency, "answered_ms": self.answered_at}
         return pd.DataFrame({"write": np.arange(len(self.latency)), **columns})
 

@@ -26,6 +26,7 @@ from k8slab.simulation.distributions import Duration
 from k8slab.simulation.raft.durations import check_not_by_link
 from k8slab.units import duration_ns
 from k8slab.validation import check_integer
+lazy from k8slab.simulation.raft.elections import ElectionSetup, run_elections
 
 Range = Duration | Sequence[Duration]
 _BLOCK: Final = 1024
@@ -324,8 +325,6 @@ class StoreRun:
             # A single member elects itself at once, after one disk write.
             low, high = store.ns_range("fsync")
             return [float(time) / MILLISECOND_NS for time in self._faults.uniform(low, high, 64)]
-        from k8slab.simulation.raft.elections import ElectionSetup, run_elections
-
         timeout_ms = store.ns("election_timeout") / MILLISECOND_NS
         disk = sum(store.ns_range("fsync")) / 2 / MILLISECOND_NS
         low, high = store.ns_range("network")

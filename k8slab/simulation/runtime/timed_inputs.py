@@ -10,6 +10,7 @@ from k8slab.domain.dates import with_attributes
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, Metric
 from k8slab.simulation.runtime.settings import RunInputs, custom_controllers
 from k8slab.simulation.workloads.specs import Deployment, Part, PodStream, StatefulSet
+lazy from k8slab.simulation.pod_autoscaling.recorded_metric import as_metric_source
 
 # Takes the name of an input for messages and the input, and returns the input or its replacement.
 Visitor = Callable[[str, Any], Any]
@@ -44,8 +45,6 @@ def visited_settings(inputs: RunInputs, visit: Visitor) -> dict[str, Any]:
 
 def visited_sources(sources: Any, visit: Visitor) -> dict[str, Any]:
     """Return the `metric_sources` of a custom controller, after replacing each."""
-    from k8slab.simulation.pod_autoscaling.recorded_metric import as_metric_source
-
     return {name: visit(f"the metric {name!r}", as_metric_source(source, name)) for name, source in sources.items()}
 
 

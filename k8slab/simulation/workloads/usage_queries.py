@@ -11,6 +11,7 @@ from os import PathLike
 from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.series_file import with_time_column
@@ -75,8 +76,6 @@ def read_range_queries(answers: Mapping[str, Any], mapping: ColumnMapping = UNMA
 
 def _read_answer(answer: Any, origin: str, resource: str, mapping: ColumnMapping) -> tuple[QueriedUsage, CpuUnit]:
     """Read the file, frame or parsed JSON of one query. The warnings of the reader become notices of the result."""
-    import pandas as pd
-
     answer = as_pandas(answer)
     if isinstance(answer, str | PathLike) or hasattr(answer, "read"):
         answer = read_bytes(answer, "a range query")

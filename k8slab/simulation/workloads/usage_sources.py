@@ -7,6 +7,8 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Final
 
+lazy import pandas as pd
+
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
 from k8slab.datasets.tables.usage_samples import WHAT, UsageSamples, read_usage_table
 from k8slab.datasets.traces import usage_formats
@@ -34,8 +36,6 @@ def read_usage_samples(source: Any, format: str | None, mapping: ColumnMapping =
 
 
 def _read_one_source(source: Any, format: str | None, mapping: ColumnMapping) -> UsageSamples:
-    import pandas as pd
-
     if isinstance(source, pd.DataFrame) and format in (None, "table"):
         return read_usage_table(source, mapping)
     if not isinstance(source, str | PathLike):

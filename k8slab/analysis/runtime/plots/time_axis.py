@@ -9,9 +9,11 @@ import numpy as np
 import numpy.typing as npt
 lazy import pandas as pd
 lazy from matplotlib.axes import Axes
+lazy from matplotlib.patches import StepPatch
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
+lazy from k8slab.analysis import style
 lazy from k8slab.analysis.runtime.record import RunRecord
 
 UNIT_SECONDS: Final = {"days": 86_400, "hours": 3600, "minutes": 60, "s": 1}
@@ -44,8 +46,6 @@ def bin_edges(bins: pd.DataFrame, ax: Axes | None = None) -> tuple[np.ndarray, s
 
 def finish_over_time(ax: Axes, title: str, unit: str, y: str, note: str, at_least: float = 0.0) -> Axes:
     """`finish` a plot of amounts over simulated time. Its y axis reaches from zero to the data, or to `at_least`."""
-    from k8slab.analysis import style
-
     style.start_at_zero(ax.yaxis, at_least)
     ax.margins(x=0.0)
     return style.finish(ax, title, f"Simulated time ({unit})", y, note=note)
@@ -59,8 +59,6 @@ def run_caption(run: RunRecord) -> str:
 
 def draw_steps(ax: Axes, values: npt.ArrayLike, edges: npt.ArrayLike, **properties: Any) -> None:
     """Draw a line like `ax.stairs` without a baseline. That method finds the data limits in Python, step by step."""
-    from matplotlib.patches import StepPatch
-
     steps = StepPatch(values, edges, baseline=None, fill=False, **properties)  # type: ignore[arg-type]
     ax.add_artist(steps)
     ax.update_datalim(steps.get_path().vertices)

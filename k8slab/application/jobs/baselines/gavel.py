@@ -13,6 +13,8 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
+lazy from scipy.optimize import linprog
+lazy from scipy.sparse import coo_array
 
 from k8slab.application.jobs.planning import ActiveJob, Bid, Capacity, Division, NodeCapacity, nodes_for
 
@@ -196,9 +198,6 @@ def time_shares(speeds: Floats, job_gpus: Floats, type_gpus: Floats) -> Floats:
 
     speeds : float64[J, T]  0 where a job cannot run
     """
-    from scipy.optimize import linprog
-    from scipy.sparse import coo_array
-
     jobs, types = speeds.shape
     # `usual` is each job's speed on a GPU drawn at random. `service` is what a job gets from all the time on a type.
     usual = speeds @ type_gpus / type_gpus.sum()

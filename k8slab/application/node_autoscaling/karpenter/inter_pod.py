@@ -40,6 +40,11 @@ from k8slab.policies.plugins import NodeResourcesFit
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.cache import TableCache
 lazy from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
+lazy from k8slab.kernels.node_autoscaling.node_claims_inter_pod import (
+    TOO_FEW_HOSTS,
+    find_consolidatable_with_constraints,
+    schedule_with_constraints,
+)
 lazy from k8slab.kernels.trials.tables import Tables
 
 
@@ -106,8 +111,6 @@ class CompiledSimulator:
         max_claims: int,
     ) -> tuple[int, Ints, Mask] | None:
         """Return the result of `RelationalSimulator.run`, or None to decline."""
-        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TOO_FEW_HOSTS
-
         encoding = self._encoded(inputs, marked)
         while encoding is not None:
             result = self._schedule(encoding, inputs, queue, closed, strict=strict, max_claims=max_claims)
@@ -127,8 +130,6 @@ class CompiledSimulator:
         strict: bool,
         max_claims: int,
     ) -> tuple[int, Ints, Mask] | None:
-        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_with_constraints
-
         # The kernel supports only bound volumes, and only with at most one NodeClaim.
         with_claims = queue[encoding.with_claims[queue]]
         volumes = encoding.volumes if len(with_claims) else None
@@ -169,8 +170,6 @@ class CompiledSimulator:
         The search stops at the first candidate that is consolidatable, or has a pod with claims or in `skip`. Returns
         that candidate, or else the number of candidates.
         """
-        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import find_consolidatable_with_constraints
-
         encoding = self._encoded(inputs, marked)
         if encoding is None:
             return begin

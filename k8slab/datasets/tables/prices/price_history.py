@@ -53,8 +53,6 @@ class PriceHistory(NamedTuple):
 
 def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHistory:
     """Read a table, or the AWS CLI's JSON, YAML or text. Raises InputError for a missing column or an invalid cell."""
-    import pandas as pd
-
     table = Table(source, _LAYOUT, _WHAT) if isinstance(source, pd.DataFrame) else _file_table(source)
     table.require("time", "instance_type", PRICE)
     _keep_linux(table)
@@ -83,8 +81,6 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
 
 def _file_table(source: str | PathLike[str]) -> Table:
     """Read a file as the AWS CLI's text output, as an ordinary table, or as JSON or YAML, whichever its start shows."""
-    import pandas as pd
-
     name = source_name(source)
     content = read_bytes(source, _WHAT)
     start = text_start(content)[:400]
@@ -114,8 +110,6 @@ def _aws_text_table(text: str, name: str) -> Table:
 
 def _keep_linux(table: Table) -> None:
     """Keep the prices for Linux if the table has prices for several products."""
-    import pandas as pd
-
     products = pd.Series(table.texts("product"))
     if products.nunique() < 2:
         return

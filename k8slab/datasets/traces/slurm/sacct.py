@@ -97,8 +97,6 @@ def sacct_usage(table: TraceTable) -> pd.DataFrame:
 
     A job's own row has the CPU time of all its steps. Only steps have MaxRSS, which is the peak of their largest task.
     """
-    import pandas as pd
-
     key = table.find("JobID", "JobIDRaw")
     elapsed = table.find("Elapsed", "ElapsedRaw")
     if not (key and elapsed and table.find("TotalCPU", "MaxRSS")):

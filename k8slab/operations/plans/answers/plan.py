@@ -26,6 +26,8 @@ from k8slab.operations.plans.commands.steps import DRAIN as DRAIN
 from k8slab.operations.plans.commands.steps import LEAST_MINUTES, Comment, Patch, Step, script
 from k8slab.operations.what_if.answers import UNSAFE, Answer
 from k8slab.units import counted, joined, shortened
+lazy from k8slab.analysis.plans.plots import plot_nodes
+lazy from k8slab.analysis.plans.report import notebook_view, render
 
 _HOURS_PER_MONTH: Final = 730
 _MAX_NAMED: Final = 3
@@ -309,8 +311,6 @@ class Plan(Answer):
         return document
 
     def __k8slab_report__(self) -> str:
-        from k8slab.analysis.plans.report import render
-
         return render(self)
 
     def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:
@@ -328,8 +328,6 @@ class Plan(Answer):
         matplotlib.axes.Axes
             The axes.
         """
-        from k8slab.analysis.plans.plots import plot_nodes
-
         note = "All rows show the new requests." if self.resize_steps else ""
         return plot_nodes(self._plotted_usage(), resource, ax, note)
 
@@ -339,8 +337,6 @@ class Plan(Answer):
         return "\n".join([*self.overview, *failures, rest if self._has_commands else _WITHOUT_SCRIPT])
 
     def _repr_html_(self) -> str:
-        from k8slab.analysis.plans.report import notebook_view
-
         return notebook_view(self)
 
     @property
