@@ -11,8 +11,6 @@ The suite and each trace rank by the interquartile mean of the score. The traces
 their three values. The published figure is Kendall's tau-b between that ranking and the suite's reporting part.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import Any, Final

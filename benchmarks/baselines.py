@@ -4,8 +4,6 @@ Both use the same rules as `schedule()` (resource fit, integer scores, ties to t
 assert equal placements. The NumPy score functions are also the baselines of the individual kernels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """The options `--small` and `--record`, and the figures and library versions in the benchmark JSON."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """The figures of the performance pages. Each has a limit, which is a ratio to another time of the same run."""
 
-from __future__ import annotations
-
 from enum import IntEnum, StrEnum, auto
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The processes from which `interval_coverage` draws traces, and their true waits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

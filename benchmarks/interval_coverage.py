@@ -5,8 +5,6 @@ doubts were chosen on the seeds from 1,000 on, but the one for drift was checked
 a rate is significantly beyond its limit.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ Times are CPU seconds of the whole call, from Cluster and Workload to Placement.
 core, so other load on the machine has little effect on the ratios.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import os

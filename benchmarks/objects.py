@@ -1,7 +1,5 @@
 """Kubernetes objects for benchmarks: nodes of six shapes in three zones, and the pods of several apps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

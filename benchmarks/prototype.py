@@ -4,8 +4,6 @@ Each leaf holds one node's integer scores for all request classes, and each inne
 It checks only CPU and memory and breaks ties by the lowest row, so its placements differ from those of `schedule()`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

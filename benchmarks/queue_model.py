@@ -1,7 +1,5 @@
 """A fast model of a pool of processors without preemption, for measurements that need millions of runs."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numba

@@ -5,8 +5,6 @@ python -m benchmarks.table FILE --picture PNG    # also plot throughput against 
 python -m benchmarks.table FILE --print-only     # leave the pages unchanged
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import Iterable, Sequence

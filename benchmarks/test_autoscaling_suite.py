@@ -7,8 +7,6 @@ nasa-http.tbz2 : dataset/nasa/workload.tbz2 of github.com/reconfigurable-ml-pipe
 twitter.tbz2   : dataset/twitter_trace/workload.tbz2 of the same repository
 """
 
-from __future__ import annotations
-
 import tarfile
 import time
 from dataclasses import replace

@@ -4,8 +4,6 @@ A case fails if its answer changes, or its ratio exceeds the limit, which is abo
 The `dump-` and `openb-` cases need the environment variable K8SLAB_DATA: a folder with `kubernetes` and `openb`.
 """
 
-from __future__ import annotations
-
 import time
 import warnings
 from collections.abc import Callable

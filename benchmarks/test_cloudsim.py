@@ -4,8 +4,6 @@ Needs the environment variable K8SLAB_DATA: a folder whose subfolder `planetlab/
 day, from the repository Cloudslab/cloudsim. With `--small`, the traces are generated.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

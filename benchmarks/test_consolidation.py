@@ -1,7 +1,5 @@
 """A day of consolidation by a custom controller, which moves pods one by one."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 

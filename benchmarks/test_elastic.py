@@ -1,7 +1,5 @@
 """Autoscaling at scale: removable nodes, VPA recommendations, cluster-autoscaler and Karpenter."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The speed-up of a sweep on two workers, and its overhead and memory per run. These are wall-clock times."""
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """One FGD run (1,213 nodes, about 10,900 pods, fragmentation after each pod) against the naive reference."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

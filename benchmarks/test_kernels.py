@@ -1,7 +1,5 @@
 """Each kernel on 100,000 nodes against the same formula in vectorized NumPy."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """kube-default with inter-pod constraints on 5,000 nodes: `schedule()`, full scan, NumPy and the Python reference."""
 
-from __future__ import annotations
-
 import time
 from typing import Any, NamedTuple
 

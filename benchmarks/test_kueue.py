@@ -3,8 +3,6 @@
 The offered load is 1.1. A time covers the simulation from its inputs to the jobs frame.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`least-stranded` against `fgd` and `first-fit` on the suite `gpu` and on openb. `pytest -s` prints each lead."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Final

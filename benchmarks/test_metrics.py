@@ -1,7 +1,5 @@
 """The CPU time that PrometheusExporter adds to `schedule_pod`, with one scrape per 2,000 pods."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from time import process_time

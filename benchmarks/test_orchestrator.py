@@ -1,7 +1,5 @@
 """The orchestrator's calls with its defaults and ten pods per node, against plain Python loops with the same rules."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from statistics import median
 

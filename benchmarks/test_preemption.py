@@ -1,7 +1,5 @@
 """Preemption on a full cluster of 5,000 nodes with four priorities: `schedule()`, NumPy and the Python reference."""
 
-from __future__ import annotations
-
 import time
 from itertools import pairwise
 from typing import Any

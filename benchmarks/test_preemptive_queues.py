@@ -4,8 +4,6 @@ Needs the environment variable K8SLAB_DATA: a folder next to a folder conformanc
 covers the simulation from its inputs to the jobs frame.
 """
 
-from __future__ import annotations
-
 import runpy
 from functools import partial
 from typing import Any

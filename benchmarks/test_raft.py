@@ -1,7 +1,5 @@
 """Raft commits and elections per second, for the Python core and the compiled models."""
 
-from __future__ import annotations
-
 from collections import deque
 from time import process_time
 from typing import Any

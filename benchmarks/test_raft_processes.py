@@ -4,8 +4,6 @@ Each client waits for one commit of 100 bytes before it proposes the next. Both 
 are threads in the leader's process, and its members encrypt their traffic. etcd's clients use its JSON gateway.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Needs the environment variable K8SLAB_DATA: a folder with traces/UniLu-Gaia-2014
 conformance/batch with reference.py. A time covers the simulation from its inputs to the jobs frame.
 """
 
-from __future__ import annotations
-
 import runpy
 from dataclasses import replace
 from functools import partial

@@ -4,8 +4,6 @@ Needs the environment variable K8SLAB_DATA: a folder whose subfolder `rlschedule
 lublin_256_new2 from the folder `data` of github.com/DIR-LAB/deep-batch-scheduler.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A rollout of every Deployment in a dump, against the loss of one of its zones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

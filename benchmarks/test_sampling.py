@@ -1,7 +1,5 @@
 """kube-scheduler's node sampling (500 feasible nodes of 5,000) against the full scan and the exact fast paths."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from typing import Any

@@ -3,8 +3,6 @@
 Times are CPU seconds of the whole call, from Cluster and Workload to Placement.
 """
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable

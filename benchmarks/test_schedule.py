@@ -1,7 +1,5 @@
 """`schedule()` on 1,000 to 100,000 nodes, and against the Python and NumPy baselines."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import subprocess

@@ -1,7 +1,5 @@
 """A simulated week of 5,000 nodes, and a comparison with a conventional event loop that scans all nodes in NumPy."""
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Times are wall-clock times, because they include the server and its disk.
 """
 
-from __future__ import annotations
-
 import gc
 import statistics
 import subprocess

@@ -3,8 +3,6 @@
 Needs the environment variable K8SLAB_DATA: a folder with `openb`, and with the files of LOGS in `traces`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import combinations
 from typing import Final

@@ -1,7 +1,5 @@
 """The built-in policies on the suites, and the coverage of the interval. `pytest -s` prints the published tables."""
 
-from __future__ import annotations
-
 import time
 import warnings
 from typing import Final

@@ -1,7 +1,5 @@
 """Throughput against the number of nodes, request classes and plugins, which `python -m benchmarks.table` plots."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

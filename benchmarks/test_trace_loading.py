@@ -1,7 +1,5 @@
 """Load a trace of a million rows, against `pandas.read_csv` on the same file."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from functools import partial

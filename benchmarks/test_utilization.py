@@ -1,7 +1,5 @@
 """Utilization of 1,000,000 pods on 100,000 nodes by node, zone and namespace, against pandas."""
 
-from __future__ import annotations
-
 import time
 import timeit
 from collections.abc import Callable

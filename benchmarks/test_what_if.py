@@ -1,7 +1,5 @@
 """`what_if()` on one core and on all cores, against one `schedule()` call per variant."""
 
-from __future__ import annotations
-
 import os
 import time
 from dataclasses import replace

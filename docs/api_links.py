@@ -1,7 +1,5 @@
 """A Sphinx extension that links names in backticks, and the types in docstrings and signatures, to their API pages."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from functools import cache

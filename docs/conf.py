@@ -5,8 +5,6 @@ and the gallery from the index of the notebooks. The notebooks, their thumbnails
 `docs/_generated/` before a build.
 """
 
-from __future__ import annotations
-
 import base64
 import gc
 import inspect

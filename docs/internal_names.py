@@ -3,8 +3,6 @@
 Other modules read them, so they cannot be private. The API site omits them, and they can change in any release.
 """
 
-from __future__ import annotations
-
 # Classes and functions that a public module offers to the rest of the package.
 _EXPORTS = {
     "ControlLoop", "EventSinkPort", "HeartbeatPort", "MetricsPort", "OF_CONTAINERS", "ScalePort", "UsagePort",

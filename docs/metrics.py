@@ -1,7 +1,5 @@
 """Write the table of a run's metrics from their definitions: `python docs/metrics.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from k8slab.domain.metric import Metric

@@ -5,8 +5,6 @@ its link. An image whose name starts with "explorer" shows the last HTML file sa
 Other pages can show the pictures of the guides, and do not draw them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

@@ -4,8 +4,6 @@ Its settings belong to the whole process. A block restores a setting only if it 
 Otherwise, a block that overlaps one of another thread would restore that one's temporary value for good.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The small HTML tables that objects show in notebooks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import wraps
 from html import escape

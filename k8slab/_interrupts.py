@@ -6,8 +6,6 @@ or a package half imported. It comes late during a call of compiled code, and is
 Only Python's default handler is ever replaced, as in `asyncio.Runner`. A program's own handler and SIG_IGN stay.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 import threading

@@ -4,8 +4,6 @@ A module with lazy exports declares them in its stub file, where editors and typ
 public modules declare them in `__all__`. `k8slab/__init__.pyi` lists the public modules with `import *`.
 """
 
-from __future__ import annotations
-
 import ast
 from functools import cache
 from importlib.util import find_spec

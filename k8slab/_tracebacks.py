@@ -1,7 +1,5 @@
 """Short tracebacks for notebooks: the caller's own lines and the message, without the frames inside k8slab."""
 
-from __future__ import annotations
-
 import sysconfig
 import traceback
 from pathlib import Path

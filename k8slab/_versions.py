@@ -1,7 +1,5 @@
 """The installed versions, and the field in which a result records them when it is made."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Mapping
 from dataclasses import field

@@ -8,8 +8,6 @@
 They need the extra `envs`. For other processes, as in `SubprocVecEnv`, use the id "k8slab.envs:k8slab/Placement-v0".
 """
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from typing import Any
 

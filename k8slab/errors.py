@@ -42,8 +42,6 @@ Errors that are specific to one subsystem are defined there: in `k8slab.domain.r
 An unschedulable pod is a result, not an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 

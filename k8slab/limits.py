@@ -4,8 +4,6 @@ The limits are far above real use. They turn a mistyped count or a malformed fil
 immediate error instead of a process that runs out of memory. docs/reference/limits.md lists them.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from numbers import Real
 from typing import Final

@@ -3,8 +3,6 @@
 `where` names the argument, including its owner if it has one: `"Deployment 'web': replicas"`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Shared pytest configuration and fixtures."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

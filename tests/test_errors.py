@@ -1,7 +1,5 @@
 """The exception tree in the docstring of `k8slab.errors` matches the code."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 import re

@@ -1,7 +1,5 @@
 """Quantities: the Kubernetes grammar and rounding, checked against a character-by-character reference parser."""
 
-from __future__ import annotations
-
 import math
 from decimal import ROUND_UP, Context, Decimal
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Find the new definition of a decorated function after IPython's %autoreload has reloaded its module."""
 
-from __future__ import annotations
-
 import linecache
 import re
 import sys

@@ -1,7 +1,5 @@
 """Keeps compiled user code up to date. Numba reads a function's variables only once, when it compiles the function."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Copy one function with global and closure variables of its own. `frozen_code` copies whole settings with these."""
 
-from __future__ import annotations
-
 import builtins
 import functools
 import types

@@ -4,8 +4,6 @@ Nothing is hashed. Numbers and texts are compared by value, other objects by ide
 their first items.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass

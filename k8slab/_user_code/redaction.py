@@ -5,8 +5,6 @@ Such a text may be a credential, and results are shared. Whatever describes a se
 user's class contributes text to it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Mapping, Set

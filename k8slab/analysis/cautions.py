@@ -1,7 +1,5 @@
 """The warnings that decide how to read a result. They go below its table and saved figures, and into its methods."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

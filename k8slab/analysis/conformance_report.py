@@ -1,7 +1,5 @@
 """The conformance report, a self-contained HTML file."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Counts as stacked bars, the first figure of the reports whose answer is a count."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import partial
 from itertools import cycle

@@ -1,7 +1,5 @@
 """Frame columns that describe pods and nodes, whatever happened to them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Ticks such as "10 min" and "2 h" for an axis whose values are seconds or milliseconds."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

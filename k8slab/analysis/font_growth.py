@@ -1,7 +1,5 @@
 """Let a figure grow with `font.size`, and find the size that it would have with the default font."""
 
-from __future__ import annotations
-
 import matplotlib as mpl
 from matplotlib.figure import Figure
 

@@ -1,7 +1,5 @@
 """Converts the arguments of `utilization_over_time`, which may be pandas data, to checked arrays."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tables for LaTeX. They need only the package booktabs."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 import unicodedata

@@ -1,7 +1,5 @@
 """Ticks for a logarithmic axis, which may contain no power of ten."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

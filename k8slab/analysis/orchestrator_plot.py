@@ -1,7 +1,5 @@
 """The plot of an orchestrator's history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 

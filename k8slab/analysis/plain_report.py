@@ -1,7 +1,5 @@
 """The report of a result that has no layout of its own: its text, its warnings, its plot and its rows."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Final
 
 from k8slab._results import Reported

@@ -1,7 +1,5 @@
 """Wraps and shortens the long names on an axis."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Sequence

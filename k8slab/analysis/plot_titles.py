@@ -3,8 +3,6 @@
 Axes have three titles. A plot uses the left one, and `ax.set_title` sets the centered one by default.
 """
 
-from __future__ import annotations
-
 from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.text import Text

@@ -1,7 +1,5 @@
 """A frame whose cells hold sentences."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pandas as pd

@@ -1,7 +1,5 @@
 """Fit the tables of a report to the width of its page. A report has no scripts, so widths are estimated from text."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The `k8slab` command. Top-level imports are limited to typer and rich, to keep `k8slab --help` fast."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

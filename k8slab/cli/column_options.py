@@ -1,7 +1,5 @@
 """The options that give the columns and units of a table."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import typer

@@ -1,7 +1,5 @@
 """The `k8slab conform` command."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterator

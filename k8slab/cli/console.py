@@ -1,7 +1,5 @@
 """Terminal output in which names stay plain text."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

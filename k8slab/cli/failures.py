@@ -1,7 +1,5 @@
 """The conversion of every failure of a command into one line on stderr and exit status 2."""
 
-from __future__ import annotations
-
 import functools
 import os
 import sys

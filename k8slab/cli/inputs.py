@@ -1,7 +1,5 @@
 """The --cluster and --workload options, and loading what they name."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any

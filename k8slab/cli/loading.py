@@ -1,7 +1,5 @@
 """Importing many modules at the start of a command, without the cost of the garbage collector."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

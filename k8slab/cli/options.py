@@ -1,7 +1,5 @@
 """The options that several commands share, so that each is spelled and described once."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any, Final

@@ -1,7 +1,5 @@
 """The `k8slab pack` command."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Annotated, Any

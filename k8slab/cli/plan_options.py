@@ -4,8 +4,6 @@ A plan answers one of three questions of `k8slab what-if`: --consolidate, --chea
 named here like the arguments of the `ClusterWhatIf` method of that question.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, fields

@@ -1,7 +1,5 @@
 """The commands that take no input: `k8slab policies` and `k8slab warmup`."""
 
-from __future__ import annotations
-
 import os
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The `k8slab reproduce` command."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The `k8slab schedule` command."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, NoReturn
 

@@ -1,7 +1,5 @@
 """The `k8slab scheduler` command."""
 
-from __future__ import annotations
-
 import logging
 import re
 import signal

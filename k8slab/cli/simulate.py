@@ -1,7 +1,5 @@
 """The `k8slab simulate` command."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any, Final
 

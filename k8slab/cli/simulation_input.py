@@ -1,7 +1,5 @@
 """The input of `k8slab simulate`: a TOML scenario, or a cluster dump with further manifests."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any, Final

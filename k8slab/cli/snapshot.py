@@ -1,7 +1,5 @@
 """The `k8slab snapshot` command."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The option --suite of `k8slab compare` and `k8slab replay`."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Mapping
 from functools import partial

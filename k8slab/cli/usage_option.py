@@ -1,7 +1,5 @@
 """The option --usage of `k8slab simulate` and `k8slab replay`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any, Final
 

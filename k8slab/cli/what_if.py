@@ -1,7 +1,5 @@
 """The `k8slab what-if` command."""
 
-from __future__ import annotations
-
 import json
 import warnings
 from collections.abc import Iterator, Sequence

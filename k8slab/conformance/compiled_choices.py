@@ -7,8 +7,6 @@ A placement path is one implementation of the choice of a node, such as the scor
 The batch paths place a list of pods on fixed columns, and the incremental paths follow a cluster state.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Add and update the nodes of an orchestrator, and remember the source of each node's heartbeats."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import replace
 from typing import Final

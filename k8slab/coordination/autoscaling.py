@@ -1,7 +1,5 @@
 """Give an orchestrator's Deployments the autoscalers and loads of a simulation."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What all coordinators share. Each mode overrides what differs for it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from itertools import chain

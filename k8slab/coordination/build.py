@@ -1,7 +1,5 @@
 """Turn the arguments of `KubernetesOrchestrator` into its coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Convert the template of `KubernetesOrchestrator.deploy` to a Deployment."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from k8slab.application.runtime.live_cluster import LiveCluster

@@ -1,7 +1,5 @@
 """An orchestrator whose state is a cache of a database, which other processes may share."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator, Mapping

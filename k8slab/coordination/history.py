@@ -1,7 +1,5 @@
 """What one orchestrator has observed over time. It is neither stored nor replicated, and its length is bounded."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """An orchestrator that decides alone."""
 
-from __future__ import annotations
-
 from k8slab.coordination.base import Coordinator
 from k8slab.coordination.nodes import start_heartbeats, take_over_nodes
 from k8slab.coordination.services import Services

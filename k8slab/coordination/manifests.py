@@ -1,7 +1,5 @@
 """Convert Kubernetes manifests to the Deployments, nodes and budgets of an orchestrator, and apply them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

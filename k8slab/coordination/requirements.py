@@ -1,7 +1,5 @@
 """Refuse the pods that an orchestrator would run differently than they are written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The one count of an orchestrator's pods and capacity, from the state's columns where the repositories allow it."""
 
-from __future__ import annotations
-
 from math import fsum
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """An orchestrator's frames and its card for notebooks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """Helpers shared by Cluster and Workload: read-only arrays, content hashes and HTML tables."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any

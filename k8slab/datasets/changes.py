@@ -1,7 +1,5 @@
 """The record of what was done to a cluster or a workload after it was read, for methods paragraphs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Self, cast

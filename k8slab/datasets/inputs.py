@@ -5,8 +5,6 @@ objects of all inputs go into one `Dump`, from which the pipeline in `datasets.k
 The results of both are then joined.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Sequence

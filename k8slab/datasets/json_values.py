@@ -1,7 +1,5 @@
 """Serialize frozen dataclasses to and from JSON, for structured table cells and files."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass

@@ -1,7 +1,5 @@
 """The openb trace of a production GPU cluster, from embedded frequency tables or the published CSV files."""
 
-from __future__ import annotations
-
 import csv
 from dataclasses import replace
 from importlib import resources

@@ -1,7 +1,5 @@
 """Read the hosts of a topology file of the OpenDC simulator as a table of nodes."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import closing

@@ -1,7 +1,5 @@
 """An embedded snapshot of a small cluster, for trying what-if questions."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from importlib import resources

@@ -1,7 +1,5 @@
 """Read the argument `start` of a dated input."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 lazy import pandas as pd

@@ -1,7 +1,5 @@
 """`swf`: read a job log in the Standard Workload Format as a workload."""
 
-from __future__ import annotations
-
 from os import PathLike
 
 from k8slab.datasets.traces.loading import load_trace

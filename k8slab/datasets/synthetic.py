@@ -1,7 +1,5 @@
 """Generate clusters and workloads of any size from a seed."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Parse and format the taints of a node, or the tolerations of a pod, as one table cell."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

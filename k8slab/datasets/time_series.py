@@ -4,8 +4,6 @@ A *wide* table has a time column and one column for each series. A *long* table 
 with one row for each sample of each series.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress

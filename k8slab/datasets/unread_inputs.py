@@ -1,7 +1,5 @@
 """Protect the inputs that a suite or scenario names, but that this run does not read."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

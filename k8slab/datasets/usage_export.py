@@ -1,7 +1,5 @@
 """Read the usage of one resource from a table with a column for each series, as Grafana exports it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from fractions import Fraction

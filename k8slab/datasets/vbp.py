@@ -1,7 +1,5 @@
 """Read vector bin packing instances in the .vbp format of VPSolver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

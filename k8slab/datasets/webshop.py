@@ -1,7 +1,5 @@
 """A small fictional web shop that exercises kube-scheduler's default plugins."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final

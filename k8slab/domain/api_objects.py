@@ -1,7 +1,5 @@
 """API objects other than pods and nodes that affect scheduling: namespaces, services, controllers, budgets, claims."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Checks of the arrays that users pass. Kernels check no index, so an array is checked where it enters the package."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The number of each pod's scheduling attempt, on which the random numbers of plugins depend."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Copies with changes: a mapping without some keys, and a deep copy in which the memo can replace functions."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from copy import deepcopy
 from functools import partial

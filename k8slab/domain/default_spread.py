@@ -1,7 +1,5 @@
 """The selector of kube-scheduler's default spread constraints, which comes from a pod's Services and controller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

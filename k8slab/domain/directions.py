@@ -1,7 +1,5 @@
 """The directions in which a metric can be better. `domain/metric.py` gives each metric its own."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.domain.arrays import Floats

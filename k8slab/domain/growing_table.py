@@ -1,7 +1,5 @@
 """A table of lists or dicts that a checkpoint can restore without visiting all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeVar
 

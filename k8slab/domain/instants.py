@@ -1,7 +1,5 @@
 """Conversion between internal times (int64 nanoseconds since the Unix epoch) and the UTC datetimes of entities."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from typing import Final

@@ -3,8 +3,6 @@
 The entities import this module, so it cannot use the column types.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Notices about input that was skipped, changed or is not modeled."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ with them. A writer changes objects only if they still have the version that the
 Versions are opaque strings. Compare them only for equality.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple, Protocol

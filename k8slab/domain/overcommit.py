@@ -9,8 +9,6 @@ says that `allocatable` has been multiplied already. `Cluster.with_overcommit`, 
 Node objects set it. Tables of nodes hold the offered size and the label, so their readers know nothing about ratios.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """The amounts that suggest a missing or a wrong unit, in tables and in arguments."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Any, Final

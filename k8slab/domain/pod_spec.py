@@ -3,8 +3,6 @@
 Even a million pods have few distinct specs. Columns intern them, so matching is done once per distinct value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final

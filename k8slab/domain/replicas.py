@@ -1,7 +1,5 @@
 """Replicate an object across members: its mutating methods become commands, and its stored form joins snapshots."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from k8slab.domain.ports import CommandPort

@@ -1,7 +1,5 @@
 """The capacity that moves have reserved on the nodes of a state."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.domain.arrays import NO_ROWS, Ints

@@ -1,7 +1,5 @@
 """Resource names, their exact integer units, and their column names in frames."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Iterable, Mapping

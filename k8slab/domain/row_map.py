@@ -1,7 +1,5 @@
 """The renumbering of pod rows when a cluster state drops its deleted pods."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ Writers and readers share these definitions. Pods and nodes are stored as state 
 names. `k8slab.analysis.frames` describes the columns of the frames.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Final, Literal

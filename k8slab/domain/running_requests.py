@@ -5,8 +5,6 @@ The state has the *reserved* request, which a larger init container or overhead 
 other request was set for the pod as a whole.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

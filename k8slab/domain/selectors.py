@@ -1,7 +1,5 @@
 """Kubernetes label and node selector matching, for single objects and for columns."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 Its value is the state to which the node returns. Every node repository stores labels, so it survives a restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The labels that mark spot capacity: nodes that the cloud provider may reclaim."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The integer codes with which a cluster state stores node states, pod phases and the event types of its journal."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState, PodPhase

@@ -1,7 +1,5 @@
 """The records of the metrics of placements, Raft labs, backtests and suites, and the lookup of any built-in metric."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import cache

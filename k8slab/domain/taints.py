@@ -1,7 +1,5 @@
 """Parse and format the string form of taints and tolerations that entities use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 

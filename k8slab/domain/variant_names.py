@@ -1,7 +1,5 @@
 """Recognize an argument that maps names to the variants of an experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, TypeGuard
 

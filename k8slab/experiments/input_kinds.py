@@ -1,7 +1,5 @@
 """Check that an argument is a cluster or a workload, with advice that fits the value received."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 

@@ -6,8 +6,6 @@ only a hash of the code, so the caller must pass the policy again. A *shipped* s
 and recorded like a custom plugin, and is recognized by its hashes.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The methods paragraph of each kind of result: what was run and how it was analyzed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The plot that every experiment has: one metric by variant."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

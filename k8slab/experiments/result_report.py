@@ -1,7 +1,5 @@
 """The report of every experiment. A kind of experiment adds its own sections."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from functools import partial

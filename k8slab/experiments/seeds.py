@@ -1,7 +1,5 @@
 """Validation of the seeds of an experiment."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from itertools import islice

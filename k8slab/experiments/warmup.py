@@ -1,7 +1,5 @@
 """Fill the kernel cache, by running a small example of each command."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections.abc import Callable, Sequence

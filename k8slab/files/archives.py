@@ -1,7 +1,5 @@
 """Read the files of a tar archive in memory, so that nothing is extracted to the disk."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import Callable, Iterator

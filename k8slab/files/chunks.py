@@ -1,7 +1,5 @@
 """Helpers for inputs that are read piece by piece."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterable, Iterator
 from itertools import chain

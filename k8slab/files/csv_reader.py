@@ -1,7 +1,5 @@
 """Split delimited text into a table: find the separator and the header row, and keep each row's line number."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -4,8 +4,6 @@ A string that starts with =, +, -, @, a tab or a carriage return gets a leading 
 A string that already has apostrophes before such a character gets one more, so that `unescape_cell` is exact.
 """
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

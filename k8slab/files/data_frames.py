@@ -1,7 +1,5 @@
 """Convert users' Polars, Arrow and pandas data to what the readers expect, without importing Polars or PyArrow."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from decimal import Decimal

@@ -4,8 +4,6 @@ Every failure is a one-line InputError with the source and, where known, the pos
 Messages never quote values, because manifests can contain secrets.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import re

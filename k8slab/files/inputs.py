@@ -1,7 +1,5 @@
 """The files that this process has read or that its inputs name, so that no result overwrites them."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Recognize and parse flat records in a JSON list or in JSON Lines, which are a table with one row for each record."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final

@@ -3,8 +3,6 @@
 The standard library's decoder parses the elements. This module only steps through the two outer levels.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Recognize Kubernetes text that cannot be read: kubectl's output for people, metrics, and damaged JSON or YAML."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final

@@ -1,7 +1,5 @@
 """Name the right loader for a file that was passed to another one."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

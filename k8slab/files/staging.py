@@ -12,8 +12,6 @@ On a file system without links, all old files are moved aside, and then the new 
 file cannot be moved, the others are put back. After a kill, the next writer renames any new files that remain.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -3,8 +3,6 @@
 Text is UTF-8, unless a byte order mark says UTF-16. Other encodings cannot be told apart, so they are refused.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import sys

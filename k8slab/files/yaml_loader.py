@@ -1,7 +1,5 @@
 """A safe YAML loader with bounded nesting and alias expansion. Use it through `k8slab.files.documents`."""
 
-from __future__ import annotations
-
 import re
 from itertools import chain
 from typing import Any, Final

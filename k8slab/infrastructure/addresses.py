@@ -1,7 +1,5 @@
 """TCP addresses. A port without a host means loopback."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The wall clock and the virtual clock. Other modules get the time from these."""
 
-from __future__ import annotations
-
 import threading
 import time
 

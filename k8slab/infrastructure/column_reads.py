@@ -1,7 +1,5 @@
 """The reads and heartbeats of the orchestrator's services, on the columns behind the built-in repositories."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final, TypeVar, overload

@@ -4,8 +4,6 @@ Compaction renumbers pod rows, so every component that stores rows or reads the 
 `RowHolder`. With Raft peers, a compaction is one replicated command, and all members keep the same row numbers.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 import numpy as np

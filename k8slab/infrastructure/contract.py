@@ -8,8 +8,6 @@ The factory must return an empty repository on each call. A check raises Asserti
 violation.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import fields

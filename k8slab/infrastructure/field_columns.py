@@ -1,7 +1,5 @@
 """Fields of saved entities as arrays, so that a pass over a cluster builds no object for each pod or node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

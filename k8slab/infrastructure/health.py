@@ -1,7 +1,5 @@
 """Sources of pod and node health: explicit reports, or a random fault model."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """An in-memory NodeRepositoryPort backed by a `ClusterState`."""
 
-from __future__ import annotations
-
 from k8slab.domain.models import Node
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.state import ClusterState

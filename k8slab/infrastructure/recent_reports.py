@@ -1,7 +1,5 @@
 """The latest report per name, for reports that expire."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 

@@ -7,8 +7,6 @@ The fence is the highest term that the cluster's database has seen. The database
 new leader advances the fence before it acts, which shuts out a former leader that was only paused.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

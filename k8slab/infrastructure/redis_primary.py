@@ -1,7 +1,5 @@
 """Requests to a Redis primary, at a fixed address or wherever Sentinels report it, with errors that name the cause."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Run a failure detector on the heartbeats that a health source reports for live nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Metrics that callers report: pod usage, and custom metrics by name."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """SqlStorage: a cluster that is kept in SQLite or PostgreSQL."""
 
-from __future__ import annotations
-
 import threading
 import weakref
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Connection URLs, which may contain passwords."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import parse_qsl, unquote, urlsplit
 

@@ -1,7 +1,5 @@
 """Finding the highest score, and breaking ties: by the lowest row, or by a random number keyed by the pod."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel

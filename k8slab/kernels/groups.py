@@ -1,7 +1,5 @@
 """Grouping of equal rows, such as pods of one class or nodes in one state."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import kernel

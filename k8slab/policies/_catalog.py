@@ -1,7 +1,5 @@
 """The built-in policies: the default filters, and a factory for each name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final

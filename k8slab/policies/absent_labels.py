@@ -1,7 +1,5 @@
 """Find the label keys and values that a user's plugins name, and that no node has."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 

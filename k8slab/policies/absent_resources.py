@@ -1,7 +1,5 @@
 """Find the weights, plugin inputs and requests that name a resource which the inputs of a run lack."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

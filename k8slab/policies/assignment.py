@@ -1,7 +1,5 @@
 """Read an assignment of pods to nodes, and check that the pods pass a policy's filters in some order."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """One call of a batch policy's function: its inputs, and the check of its answer."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Find the KubeSchedulerConfiguration in a file: on its own, among other manifests, or inside a ConfigMap."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from os import PathLike
 from typing import Any, Final

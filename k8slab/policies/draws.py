@@ -4,8 +4,6 @@ Each call of a plugin has a stream of its own, which depends only on the seed, t
 and the plugin's name. Preemption, autoscalers and explanations evaluate an attempt again, and get the same numbers.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.domain.streams import Streams

@@ -4,8 +4,6 @@ A run uses an effective policy: the caller's policy plus the filters that its in
 without GPU sharing, GPU model constraints, volumes or resource claims needs none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final, Literal, NamedTuple, Protocol

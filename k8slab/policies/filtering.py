@@ -1,7 +1,5 @@
 """The filter phase: run all filters in order, and account for nominated pods as kube-scheduler does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """The filter with which a policy repeats an assignment that was given, such as the answer of a solver."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any
 

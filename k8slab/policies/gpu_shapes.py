@@ -4,8 +4,6 @@ A shape is what matters of a pod's request: its CPU, its GPUs and the GPU models
 which the code calls `typical`, is the most frequent shapes with their numbers of pods.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The label that a plugin's input reads, and whether any node has it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 

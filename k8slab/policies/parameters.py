@@ -1,7 +1,5 @@
 """The tunable parameters of per-node plugins and array plugins: their checks, and their form in names and manifests."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 from collections.abc import Mapping

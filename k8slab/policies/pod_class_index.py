@@ -1,7 +1,5 @@
 """Number the pods of a state by a key, and keep one pod of each class as its sample."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ Large runs use the compiled version, `kernels/scheduling/preemption.py`. They ar
 `test_kernel_victims_match_stepwise`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ multiPoint section modifies it. Settings at a specific extension point take prec
 missing weight means 1, even for a default plugin that is enabled again without a weight.
 """
 
-from __future__ import annotations
-
 import difflib
 import warnings
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """kube-scheduler's node sampling: a search stops at enough feasible nodes, and the next one resumes there."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final
 

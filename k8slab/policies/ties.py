@@ -1,7 +1,5 @@
 """Tie-breaking among nodes with equal scores."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from k8slab.errors import UnknownName

@@ -1,7 +1,5 @@
 """The Trimaran plugins of kubernetes-sigs/scheduler-plugins in a KubeSchedulerConfiguration."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, Final

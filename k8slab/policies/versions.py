@@ -3,8 +3,6 @@
 Without a version of their own or of a cluster, policies follow 1.34.1.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Final, NamedTuple

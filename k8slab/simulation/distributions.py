@@ -3,8 +3,6 @@
 Parameters are duration strings such as "10m", or numbers of seconds. Samples are int64 arrays in nanoseconds.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields

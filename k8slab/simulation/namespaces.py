@@ -1,7 +1,5 @@
 """Admission control for a simulation. The namespace rules are in k8slab.application.admission.namespaces."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from k8slab.application.admission.controller import AdmissionController

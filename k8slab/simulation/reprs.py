@@ -1,7 +1,5 @@
 """The text by which manifests identify the inputs of a run."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 from typing import Any
 

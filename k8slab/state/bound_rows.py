@@ -6,8 +6,6 @@ pods, so lookups filter them against `pod_node`. When the buffer is full, the in
 that have left. A lookup costs a binary search plus a scan of the buffer.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -6,8 +6,6 @@ that have claims.
 The claims are a pod's volume claims and resource claims. The "ledger" records what the bound pods have claimed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -5,8 +5,6 @@ it was given. A GPU that is divided with MIG (NVIDIA's Multi-Instance GPU) also 
 that are taken; a "slicing" is the layout of such a GPU. N is the number of nodes, P of pods, and D of devices per node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache, lru_cache
 from operator import mul, sub

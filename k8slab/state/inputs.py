@@ -1,7 +1,5 @@
 """Validation of amounts, codes, priorities and names, which runs before a mutation changes anything."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Growable columns: the storage classes behind ClusterState."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any

@@ -1,7 +1,5 @@
 """The notes, sizes, curves and legends of figures for a paper, and the caveats of a report."""
 
-from __future__ import annotations
-
 import re
 
 import matplotlib as mpl

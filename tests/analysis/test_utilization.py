@@ -1,7 +1,5 @@
 """Utilization: kernels against their reference implementations, and frames against worked examples."""
 
-from __future__ import annotations
-
 import itertools
 from fractions import Fraction
 from typing import Any

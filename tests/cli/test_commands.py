@@ -1,7 +1,5 @@
 """The k8slab command: output, files and error handling."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

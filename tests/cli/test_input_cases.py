@@ -4,8 +4,6 @@ tests/recorded/inputs/cases-3/cases.json gives the arguments and the expected re
 without regard to case, and "a|b" means either.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """k8slab warmup, and compiling ahead in a comparison."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

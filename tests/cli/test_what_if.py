@@ -1,7 +1,5 @@
 """k8slab what-if, and k8slab simulate with a dump."""
 
-from __future__ import annotations
-
 import html
 import json
 import lzma

@@ -5,8 +5,6 @@ small that they have one right answer. Wording is left out, and so is the effect
 of a run, or a result's frame. No stored pickle has a user's function, whose bytecode suits only one version of Python.
 """
 
-from __future__ import annotations
-
 import lzma
 import pickle
 import shutil

@@ -4,8 +4,6 @@ Each program's docstring says why its result is right. Wording, warnings, measur
 out. stored/renamed holds fields, Raft commands and keywords under the names that 0.16.0 gave them.
 """
 
-from __future__ import annotations
-
 import pickle
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What users do with the files of release v0_1_later, and seeded programs for the features that it added."""
 
-from __future__ import annotations
-
 import pickle
 import shutil
 import tempfile

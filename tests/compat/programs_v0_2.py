@@ -1,7 +1,5 @@
 """What users do with the files of release 0.2.0, and seeded programs for the features that it added."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from contextlib import ExitStack, closing, contextmanager

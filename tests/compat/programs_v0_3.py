@@ -4,8 +4,6 @@ The results are those that a later correction should not move: what stored files
 answers to questions so small that they have one right answer. Wording, searches and Karpenter are left out.
 """
 
-from __future__ import annotations
-
 import json
 import pickle
 import shutil

@@ -5,8 +5,6 @@ suites, the keys of documents, and the answers to questions so small that they h
 choice of remedies, computed intervals, searches and random draws of interruptions or usage are left out.
 """
 
-from __future__ import annotations
-
 import json
 import pickle
 import shutil

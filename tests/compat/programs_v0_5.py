@@ -5,8 +5,6 @@ keys of documents, and the answers to questions so small that they have one righ
 for wrong names, private modules, computed intervals, searches and sampled response times are left out.
 """
 
-from __future__ import annotations
-
 import json
 import pickle
 import shutil

@@ -5,8 +5,6 @@ keys of documents, and the answers to questions so small that they have one righ
 pods' `evictions`, means under changing capacity and an orchestrator's placement with failed nodes are left out.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 import pickle

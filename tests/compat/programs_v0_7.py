@@ -5,8 +5,6 @@ and the answers to questions so small that they have one right answer. Wording, 
 pictures, the `path` of a placement and the times at which a suite calls an autoscaler are left out.
 """
 
-from __future__ import annotations
-
 import lzma
 import pickle
 import shutil

@@ -5,8 +5,6 @@ small that they have one right answer. Wording, verdicts, the layout of tables, 
 number of bins in a timeline are left out.
 """
 
-from __future__ import annotations
-
 import lzma
 import pickle
 import shutil

@@ -4,8 +4,6 @@ The results are those that a later correction should not move: what stored files
 small that they have one right answer. Wording, verdicts and the layout of tables and figures are left out.
 """
 
-from __future__ import annotations
-
 import lzma
 import pickle
 import shutil

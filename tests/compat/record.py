@@ -5,8 +5,6 @@ discards the baseline.
 The TOML files and profile.json in stored/ are inputs; this script does not write them.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import pickle

@@ -1,7 +1,5 @@
 """The controller conformance suite: the recorded cases, the comparison rules and the case adapters."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

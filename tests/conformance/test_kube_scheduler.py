@@ -1,7 +1,5 @@
 """The conformance runner on a toy suite, and the kube-scheduler suite against the reference and the recordings."""
 
-from __future__ import annotations
-
 import copy
 import gzip
 import json

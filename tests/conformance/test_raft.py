@@ -1,7 +1,5 @@
 """The Raft core against cases recorded from a reference implementation, and tests of the suite itself."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

@@ -1,7 +1,5 @@
 """The openb data set: the embedded tables, and the published CSVs if they are available."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The text, the table, LaTeX and the figure give the estimate, the interval and the verdict of `differences()`."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Confidence intervals and significance tests, against reference implementations and known distributions."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """A verdict that is not significant says whether the test could have passed, and how many seeds it needs."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

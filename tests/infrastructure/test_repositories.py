@@ -1,7 +1,5 @@
 """The repository contract for all adapters, and repositories that share a cluster state."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The same custom controllers behave alike in a simulation, an orchestrator and a Raft cluster of orchestrators."""
 
-from __future__ import annotations
-
 import re
 import traceback
 from dataclasses import FrozenInstanceError, replace

@@ -3,8 +3,6 @@
 The conventions for code blocks are in docs/internals/contributing.md.
 """
 
-from __future__ import annotations
-
 import re
 import runpy
 from dataclasses import fields

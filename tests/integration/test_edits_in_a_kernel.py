@@ -1,7 +1,5 @@
 """Edits, interrupts and the compilation notice in a real Jupyter kernel."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

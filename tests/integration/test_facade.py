@@ -1,7 +1,5 @@
 """KubernetesOrchestrator with all its services."""
 
-from __future__ import annotations
-
 import gc
 import threading
 import time

@@ -1,7 +1,5 @@
 """Hints lead to a call that works, and a text states nothing that was not measured."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """Each notebook is committed with its outputs, and prints the same text when it is executed again."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ Services are tested on every kind of repository: the built-in ones on a shared s
 one that stores copies, one that returns references as the original did, and a mixture.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import threading

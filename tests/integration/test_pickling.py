@@ -1,7 +1,5 @@
 """Results survive pickling, or explain what to pickle instead."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import subprocess

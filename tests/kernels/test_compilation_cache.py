@@ -1,7 +1,5 @@
 """Kernel compilation: the disk cache and its invalidation, calls between kernels, and the compile notice."""
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

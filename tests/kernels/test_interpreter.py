@@ -1,7 +1,5 @@
 """Kernels run as plain Python on small inputs, with the results of the compiled code."""
 
-from __future__ import annotations
-
 import pickle
 from collections import Counter
 from ctypes import CFUNCTYPE, c_int64

@@ -1,7 +1,5 @@
 """Policies from a KubeSchedulerConfiguration: enabled plugins, weights, arguments and validation."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The reference implementation of kube-scheduler v1.34, against recorded scenarios and worked examples."""
 
-from __future__ import annotations
-
 import copy
 import gzip
 import json

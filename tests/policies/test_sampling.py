@@ -1,7 +1,5 @@
 """Node sampling: the scan matches the stepwise path and the reference scheduler."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

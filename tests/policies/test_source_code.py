@@ -1,7 +1,5 @@
 """`code_hash` is stable for equal code and changes with anything that can affect a function's result."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The table and plot that `python -m benchmarks.table` generates."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

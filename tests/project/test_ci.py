@@ -1,7 +1,5 @@
 """CI runs the test command that the README gives, and reports every stage."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -7,8 +7,6 @@ every node for each pod, without caching.
 Shapes match the kernels: amounts are [R, M] for M node-pod pairs, and weights are [R].
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

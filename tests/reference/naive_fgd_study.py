@@ -4,8 +4,6 @@ It shares no code with k8slab. It uses floating-point sums over the typical pods
 only optimization is that a node's score for a pod shape is cached until the node changes.
 """
 
-from __future__ import annotations
-
 import csv
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """Reference implementations of `k8slab.kernels.scheduling.gpu`, as loops over pods, nodes and devices."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 

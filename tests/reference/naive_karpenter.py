@@ -1,7 +1,5 @@
 """Reference implementation of Karpenter's scheduling simulation, one pod at a time with plain lists."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

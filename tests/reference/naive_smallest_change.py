@@ -3,8 +3,6 @@
 It removes every subset of constraints from the Kubernetes objects and runs the reference scheduler on the result.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from itertools import combinations

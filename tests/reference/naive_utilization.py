@@ -1,7 +1,5 @@
 """Reference implementations of `k8slab.kernels.utilization`, in Python integers and fractions."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from fractions import Fraction

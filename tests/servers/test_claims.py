@@ -1,7 +1,5 @@
 """Random pods with volumes and resource claims get the same feasible nodes and reasons from kube-scheduler."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The table of fields covers the OpenAPI schema of a real API server, and manifests merge as with kubectl apply."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

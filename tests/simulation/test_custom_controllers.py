@@ -1,7 +1,5 @@
 """Custom controllers in simulations: fresh state, node groups, fast-forwarding, stores and reports."""
 
-from __future__ import annotations
-
 import pickle
 import threading
 from dataclasses import replace

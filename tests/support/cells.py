@@ -1,7 +1,5 @@
 """Run code as the cells of a notebook do."""
 
-from __future__ import annotations
-
 from textwrap import dedent
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Seeded small dumps that mix the features on which plans have gone wrong. All objects are in the namespace default."""
 
-from __future__ import annotations
-
 import copy
 import random
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Kueue's log is replayed up to that time, and its flavor assignment is repeated f
 FIT if the quota suffices, PREEMPT if it suffices after preemptions, and lower if it does not suffice.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -4,8 +4,6 @@ An obstacle such as fragmentation is the cause of a wait only if its removal wou
 not just one pod. The "own" pods of a backlog are the pod or the gang whose wait is being explained.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from typing import NamedTuple

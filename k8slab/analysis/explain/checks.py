@@ -1,7 +1,5 @@
 """The moments behind `wait_causes`, in the form that a saved run keeps for the explorer."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What schedulers whose decisions take time were doing at an earlier time."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.analysis.explain.causes import Cause, Finding

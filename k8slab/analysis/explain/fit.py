@@ -5,8 +5,6 @@ topology domain that the pods may use. It has room if its free amounts also suff
 topology key have a single domain with all nodes. Shapes use N nodes, R resources and G node groups.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cached_property
 from itertools import compress

@@ -1,7 +1,5 @@
 """The limits of a node autoscaler, each as a maximum for a weighted sum of the sizes of its groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

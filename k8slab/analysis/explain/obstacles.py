@@ -11,8 +11,6 @@ if it is down, cordoned or being removed. `Obstacles.find` asks, in order:
 3. Is a current or an earlier outage the real cause of that? (`_outage` and `_past_outage`)
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import cached_property
 from typing import Final, NamedTuple

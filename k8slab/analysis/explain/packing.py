@@ -1,7 +1,5 @@
 """Whether a tighter packing would hold some pods. It is first-fit decreasing, on whole classes of equal pods."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The tables that explain a run."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ backoff is a time in which the autoscaler does not use a group, after a failed l
 masks of launches are bool[L].
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Final, NamedTuple
 

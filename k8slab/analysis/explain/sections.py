@@ -1,7 +1,5 @@
 """The report sections about the causes of waiting."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A stay is the time that a pod spends on one node, and the page draws it as a bar
 is one of the runs that the page compares.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

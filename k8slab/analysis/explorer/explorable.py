@@ -1,7 +1,5 @@
 """The method `explore` of the results that hold runs. It loads the explorer only when it is called."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 

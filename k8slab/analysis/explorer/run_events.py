@@ -1,7 +1,5 @@
 """The failures, drains, evictions and scaling events of a run, as the explorer marks them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The replicas of a run's workloads over time, and the load that their autoscalers observed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What the explorer shows of one run or placement."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """`Explorer`, the self-contained page that `explore()` returns."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -4,8 +4,6 @@ The columns are stable across versions, and tests check every frame against them
 format of an entry. The other modules hold the entries by topic.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import pandas as pd

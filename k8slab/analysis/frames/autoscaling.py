@@ -1,7 +1,5 @@
 """Columns of the frames for node groups, right-sizing, descheduling and removable nodes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.analysis.frames.column import UNITS, Column

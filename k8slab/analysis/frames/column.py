@@ -13,8 +13,6 @@ A dtype is "int64", "float64", "bool", "any" or "string". A "string" column is a
 column of text or a categorical of text, and may have missing values.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

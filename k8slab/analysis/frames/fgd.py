@@ -1,7 +1,5 @@
 """Columns of the frames for GPU fragmentation and the FGD study."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.analysis.frames.column import POLICY, SEED, Column

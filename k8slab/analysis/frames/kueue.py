@@ -1,7 +1,5 @@
 """Columns of the frames of a run with Kueue. In a replay, they follow the column `queue`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.analysis.frames.column import Column

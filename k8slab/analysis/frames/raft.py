@@ -1,7 +1,5 @@
 """Columns of the frames of Raft experiments."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.analysis.frames.column import Column

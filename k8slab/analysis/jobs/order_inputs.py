@@ -1,7 +1,5 @@
 """Find the queues whose order depends on a value that the jobs lack."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

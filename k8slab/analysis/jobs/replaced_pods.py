@@ -1,7 +1,5 @@
 """The pods that a workload gave up, which can stay on a node while their job goes on elsewhere. P counts pods."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The data of the plot of tenant shares. Saved runs keep it in place of the simulation state."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Which wait a table shows: the time to a job's first start, or its total wait, which includes suspensions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Say where topology-aware placement did not apply."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from k8slab.application.jobs.scheduler import JobScheduler

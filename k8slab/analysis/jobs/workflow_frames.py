@@ -1,7 +1,5 @@
 """The frame of a run's workflows, and the metrics that summarize it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

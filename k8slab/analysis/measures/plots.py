@@ -1,7 +1,5 @@
 """The plots in the report sections of `ResponseTime`, `Energy` and `Traffic`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pandas as pd

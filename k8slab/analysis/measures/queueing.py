@@ -1,7 +1,5 @@
 """Response times of M/M/c queues with any amount of CPU, of tabulated queues, and of mixtures of queues."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

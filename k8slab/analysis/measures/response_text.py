@@ -1,7 +1,5 @@
 """What the text of a run says about response times, and about the assumptions behind them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 lazy import pandas as pd

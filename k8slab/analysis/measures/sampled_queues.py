@@ -5,8 +5,6 @@ queue advance together in NumPy arrays, each by one arrival or completion per st
 depends only on its setting, and is kept for later runs. Times are in periods of the quota, and work is in core-periods.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from itertools import groupby

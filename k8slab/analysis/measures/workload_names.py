@@ -1,7 +1,5 @@
 """Find the workloads that a reporter names."""
 
-from __future__ import annotations
-
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import DaemonSet, Deployment, Job, StatefulSet
 lazy from k8slab.analysis.runtime.record import RunRecord

@@ -1,7 +1,5 @@
 """The parts of a methods paragraph. Each states one setting, so that a study can merge those of its variants."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The sentences of a methods paragraph that follow from the record of the inputs. Saved results keep them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice

@@ -1,7 +1,5 @@
 """The clauses of one variant over its seeds. A number that depends on the seed becomes its range."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ object, the phrase is repeated for each phrase of that object. A field without a
 field or class needs no entry.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

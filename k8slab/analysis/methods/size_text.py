@@ -1,7 +1,5 @@
 """The sizes of nodes and pods in words, for methods paragraphs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

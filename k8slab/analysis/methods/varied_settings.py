@@ -5,8 +5,6 @@ boot_s)". If the order of the values is not enough, each names its variants. Any
 have goes into a sentence that begins with them, as in "With policy=mine, the scheduler used ...".
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence

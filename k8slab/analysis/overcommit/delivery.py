@@ -4,8 +4,6 @@ A container is one uninterrupted run of a pod; see `Containers`. Shapes use C co
 bins. "Hosts" are the H nodes of one batch of containers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from typing import Final, NamedTuple

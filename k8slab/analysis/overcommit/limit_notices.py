@@ -1,7 +1,5 @@
 """Say which limits of containers a run could not check, because its usage does not name these containers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The HTML report and the notebook view of a plan."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

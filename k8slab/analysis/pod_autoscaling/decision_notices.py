@@ -1,7 +1,5 @@
 """Say if the replicas of a workload came from competing autoscalers, or from a usage that the user never gave."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The plot of a vertical autoscaler's recommendations over time."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import matplotlib.pyplot as plt

@@ -1,7 +1,5 @@
 """The notices and the report section about the recommendations of vertical autoscalers."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -3,8 +3,6 @@
 The output is one SVG image with SMIL animations. It needs no script and takes a few hundred bytes per message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from html import escape

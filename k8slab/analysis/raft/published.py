@@ -5,8 +5,6 @@ Practice" (Stanford 2014; github.com/ongardie/dissertation, CC-BY 4.0). Figure 9
 extended Raft paper (USENIX ATC 2014), was measured on LogCabin. Figures 9.9 and 9.10 were simulated.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from importlib.resources import files
 from typing import Final

@@ -1,7 +1,5 @@
 """Notices about labels that the plugins of a finished run name, and that its nodes lack."""
 
-from __future__ import annotations
-
 from k8slab.domain.notices import Notice
 from k8slab.policies.absent_labels import label_notices, label_uses
 from k8slab.policies.label_use import values_in_use

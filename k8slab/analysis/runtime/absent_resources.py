@@ -1,7 +1,5 @@
 """Notices about resources and labels that a finished run refers to but lacks."""
 
-from __future__ import annotations
-
 lazy from collections.abc import Iterable
 
 import numpy as np

@@ -4,8 +4,6 @@ Both sums follow the rules of `RunRecord.pod_usage`. A pod uses resources while 
 divided among its ready pods, and the share of a pod that does not serve is lost.
 """
 
-from __future__ import annotations
-
 from functools import cached_property, partial
 from typing import Final, NamedTuple
 

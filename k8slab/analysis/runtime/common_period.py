@@ -4,8 +4,6 @@ Each such run ends with its last job, but the nodes that stay on go on costing. 
 end of its longest run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The mapping of a run's frames, and the user's copies of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import Any

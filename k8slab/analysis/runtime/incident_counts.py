@@ -1,7 +1,5 @@
 """The incidents that any run can have: failed jobs, blocked drains, false alarms and late detections."""
 
-from __future__ import annotations
-
 import math
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter

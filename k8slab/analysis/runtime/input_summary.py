@@ -1,7 +1,5 @@
 """What the report of a run says about its inputs. Saved runs keep it in place of the simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from textwrap import shorten
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Labels and number formats of run metrics, for the report, the terminal and notebooks."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The share of traffic that went to pods that were ready, but did not serve."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter

@@ -4,8 +4,6 @@ A share of the ready nodes leaves out the pods on all other nodes. A pod on a ma
 before the control plane notices the outage.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

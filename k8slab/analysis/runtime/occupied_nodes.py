@@ -1,7 +1,5 @@
 """The number of nodes that hold pods, which shows how tightly a policy packs them."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

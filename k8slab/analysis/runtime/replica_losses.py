@@ -4,8 +4,6 @@ Drains, preemptions, rollouts and scale-downs are not failures. A stay is the ti
 is marked while the control plane regards it as Unknown or NotReady.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The contract by which a feature adds frames, metrics and report sections to a run, and its checks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ A built-in result with any other name gives way to a custom one of that name, an
 The reference promises this, so a name that is added to these lists would break users' reporters.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # A custom name cannot contain a dot, so a name with this prefix is always free.

@@ -1,7 +1,5 @@
 """The usage of the pods that follow samples, summed by node or over the cluster."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.analysis.overcommit.containers import positions_in_groups

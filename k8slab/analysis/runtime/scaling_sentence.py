@@ -1,7 +1,5 @@
 """The sentence of a run's text on what its autoscalers did. It reads only what a saved run keeps."""
 
-from __future__ import annotations
-
 from typing import Final
 
 lazy import pandas as pd

@@ -1,7 +1,5 @@
 """The conflicts and the busy time of the schedulers of a run."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.analysis.runtime.reporter import Metrics, Reporter

@@ -1,7 +1,5 @@
 """Render the sections of reporters for a report."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from numbers import Integral
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The time bins of usage frames and of the reporters that read them, with the limits on their number."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Say where the usage of a run is assumed, and which measurements the run did not use."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The part of a `Placement` that frames, plots and the explorer read."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 lazy from k8slab.datasets import Cluster, Workload

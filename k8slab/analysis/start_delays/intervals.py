@@ -1,7 +1,5 @@
 """When pods and jobs waited for their items. It reads only frames, so that a loaded run has the same pictures."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The plot of start delays."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The frame, the metrics and the sentences of a run with start delays."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from functools import partial

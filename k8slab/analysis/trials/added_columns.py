@@ -1,7 +1,5 @@
 """The columns that a user has added to the `frame` of an experiment, or has overwritten."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The numbers of an answer: few significant digits, the unit after the number, and changes in percent."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

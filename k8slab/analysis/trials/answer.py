@@ -1,7 +1,5 @@
 """The text of every experiment: an opening, a line for each finding, the guardrails, and notes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ inner value differs significantly from both ends, and both parts obey the same r
 few for any test, two values differ unless the interval of their difference contains 0, and the claim is hedged.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Where each variant stands in the figure of a question: its position, its series and its panel."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

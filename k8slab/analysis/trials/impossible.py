@@ -1,7 +1,5 @@
 """The variants whose policy put more requests on a node than its capacity. They cannot win a comparison."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

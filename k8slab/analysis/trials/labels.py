@@ -1,7 +1,5 @@
 """Parameter values as text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 # A number or string as it is, or the name of any other value.

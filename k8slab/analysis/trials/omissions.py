@@ -8,8 +8,6 @@ A mean can lack three things, each with its own words:
 - A *job* is `stranded` if a run to completion gave up on it. It has no completion time.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final

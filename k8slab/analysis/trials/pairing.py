@@ -1,7 +1,5 @@
 """Which variants of a result are compared with each other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable, Sequence
 from typing import Final, NamedTuple

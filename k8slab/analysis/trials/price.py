@@ -1,7 +1,5 @@
 """What the variants of an experiment paid for their capacity, and the parameters that set capacity or load."""
 
-from __future__ import annotations
-
 import math
 import re
 from numbers import Real

@@ -1,7 +1,5 @@
 """The question that a user states about an experiment: its metrics, their directions and the baseline."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The record of each column of a result. The code that makes or loads the result knows which metrics are the user's."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping, Sequence
 
 from k8slab.analysis.runtime.result_names import DISPLACED

@@ -1,7 +1,5 @@
 """Remarks on the outcomes of an experiment that its question leaves out."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from k8slab.analysis.frames.run_metrics import outcome_of

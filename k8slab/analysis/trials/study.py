@@ -1,7 +1,5 @@
 """What the writers of texts, tables and figures know about an experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The table of an experiment, with one row per variant."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

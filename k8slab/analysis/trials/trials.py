@@ -1,7 +1,5 @@
 """The results of any experiment: the value of each metric by variant and seed, and the values that are missing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import astuple, dataclass, field, replace

@@ -1,7 +1,5 @@
 """Say why a difference is not significant although it may be real, and how many seeds would settle it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from k8slab.analysis.trials.contrast import NOT_RANKED, Contrast

@@ -1,7 +1,5 @@
 """The first figure of a what-if report, which shows the counts in its headline."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The HTML report and the notebook view of a what-if answer."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final

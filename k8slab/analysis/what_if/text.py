@@ -1,7 +1,5 @@
 """The findings and the tables of a what-if answer as text, for the terminal, the notebook and the report."""
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 import pandas as pd

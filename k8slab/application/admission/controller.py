@@ -5,8 +5,6 @@ they change a pod, and call `charge_pods` or `recharge_pod` afterwards. The cont
 in the state's journal of changes, and releases their charges. R is the number of resources.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

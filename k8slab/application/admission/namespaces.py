@@ -1,7 +1,5 @@
 """User-facing specifications of namespaces, quotas and limit ranges."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Pod repository wrapper that applies admission control before saving."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Send bindings, patches, deletions and Events from background threads, so that placement never waits for a request."""
 
-from __future__ import annotations
-
 import logging
 import queue
 import threading

@@ -9,8 +9,6 @@ The pods of a reservation are *held*: they are bound at any version, so that an 
 pod whose binding has had a conflict, which could otherwise keep changing faster than it is placed.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ clock, so clocks need not agree. The leader stops acting two thirds of a duratio
 renewal.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

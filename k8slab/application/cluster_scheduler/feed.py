@@ -1,7 +1,5 @@
 """List and watch one kind of object through failures, as client-go's reflector does."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Sequence

@@ -7,8 +7,6 @@ afterwards: the loop explains the failure and, if the policy preempts, looks for
 A gang is a group of pods that must start together. Its peers are those of its pods that already have a node.
 """
 
-from __future__ import annotations
-
 import logging
 import queue
 import threading

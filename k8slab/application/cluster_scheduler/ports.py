@@ -1,7 +1,5 @@
 """What the scheduler needs from its cache, and from the API server beyond the source and writer ports."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """`ClusterScheduler`: runs a policy as an additional scheduler of a Kubernetes cluster."""
 
-from __future__ import annotations
-
 import logging
 import os
 import queue

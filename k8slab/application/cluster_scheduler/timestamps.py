@@ -1,7 +1,5 @@
 """Timestamps in the formats of the Kubernetes API."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 

@@ -4,8 +4,6 @@ The scheduler reserves an existing volume for a claim, or names the node for whi
 volume controller and the provisioner do the rest, and the pod is bound once all of its claims are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

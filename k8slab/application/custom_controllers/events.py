@@ -1,7 +1,5 @@
 """The events that custom controllers can watch, read from the state's journal."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Final

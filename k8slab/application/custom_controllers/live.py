@@ -1,7 +1,5 @@
 """The custom controllers of an orchestrator."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from k8slab.application.custom_controllers.context import Components

@@ -1,7 +1,5 @@
 """The node groups of an orchestrator, whose nodes are repository entries that join immediately."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import count as count_from
 from typing import Any

@@ -1,7 +1,5 @@
 """Adds and removes nodes for custom controllers, within the limits of node groups and disruption budgets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sized
 from typing import Final, Protocol
 

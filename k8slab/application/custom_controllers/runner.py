@@ -1,7 +1,5 @@
 """The adapter that runs a custom controller on the event calendar."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Descheduler controller, which periodically evicts pods so that they can be placed better."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

@@ -7,8 +7,6 @@ for no value. Several functions compute one result for each value, append the re
 array with the codes, so that -1 selects the appended result.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection
 from functools import cached_property

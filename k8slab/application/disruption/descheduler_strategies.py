@@ -3,8 +3,6 @@
 A pod is an index into `Cycle.rows`. "Upstream" is the Kubernetes descheduler, whose behavior the strategies follow.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Converts rows of the `healing` event table to the orchestration API's `SelfHealingEvent`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A lazily built list of pods, because most health checks never read it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import overload

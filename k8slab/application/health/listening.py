@@ -1,7 +1,5 @@
 """Count a node's silence only while this process listens for heartbeats."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import Final, NamedTuple
 

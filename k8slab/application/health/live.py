@@ -1,7 +1,5 @@
 """Runs the simulation's health controllers against a live cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np

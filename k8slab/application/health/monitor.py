@@ -1,7 +1,5 @@
 """Health monitor, which detects failed pods and unresponsive nodes and invokes callbacks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 

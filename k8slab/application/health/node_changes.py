@@ -1,7 +1,5 @@
 """What an administrator does to a Node object: set and remove taints, and delete it."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

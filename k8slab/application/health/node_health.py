@@ -1,7 +1,5 @@
 """Applies a failure detector's suspicions to the state of nodes and their pods."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

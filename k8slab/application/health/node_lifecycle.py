@@ -10,8 +10,6 @@ It works in three stages:
 The journal is the state's list of changes, and a `Record` holds a part of that list as arrays.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass

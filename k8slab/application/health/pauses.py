@@ -1,7 +1,5 @@
 """Notice that periodic checks were held up, as by a stopped process, a suspended machine or a call that hung."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

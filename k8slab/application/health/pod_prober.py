@@ -4,8 +4,6 @@ When a pod becomes unhealthy, the times of its probe transitions are computed in
 transitions become events; individual probes are not simulated.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Restarts exited containers on their node, immediately or after an exponential backoff."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np

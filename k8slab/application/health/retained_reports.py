@@ -1,7 +1,5 @@
 """Keep what a health source has reported until its effects are committed. A source returns each report only once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 
 from k8slab.domain.models import Node, Pod

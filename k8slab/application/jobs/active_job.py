@@ -1,7 +1,5 @@
 """What speed functions and allocation functions can read about one job."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import numpy as np

@@ -5,8 +5,6 @@ the same node constraints. The result is a table, bool[S, N], with a row for eac
 Nodes with the same `node_key` have the same column, so a changed node can often reuse a known column.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 
 import numpy as np

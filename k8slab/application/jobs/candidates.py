@@ -1,7 +1,5 @@
 """The running jobs that the waiting jobs of one pass of a preemptive queue may stop."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab import kernels

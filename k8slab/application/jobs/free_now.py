@@ -1,7 +1,5 @@
 """The free capacity at present, and the waiting jobs that fit it."""
 
-from __future__ import annotations
-
 from operator import le
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Cite the paper that a queue policy follows, and say where the policy differs from it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Their rules for ties and timers are those of the simulator of Gu et al., "Tiresias", NSDI 2019.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -22,8 +22,6 @@ The compiled version is `kernels/jobs/preemptive_loop.py`. They are compared by
 `test_compiled_loop_equals_step_by_step_run`.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import NamedTuple, Protocol
 

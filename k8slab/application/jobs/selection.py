@@ -4,8 +4,6 @@ The queue's own pass runs as usual, and each start that it proposes is put to th
 the result is therefore exactly that of the queue. Once it selects something else, the pass begins again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ placement policy's filters confirm the choice. As in Kueue, a leader is a pod wh
 job's other pods, and a slice is a group of pods that must share a domain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Keep Kueue's view of the nodes up to date during a run, and find the topology assignments that have lost a node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Group the pods of a job into Kueue's pod sets."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass

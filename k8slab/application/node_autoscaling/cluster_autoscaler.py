@@ -4,8 +4,6 @@ During a fast-forward interval, scans that provably have no effect are skipped. 
 not repeated until one of its inputs changes or a timer expires. Results are the same as in a step-by-step run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """The decisions of cluster-autoscaler that its event tables lack. Explanations of a run read them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple

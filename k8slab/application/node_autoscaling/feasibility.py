@@ -9,8 +9,6 @@ affinity, host ports or GPU devices. Callers run the filter plugins for such pod
 which the filters are evaluated. In the array shapes, C counts classes, N nodes, G node groups and R resources.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Any

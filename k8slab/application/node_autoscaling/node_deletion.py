@@ -1,7 +1,5 @@
 """Node deletion by cluster-autoscaler: taint the node, drain it through the eviction API, then terminate it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The cloud provider port, and node groups as autoscalers see them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The last step of a node deletion."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from k8slab.domain.arrays import Ints, Mask

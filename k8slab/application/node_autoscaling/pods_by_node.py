@@ -4,8 +4,6 @@ Each node's pods form a doubly linked list in binding order. A journal event upd
 costs time proportional to the pods that it returns.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Final
 

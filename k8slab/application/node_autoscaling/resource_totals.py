@@ -3,8 +3,6 @@
 Amounts are arrays over the K limited resources. "Room" is the amount of each that may still be added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

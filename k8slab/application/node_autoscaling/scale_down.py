@@ -9,8 +9,6 @@ offsets[k + 1]]`. Each pod has a status: it MOVES, it STAYS with its node, or, w
 the drain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -8,8 +8,6 @@ memory that the cluster's limits still allow to be added. A pod class is a set o
 see `FeasibilityCache`. A trial is a scheduling simulation with the policy's plugins.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Find the node groups among which cluster-autoscaler balances a scale-up."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

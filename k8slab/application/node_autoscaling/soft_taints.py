@@ -1,7 +1,5 @@
 """The PreferNoSchedule taint with which cluster-autoscaler steers new pods away from unneeded nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

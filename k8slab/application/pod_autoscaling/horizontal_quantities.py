@@ -1,7 +1,5 @@
 """Read the resource, container and custom metrics of horizontal autoscalers into columns."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Final, NamedTuple
 

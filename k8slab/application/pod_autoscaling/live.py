@@ -1,7 +1,5 @@
 """The autoscalers and loads of a simulation, in the forms that a live cluster stores and runs."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

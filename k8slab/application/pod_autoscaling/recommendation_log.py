@@ -1,7 +1,5 @@
 """The recommendations of a vertical autoscaler over time."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -3,8 +3,6 @@
 The state has only the requests of whole pods. Amounts have a last axis of length 2: mCPU and bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 

@@ -4,8 +4,6 @@ As upstream, usage goes into histograms whose weights decay over time: each CPU 
 peak. A recommendation is a percentile with a safety margin. Its bounds are wider while the history is short.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

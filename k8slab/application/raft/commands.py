@@ -1,7 +1,5 @@
 """Replicated commands: the leader proposes each state mutation, Raft commits it, and every member applies it."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping

@@ -5,8 +5,6 @@ dict with the key "intent". A caller's entry that could be mistaken for a comman
 stored as the only argument of a command that does nothing. All other entries are stored as they are.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Mapping
 from typing import Any, Final

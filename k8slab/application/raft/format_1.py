@@ -3,8 +3,6 @@
 The names in this module are those of that format. Do not change them when an attribute is renamed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final

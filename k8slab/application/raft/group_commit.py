@@ -1,7 +1,5 @@
 """Group commit: proposals that arrive during a round of replication share the next round and its disk flush."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from dataclasses import dataclass, field

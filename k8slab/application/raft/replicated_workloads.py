@@ -1,7 +1,5 @@
 """A workload controller whose desired state is replicated to all members through Raft."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from k8slab.application.workloads.restorable import DeploymentTable, RestorableWorkloads

@@ -1,7 +1,5 @@
 """Take a member's snapshots when they are due, and compact its log."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Call a method repeatedly in a daemon thread until stopped."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import weakref

@@ -1,7 +1,5 @@
 """The control loop of a live cluster, which runs all controllers on one event calendar."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping

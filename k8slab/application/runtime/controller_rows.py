@@ -1,7 +1,5 @@
 """The event sink of a live cluster: recent rows per table, and healing events."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final

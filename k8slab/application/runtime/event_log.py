@@ -1,7 +1,5 @@
 """An in-memory log of controller events, with the tables defined in k8slab.domain.run_tables."""
 
-from __future__ import annotations
-
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final

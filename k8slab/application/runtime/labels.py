@@ -1,7 +1,5 @@
 """The labels that controllers put on pods."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.domain.pod_spec import WORKLOAD as WORKLOAD

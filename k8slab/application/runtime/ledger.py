@@ -1,7 +1,5 @@
 """Keep pod placement and node usage consistent across a pod repository and a node repository."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager

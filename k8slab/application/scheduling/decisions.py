@@ -1,7 +1,5 @@
 """The decisions of schedulers that take time: those that are open, their bindings, and the record of all."""
 
-from __future__ import annotations
-
 from array import array
 from collections import deque
 from collections.abc import Callable, Sequence

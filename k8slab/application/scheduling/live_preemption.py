@@ -1,7 +1,5 @@
 """Preemption in the orchestration API, using the same Preemptor as simulations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The interface through which a scheduler of a real cluster reports its work, for logs and metrics."""
 
-from __future__ import annotations
-
 from typing import Literal, Protocol
 
 AttemptResult = Literal["scheduled", "unschedulable", "error"]

@@ -1,7 +1,5 @@
 """Remember the pending pods that fit nowhere, until a change can help them."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from dataclasses import replace
 from datetime import datetime

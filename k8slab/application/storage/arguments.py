@@ -1,7 +1,5 @@
 """Check the storage arguments of an orchestrator."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort, TimePort

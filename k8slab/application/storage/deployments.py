@@ -1,7 +1,5 @@
 """The stored form of Deployments and their autoscalers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import partial

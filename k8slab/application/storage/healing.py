@@ -1,7 +1,5 @@
 """The stored settings and memory of the Kubernetes health controllers."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from copy import deepcopy

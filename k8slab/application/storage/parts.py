@@ -1,7 +1,5 @@
 """The stored form of each controller, as `StoredPartPort`s."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

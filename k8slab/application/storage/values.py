@@ -4,8 +4,6 @@ Databases and Raft snapshots hold the same forms. Their kinds and field names ar
 those of the domain values that they contain. A new field needs a default; anything else needs a new format.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

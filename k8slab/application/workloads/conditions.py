@@ -1,7 +1,5 @@
 """What a workload's controller reports about it."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ These controllers do not watch quotas. A failed sync returns to a rate-limited w
 failure, so pods can stay missing for over a quarter of an hour after quota was freed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reconcile DaemonSets: run one pod on each eligible node, and update the pods node by node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final

@@ -4,8 +4,6 @@ The functions take the sizes and the available pods of the ReplicaSets, oldest f
 follow kube-controller-manager's pkg/controller/deployment.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace

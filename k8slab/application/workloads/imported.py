@@ -1,7 +1,5 @@
 """Workloads that come from Kubernetes objects, and so have the constraints of a real pod template."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final

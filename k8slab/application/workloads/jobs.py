@@ -4,8 +4,6 @@ An index is one of a Job's completions. With backoffLimitPerIndex, failures are 
 carry their index here: a failed pod passes its failure count to the next pod that is created.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Sequence

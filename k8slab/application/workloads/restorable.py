@@ -4,8 +4,6 @@ A Deployment is known by its index, `owner`. The attributes are those of `Worklo
 arrays: the rows of all tracked pods, and the owner of each.
 """
 
-from __future__ import annotations
-
 import itertools
 from array import array
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The state of a rollout, and the rules that all kinds of workload share. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """A workload and its pod template, as the workload controller sees them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, Final, Literal

@@ -3,8 +3,6 @@
 Follows kube-controller-manager's stateful_set_control.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

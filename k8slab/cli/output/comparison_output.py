@@ -1,7 +1,5 @@
 """The output of `k8slab compare`: a table for the terminal, or JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict
 from pathlib import Path

@@ -4,8 +4,6 @@ This package contains no controller logic. It converts each case to the argument
 rule, and converts the result to the recorded format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final

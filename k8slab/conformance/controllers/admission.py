@@ -4,8 +4,6 @@ Each adapter turns a recorded case into a call of the domain code, and returns t
 has the adapter for each kind of case.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from fractions import Fraction
 from typing import Any

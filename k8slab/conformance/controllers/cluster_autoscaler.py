@@ -5,8 +5,6 @@ has the adapter for each kind of case. Fields that a case omits get Kubernetes' 
 a grace period of 30 s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Comparison of computed results with recorded results. Only recorded keys are compared."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterator, Mapping

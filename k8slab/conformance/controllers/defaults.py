@@ -1,7 +1,5 @@
 """Default values for the keys that a case omits."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

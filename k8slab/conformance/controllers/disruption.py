@@ -4,8 +4,6 @@ Each adapter turns a recorded case into a call of the domain code, and returns t
 current time of a case is 0.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from k8slab.conformance.controllers.times import ns

@@ -5,8 +5,6 @@ has the adapter for each kind of case. The times in a case are in seconds, relat
 0 which the adapters pass as `now_ns`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Adapters for the Karpenter kinds in clusterautoscaler_cases."""
 
-from __future__ import annotations
-
 import math
 from datetime import datetime, timedelta
 from typing import Any

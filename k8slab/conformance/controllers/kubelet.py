@@ -3,8 +3,6 @@
 Each adapter turns a recorded case into calls of the domain code, and returns the result in the recorded form.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

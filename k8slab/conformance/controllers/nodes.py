@@ -4,8 +4,6 @@ Each adapter turns a recorded case into calls of the domain code, and returns th
 has the adapter for each kind of case.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Conversion between the seconds used in cases and the nanoseconds used in the domain."""
 
-from __future__ import annotations
-
 from typing import overload
 
 from k8slab.domain.instants import SECOND_NS

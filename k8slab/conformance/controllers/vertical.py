@@ -1,7 +1,5 @@
 """Adapters for vpa_cases: histograms and estimators."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Any

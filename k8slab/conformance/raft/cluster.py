@@ -9,8 +9,6 @@ to apply. The cases number the members from 1; `name` and `number` convert to an
 in each `CaseResult`, such as "B", is the tier that says what must match; see `suite`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ are in tier "A", in which everything must match. The cases number the members; `
 the core's member IDs. Where etcd-raft panics, the core raises LogConflict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ state is stored (`out_persist`). A step's `force` overwrites fields before the s
 `CaseResult`, such as "C", is the tier that says what must match; see `suite`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The result of one conformance case, and comparison of JSON values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Literal

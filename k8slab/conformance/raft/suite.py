@@ -1,7 +1,5 @@
 """The Raft conformance suite, which runs cases recorded from etcd-raft."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final

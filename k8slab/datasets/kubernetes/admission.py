@@ -7,8 +7,6 @@ A pod that has a uid has been stored by an API server, and so has passed admissi
 the fields of the pod's spec that the plugin would set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from fractions import Fraction

@@ -8,8 +8,6 @@ manifest replaces. The expansion first plans, for each controller, how many pods
 then creates the missing pods from the template.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

@@ -6,8 +6,6 @@ bound, the assigned devices. gpushare counts GPU memory as the resource aliyun.c
 with its device index.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields

@@ -1,7 +1,5 @@
 """Keys by which equal parts of Kubernetes objects, such as the specs of one controller's pods, are converted once."""
 
-from __future__ import annotations
-
 import marshal
 from collections.abc import Callable, Mapping
 from hashlib import sha256

@@ -3,8 +3,6 @@
 Scheduling does not read these fields, so a value of an unexpected type is passed over and left to the API server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 

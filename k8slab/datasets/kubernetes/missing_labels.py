@@ -1,7 +1,5 @@
 """Name the labels that pods require and no node has, for pods and nodes that were not read together."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Read the properties that restrict pod eviction and node removal: local volumes, QoS class and annotations."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject

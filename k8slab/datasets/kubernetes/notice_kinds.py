@@ -1,7 +1,5 @@
 """One row for each notice about Kubernetes objects: its message, and its effect on a what-if verdict."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final, NamedTuple
 

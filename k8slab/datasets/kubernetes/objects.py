@@ -1,7 +1,5 @@
 """Read the other objects that affect scheduling: namespaces, services, controllers, budgets and claims."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Find the workload controller that each existing pod belongs to."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ The stages are: read the inputs into a `Dump`, expand the controllers into pods,
 convert nodes and pods to columns. The columns are the keyword arguments of `Cluster.of` or `Workload.of`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final, Literal, Never
 

@@ -1,7 +1,5 @@
 """Turn the PodGroups of Kubernetes, scheduler-plugins and Volcano into the gang labels of their pods."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

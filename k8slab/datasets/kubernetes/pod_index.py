@@ -1,7 +1,5 @@
 """Group the existing pods of a dump once, so that an edit of other objects does not read them all again."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Parsing is slow and a dump has many similar pods, so the results are cached. Eac
 that its result depends on: a field that is newly parsed must be added to the key too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final

@@ -8,8 +8,6 @@ form SPEC-ANNOTATIONS: a digest of the whole spec, and a digest of the annotatio
 empty if nothing of that kind is dropped.
 """
 
-from __future__ import annotations
-
 import json
 import marshal
 import sys

@@ -1,7 +1,5 @@
 """The number of pods that a controller keeps active, and how many pods it replaces at once."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from k8slab import limits

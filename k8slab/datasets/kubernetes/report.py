@@ -1,7 +1,5 @@
 """Count what the input pipeline skips, changes or does not model, and word it as notices."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ Pod-level requests replace it, and the overhead is added. Sums are exact and rou
 server rounds each quantity of a new pod up to a thousandth.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Mapping
 from fractions import Fraction

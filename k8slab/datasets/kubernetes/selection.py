@@ -1,7 +1,5 @@
 """Select the pods to place, and report those that are left out or only partly modeled."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final
 

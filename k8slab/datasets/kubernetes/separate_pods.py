@@ -4,8 +4,6 @@ The selector of the default spread is copied into the pods' specs. The other obj
 example, would tie a pod to nodes that the other cluster does not have.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

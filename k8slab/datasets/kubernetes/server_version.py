@@ -1,7 +1,5 @@
 """Find the Kubernetes version of a dump."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple

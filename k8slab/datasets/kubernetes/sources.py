@@ -5,8 +5,6 @@ A folder or archive may be a support bundle or an OpenShift Insights archive. Th
 manifests, and objects that lack their kind. The kind is then taken from the path of the file.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Create pods from a controller's template, and check whether existing pods match it."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Report memory and ephemeral storage below 1Mi in manifests, such as 512m. The API server stores such amounts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields

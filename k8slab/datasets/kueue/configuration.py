@@ -1,7 +1,5 @@
 """Read Kueue's Configuration, which holds the settings of the whole installation."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump

@@ -4,8 +4,6 @@ The API server does not check references. If an object that exists in a cluster 
 only that queue inactive, and so does this reader. In a manifest, such a reference is probably a typo, and is an error.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Read topology requests from the annotations of pods and from Workloads, and the assignments of admitted Workloads."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Final, NamedTuple

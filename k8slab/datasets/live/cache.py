@@ -6,8 +6,6 @@ For the same reason, a patch that the scheduler sends is applied to the cached o
 A *held* pod is bound at any version, so its assumption lasts until it is bound, deleted or forgotten.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The few ConfigMaps that a snapshot gets by name: those of cluster-autoscaler, and the descheduler's policy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """The gang of a pod in a running cluster, from its labels or its PodGroup."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple

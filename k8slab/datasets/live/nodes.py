@@ -1,7 +1,5 @@
 """The nodes of a running cluster, as rows of a `ClusterState`."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple

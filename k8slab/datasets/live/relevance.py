@@ -1,7 +1,5 @@
 """The kinds and fields of a running cluster that a scheduling decision depends on."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from k8slab.domain.object_store import Body, StoredObject

@@ -1,7 +1,5 @@
 """Write the objects of a running cluster to one file, in the format of `kubectl get -o json`."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

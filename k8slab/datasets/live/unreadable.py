@@ -3,8 +3,6 @@
 Anyone who can create an object could otherwise hide a pod's requests, or other objects, from the scheduler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 No shape was fitted to a trace. The arithmetic is what IEEE 754 defines exactly, so every machine gets the same loads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """`load_suite`, which finds a built-in suite or reads one from a file."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final

@@ -4,8 +4,6 @@ NumPy may change the streams of its generators, and a released suite must not ch
 and use only arithmetic that IEEE 754 defines exactly, so no logarithm or exponential.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Generators of nodes and pods without placement constraints. Released suites use them, so their output is fixed."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Sequence
 from enum import Enum, auto

@@ -7,8 +7,6 @@ Estimates follow Tsafrir, Etsion and Feitelson, "Modeling User Runtime Estimates
 Logarithms and powers come from `decimal`, because those of NumPy can differ between machines in the last bit.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from decimal import ROUND_HALF_EVEN, Context, Decimal
 from functools import cache

@@ -1,7 +1,5 @@
 """Suites for `backtest`, whose inputs are the loads of one Deployment."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field

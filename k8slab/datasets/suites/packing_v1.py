@@ -1,7 +1,5 @@
 """The suite packing-v1: CPU and memory. It is released, so a change needs a new version in a new file."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The suite queues-v1: job queues. It is released, so a change needs a new version in a new file."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The suite queues-v2: job queues from published models. It is released, so a change needs a new version."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final, NamedTuple
 

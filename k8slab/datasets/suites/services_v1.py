@@ -1,7 +1,5 @@
 """The suite services-v1: replicas with placement constraints. It is released, so a change needs a new version."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from enum import Enum, auto

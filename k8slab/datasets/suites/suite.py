@@ -1,7 +1,5 @@
 """A suite: named inputs, and the metric by which policies are compared on them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -1,7 +1,5 @@
 """Cut job logs into windows at one load: early windows for tuning, and later ones for reporting."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """`TableAdvice`: the end of every error about a table, with its headings and a call that gets past the error."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence

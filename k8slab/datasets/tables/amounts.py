@@ -1,7 +1,5 @@
 """Read a column of resource amounts as Kubernetes quantities, and refuse amounts whose unit must be wrong."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from fractions import Fraction
 from typing import Any, Final

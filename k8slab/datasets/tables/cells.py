@@ -3,8 +3,6 @@
 Text that is not understood is returned unchanged, so that the strict parser that follows reports it as written.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The cluster file of the Tiresias, Chronus and ElasticFlow simulators: one row that counts switches and nodes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 lazy import pandas as pd

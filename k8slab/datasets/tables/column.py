@@ -1,7 +1,5 @@
 """`Cells`: one column of any table, read as numbers or rejected with the position of a cell."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field

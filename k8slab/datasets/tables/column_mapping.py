@@ -1,7 +1,5 @@
 """The arguments `columns`, `units` and `where` of the table readers."""
 
-from __future__ import annotations
-
 import csv
 import re
 import unicodedata

@@ -1,7 +1,5 @@
 """The units of columns, as users and headings state them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Find the rows of a spreadsheet that are not data: comments, repeated headers, footnotes and totals."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import replace

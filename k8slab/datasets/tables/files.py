@@ -1,7 +1,5 @@
 """Read and write one table as a CSV or Parquet file."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Read the tables of the reporters `Energy` and `Traffic`: power curves, carbon intensities and traffic."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Mapping, Sequence

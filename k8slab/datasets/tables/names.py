@@ -1,7 +1,5 @@
 """Give each node or pod of a table a unique name."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import count, filterfalse, islice

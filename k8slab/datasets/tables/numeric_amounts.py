@@ -16,8 +16,6 @@ give the same amount, so does the decimal. The other cells, and those that need 
 In a column of texts, the whole numbers are multiplied by the size that the parser gives to their unit.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """The GPU and time columns of the published openb pod lists."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

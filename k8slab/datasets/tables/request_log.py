@@ -1,7 +1,5 @@
 """Tell a log with one row per request from a table of samples, and add up its rows in each step."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Find the header and the rows of a table of time series, whose other headings are arbitrary."""
 
-from __future__ import annotations
-
 import re
 
 lazy import pandas as pd

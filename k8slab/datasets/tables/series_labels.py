@@ -1,7 +1,5 @@
 """Find a column that tells several series apart, so that their samples are never read as one series."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final

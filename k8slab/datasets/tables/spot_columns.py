@@ -1,7 +1,5 @@
 """The node table of Alibaba's cluster-trace-v2026-spot-gpu, which has no memory column."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.datasets.tables.headings import squash

@@ -4,8 +4,6 @@ The stamp is inside each file, so that it survives when only some files are copi
 column that numbers the rows; in Parquet it is metadata. It is not a checksum, because users may edit the files.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Any, Final

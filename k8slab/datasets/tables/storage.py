@@ -5,8 +5,6 @@ one identifier, so that a missing part or a part of another cluster is detected.
 objects is nodes.objects.json, without the suffix of the table.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A form is never guessed silently. If the cells have two readings, the error names the unit that settles it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress

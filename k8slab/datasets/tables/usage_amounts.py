@@ -1,7 +1,5 @@
 """Read a column of a usage table in cores, bytes or GPUs, or as fractions of the request."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Final

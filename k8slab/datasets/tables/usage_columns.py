@@ -3,8 +3,6 @@
 A resource has a list of `_Reading`s. One reading is applied. Several are refused, with the call and the result of each.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

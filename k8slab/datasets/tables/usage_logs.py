@@ -1,7 +1,5 @@
 """The headings of usage tables, and of the logs of `docker stats`, cgroups, the kubelet and virtual machines."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from enum import Enum, auto

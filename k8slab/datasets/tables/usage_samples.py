@@ -1,7 +1,5 @@
 """Read a long table of usage over time, by pod, job or workload."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal, cast

@@ -1,7 +1,5 @@
 """Convert a sheet of an Excel workbook to CSV text, so that every table reader accepts workbooks."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

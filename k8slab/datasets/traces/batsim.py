@@ -4,8 +4,6 @@ A job has a number of hosts (`res`), a submit time, an optional time limit (`wal
 profiles and sequences of them state a run time. The others depend on Batsim's model of the platform.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`TraceCard`: where a trace comes from, and what reading it changed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field

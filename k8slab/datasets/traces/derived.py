@@ -5,8 +5,6 @@ the dropped rows. `table.rows` records what happens to the rows: `drop` leaves r
 `note` only reports rows, and `reject` raises an error. In their messages, "{}" stands for the number of jobs.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """A generated job log, for trying `replay` without a trace."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The fields of a table of jobs: their usual headings, their units, and the column that holds each."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace

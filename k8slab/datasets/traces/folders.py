@@ -1,7 +1,5 @@
 """Traces that are folders of Parquet files: those of OpenDC and of the Workflow Trace Archive."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`load_trace`: recognize the format of a trace and read it."""
 
-from __future__ import annotations
-
 import csv
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """The column `depends_on` of a trace: check it while reading, and attach it to the pods."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter

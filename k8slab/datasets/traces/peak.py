@@ -1,7 +1,5 @@
 """The most that the jobs of a trace held at once, which is the default size of its pool."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Turn the JSON job log of Microsoft's Philly trace into a table with one row per job."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Derive traces from a trace: a time window, another load, or a sample of its blocks of time."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 

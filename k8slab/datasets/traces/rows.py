@@ -1,7 +1,5 @@
 """`JobRows`: the jobs of a file while a loader checks, drops and imputes them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final

@@ -4,8 +4,6 @@ A job consists of units: its GPUs, or else its cores. Each pod gets the same num
 other resources, and the last pod gets the remainder. Reservations and the compiled queue loop are exact for such gangs.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`TraceTable`: a `Table` of jobs, whose columns are also read by their headings, and whose rows can be dropped."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import cached_property

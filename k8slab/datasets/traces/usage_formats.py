@@ -1,7 +1,5 @@
 """The usage in the files of traces: OpenDC's fragments, Google's task usage, sacct and the Standard Workload Format."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

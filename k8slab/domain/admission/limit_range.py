@@ -3,8 +3,6 @@
 Based on plugin/pkg/admission/limitranger.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace

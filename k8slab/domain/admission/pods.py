@@ -3,8 +3,6 @@
 Based on component-helpers/resource/helpers.go and pkg/apis/core/v1/helper/qos.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 Based on CheckRequest in the API server's resourcequota admission plugin.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Based on apiserver/pkg/quota/v1/resources.go. A missing resource differs from an
 constrain resources that it does not list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from fractions import Fraction
 

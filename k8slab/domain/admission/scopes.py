@@ -3,8 +3,6 @@
 Based on pkg/quota/v1/evaluator/core/pods.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 Based on pkg/quota/v1/evaluator/core.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Allocating devices to a pod's resource claims on one node, as kube-scheduler's structured allocator does."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Final, NamedTuple

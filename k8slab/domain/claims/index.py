@@ -1,7 +1,5 @@
 """Lookup tables over a cluster's storage and device objects. They do not change as pods come and go."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace

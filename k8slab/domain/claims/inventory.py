@@ -1,7 +1,5 @@
 """The current volumes, claims and devices of a cluster, and the claims that a pod refers to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple

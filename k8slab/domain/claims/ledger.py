@@ -4,8 +4,6 @@ Which volume or device a pod gets depends only on the ledger and on the node, ne
 snapshot and a cluster state that bind the same pods in the same order therefore agree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from copy import copy
 from dataclasses import replace

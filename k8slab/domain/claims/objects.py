@@ -1,7 +1,5 @@
 """The storage and device objects of a cluster, as immutable values. Namespaced objects are keyed by namespace/name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """A pod and a node, as the rules for claims see them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

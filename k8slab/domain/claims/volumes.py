@@ -1,7 +1,5 @@
 """Finding volumes for a pod's unbound claims on one node, as kube-scheduler's volume binder does."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Final, NamedTuple
 

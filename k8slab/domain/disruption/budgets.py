@@ -3,8 +3,6 @@
 Based on the disruption controller and the eviction subresource (policy/v1).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

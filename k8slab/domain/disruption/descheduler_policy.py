@@ -1,7 +1,5 @@
 """The settings of the descheduler, after its DeschedulerPolicy (descheduler/v1alpha2)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final

@@ -4,8 +4,6 @@ Based on the plugins of sigs.k8s.io/descheduler. Nodes and pods are identified b
 or pod are a sequence with one entry per resource.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ timely heartbeats therefore causes no events, and a node that stops sending caus
 from its last heartbeat.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, fields

@@ -5,8 +5,6 @@ intervals: starting, healthy, unhealthy and recovered. Every probe within an int
 time at which a threshold is reached follows from a division. The cost does not depend on the number of periods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from numbers import Real

@@ -5,8 +5,6 @@ state. It may skip periods that change nothing. `step` is the reference implemen
 the conformance tests check it against upstream.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum
 from numbers import Real

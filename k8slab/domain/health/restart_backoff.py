@@ -3,8 +3,6 @@
 Based on the kubelet's kuberuntime package and client-go's flowcontrol.Backoff, without jitter.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final

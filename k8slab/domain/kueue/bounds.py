@@ -5,8 +5,6 @@ the cohort changes. A *slot* is the index of a pair of flavor and resource, and 
 in the tree of quotas. A *candidate* is an admitted workload that the preemption policies allow as a victim.
 """
 
-from __future__ import annotations
-
 import math
 from functools import cached_property
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Kueue's configuration objects, as immutable values. Amounts are integers in the units of `units.amount`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Say why a workload is not admitted, and rebuild the state of the queues at an earlier time."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -13,8 +13,6 @@ next attempt resumes at the next flavor.
 A slot is one resource in one flavor, and an option is a flavor whose taints and node labels suit a pod set (`quota`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Kueue counts only requests, node selectors, required node affinity and taints. I
 pod, so kube-scheduler can still refuse the node that Kueue has chosen. Source: pkg/cache/scheduler/tas_*.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The pending workloads of one ClusterQueue. Source: pkg/cache/queue."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from typing import NamedTuple
 

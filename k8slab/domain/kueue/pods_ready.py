@@ -3,8 +3,6 @@
 Source: reconcileNotReadyTimeout in pkg/controller/core/workload_controller.go.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from enum import Enum, auto

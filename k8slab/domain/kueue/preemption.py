@@ -13,8 +13,6 @@ The queues keep their workloads in that order, so a search reads only those that
 `QuotaBound` leaves it a chance.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator
 from enum import IntEnum, StrEnum

@@ -3,8 +3,6 @@
 A slot is the index of a (flavor, resource) pair. Source: pkg/cache/scheduler in Kueue.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Mapping, Sequence

@@ -10,8 +10,6 @@ workloads are *active*. A workload's `resume` holds the flavors at which its nex
 flavors. A *tree* is a root cohort with all cohorts and queues below it.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator
 from enum import StrEnum

@@ -3,8 +3,6 @@
 Source: pkg/scheduler/flavorassigner/tas_flavorassigner.go.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Labels that control pod eviction and node removal. In a real cluster they are annotations or pod fields."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Node templates, which describe the nodes of a group before they exist."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The workloads whose replicas an autoscaler sets."""
 
-from __future__ import annotations
-
 from k8slab.domain.api_parsing import expect_list
 
 

@@ -1,7 +1,5 @@
 """The threshold rule: add or remove one replica based on average utilization, within bounds. Pure functions."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple

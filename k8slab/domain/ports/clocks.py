@@ -1,7 +1,5 @@
 """Ports that supply time."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

@@ -1,7 +1,5 @@
 """The port through which the orchestrator's services avoid building an object for each pod and node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 

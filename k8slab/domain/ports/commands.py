@@ -1,7 +1,5 @@
 """The port through which state changes are replicated."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Ports of control loops, and of the events and workloads that they write."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from k8slab.domain.arrays import Ints

@@ -1,7 +1,5 @@
 """Ports that report failures and heartbeats."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Protocol
 

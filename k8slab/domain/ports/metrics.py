@@ -1,7 +1,5 @@
 """Ports that supply resource usage and autoscaling metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """The port through which an orchestrator reports its work, for metrics."""
 
-from __future__ import annotations
-
 from typing import Literal, Protocol
 
 from k8slab.domain.models import SelfHealingEvent

@@ -1,7 +1,5 @@
 """Ports that store pods and nodes. `k8slab.infrastructure.contract` checks adapters against them."""
 
-from __future__ import annotations
-
 from typing import Protocol, runtime_checkable
 
 from k8slab.domain.models import (

@@ -1,7 +1,5 @@
 """Ports of the orchestrator's services."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol, runtime_checkable
 
 from k8slab.domain.models import (

@@ -1,7 +1,5 @@
 """Ports of a durable orchestrator: a cache of a stored cluster, and the election of the one process that writes it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, Protocol

@@ -1,7 +1,5 @@
 """Leader election (Raft §5.2, §5.4.1), with PreVote (thesis §9.6) and leadership transfer (thesis §3.10)."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from k8slab.domain.raft.messages import NO_MEMBER, RESPONSE_OF, TRANSFER, Message, VoteKind

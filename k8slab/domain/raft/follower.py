@@ -1,7 +1,5 @@
 """Message handlers of followers and candidates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

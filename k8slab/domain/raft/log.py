@@ -9,8 +9,6 @@ Entries up to `storing` and `applying` were returned in a `Ready`. Those up to `
 acknowledged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 

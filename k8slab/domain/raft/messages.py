@@ -5,8 +5,6 @@ frozen dataclasses, and one commit in a three-member cluster creates eight messa
 shadows `tuple.index`, which is unused; that is the reason for the `type: ignore` comments.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, Literal, NamedTuple
 
 from k8slab.domain.raft.membership import Membership

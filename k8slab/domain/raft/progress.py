@@ -7,8 +7,6 @@ replicate : the logs match, so the leader pipelines appends up to the in-flight 
 snapshot  : the follower needs compacted entries, so the leader pauses until it has the snapshot
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """ReadIndex requests, which bypass the log and wait until a quorum confirms the leader (thesis §6.4)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from k8slab.domain.raft.messages import Message

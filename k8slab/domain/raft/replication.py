@@ -1,7 +1,5 @@
 """Log replication from the leader: appends, heartbeats and snapshots (Raft §5.3, §7)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from k8slab.domain.raft.config import RaftConfig

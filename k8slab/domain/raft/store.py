@@ -1,7 +1,5 @@
 """The stable storage port of a member, and an in-memory implementation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol, runtime_checkable
 

@@ -1,7 +1,5 @@
 """Randomized election timeouts, derived deterministically from a seed and the member ID."""
 
-from __future__ import annotations
-
 from typing import Final
 from zlib import crc32
 

@@ -1,7 +1,5 @@
 """Read the topology request of a job from the columns of its pods."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -7,8 +7,6 @@ A request with a level takes the fewest domains (best fit). An unconstrained one
 free), which keeps the large gaps for the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """How close together the pods of a job must be."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple

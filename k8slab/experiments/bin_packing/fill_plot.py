@@ -1,7 +1,5 @@
 """The fill of each bin of a packing."""
 
-from __future__ import annotations
-
 import numpy as np
 from matplotlib.axes import Axes
 

@@ -5,8 +5,6 @@ only proposes the values, and an exact search finds that bin. The bound therefor
 the process, and it does not depend on the solver's tolerances. The limits count steps, so the result is repeatable.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

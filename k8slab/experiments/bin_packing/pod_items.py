@@ -1,7 +1,5 @@
 """Turn a workload and a node shape into items and a bin, and list what that leaves out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 

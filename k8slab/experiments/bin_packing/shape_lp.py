@@ -5,8 +5,6 @@ The LP may split pods, and it pools the capacity of each group. Its dual gives a
 and the bound, which is then computed over all classes, depends on neither the sample nor the solver's tolerances.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

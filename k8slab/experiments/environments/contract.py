@@ -1,7 +1,5 @@
 """What the environments share: the forms of agents and rewards, episode seeds, and the validation of actions."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from typing import Any, Final

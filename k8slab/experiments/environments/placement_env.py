@@ -1,7 +1,5 @@
 """`k8slab/Placement-v0`, as a single environment and as a vector environment."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

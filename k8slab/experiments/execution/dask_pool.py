@@ -4,8 +4,6 @@ The job travels as a worker plugin. The scheduler sends a plugin once to each wo
 restart later. Scattered data would instead be lost with the workers that hold it.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import time

@@ -1,7 +1,5 @@
 """The `Pool` port, and its adapters for the local machine."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """The warnings of the runs of a sweep or a backtest, which it collects so that it can issue each only once."""
 
-from __future__ import annotations
-
 import threading
 import warnings
 from collections.abc import Iterator, Sequence

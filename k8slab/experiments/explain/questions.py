@@ -1,7 +1,5 @@
 """The methods by which a run, live or loaded, is asked why something happened."""
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING, Final, Literal
 

@@ -6,8 +6,6 @@ fixed table. Go ships that table as constants. It is the state of the same recur
 module computes it by jumping ahead with a power of t modulo the recurrence's characteristic polynomial.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 from typing import Any, Final

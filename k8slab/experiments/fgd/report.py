@@ -1,7 +1,5 @@
 """The report of the FGD study, a self-contained HTML file."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """One run of the FGD study for a trace, policy and seed, and the binning of its samples as in the published tables."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The inputs of the FGD study: a trace's pods, shuffled and resampled to 130 % of GPU capacity, and ranked nodes."""
 
-from __future__ import annotations
-
 import functools
 from dataclasses import dataclass
 from pathlib import Path

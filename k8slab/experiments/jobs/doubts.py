@@ -7,8 +7,6 @@ of the samples. `benchmarks/interval_coverage.py` measures them on queues whose 
 A backlog is a period throughout which at least one job waits.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from enum import StrEnum

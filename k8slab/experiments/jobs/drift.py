@@ -8,8 +8,6 @@ The test is a Bayes factor on the sums of each quarter of a block. It compares a
 under which resampling is valid: a steady level, and an independent level for each block.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final, NamedTuple
 

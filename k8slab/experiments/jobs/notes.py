@@ -4,8 +4,6 @@ With `resample`, each seed runs on a *sample* that is drawn from the blocks of t
 The queues are then also run on the trace itself, and `own_summary` has these results to check the samples against.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Replay a trace under several queue policies, and compare the results."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial

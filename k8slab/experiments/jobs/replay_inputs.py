@@ -1,7 +1,5 @@
 """Turn a trace into the nodes and pods of a replay, on a pool or on a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The plots of a replay, and its report as a self-contained HTML file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The argument `resample` of `replay`: which samples of a trace are drawn, and the warnings about them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 

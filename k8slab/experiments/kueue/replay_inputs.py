@@ -1,7 +1,5 @@
 """Prepare a trace and Kueue configurations for a replay, with or without a cluster."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from copy import copy

@@ -1,7 +1,5 @@
 """The plots and the report of a backtest, which show the trade-off between the cost and the other outcomes."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The plot of an ablation of PreVote and CheckQuorum."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from matplotlib.axes import Axes

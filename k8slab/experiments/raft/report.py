@@ -1,7 +1,5 @@
 """The HTML reports of an ablation and of a soak test."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from k8slab.analysis.page import embed_plot, section

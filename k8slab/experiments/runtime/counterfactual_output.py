@@ -1,7 +1,5 @@
 """What a counterfactual says: the settings that differ, the metrics that changed, and the report."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence, Sized

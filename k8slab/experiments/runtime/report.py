@@ -1,7 +1,5 @@
 """The simulation report, a self-contained HTML file."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final

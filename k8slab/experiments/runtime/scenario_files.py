@@ -1,7 +1,5 @@
 """Protect the files that a scenario names, even if an option replaces their key and they are not read."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

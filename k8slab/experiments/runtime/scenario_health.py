@@ -1,7 +1,5 @@
 """The health sections of a scenario: failure detectors, disruption budgets, drains and probes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The tables [[reporter]] of a scenario file."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab import analysis

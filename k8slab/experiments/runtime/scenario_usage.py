@@ -1,7 +1,5 @@
 """The key `usage` of a scenario file."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from k8slab.simulation.workloads.random_usage import RandomUsage

@@ -1,7 +1,5 @@
 """The names of the tables of a saved run."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.domain.run_tables import TABLES

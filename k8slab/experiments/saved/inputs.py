@@ -1,7 +1,5 @@
 """The cluster and the workload of a saved result, in the formats of `Cluster.save` and `Workload.save`."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Iterable, Mapping

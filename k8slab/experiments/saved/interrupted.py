@@ -1,7 +1,5 @@
 """Saving the partial result of a simulation or a replay after Ctrl-C, without keeping the user waiting."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -6,8 +6,6 @@ a file of the same name. Reports, figures and logs of runs can exist without an 
 decides.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import zipfile

@@ -1,7 +1,5 @@
 """The individual constraints that can keep a pod off a node, and their descriptions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar

@@ -1,7 +1,5 @@
 """The gangs of a workload that is placed at once."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ are lifted by editing a copy of the pod. The "external" ones are lifted by editi
 N nodes, R resources. Nodes are numbered by their rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Lets the small calls of `schedule` in a loop or a sweep share the cost of loading the compiled kernels."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import suppress

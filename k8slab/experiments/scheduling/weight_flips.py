@@ -1,7 +1,5 @@
 """Sensitivity of the decisions of a placement to the score weights."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

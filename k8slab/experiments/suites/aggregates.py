@@ -5,8 +5,6 @@ the Statistical Precipice", NeurIPS 2021. Performance ratios follow Dolan and Mo
 with Performance Profiles", Mathematical Programming 91, 2002. A failed run has the worst value: an infinite one.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The plots of a run on a suite."""
 
-from __future__ import annotations
-
 from typing import Any, Final, cast
 
 import numpy as np

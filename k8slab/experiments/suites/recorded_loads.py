@@ -1,7 +1,5 @@
 """`suite_from_loads`, which makes a suite for `backtest` from a user's recorded loads."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

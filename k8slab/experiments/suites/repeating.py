@@ -1,7 +1,5 @@
 """What `rerun` needs to repeat a run of a suite."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

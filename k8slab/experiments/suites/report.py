@@ -1,7 +1,5 @@
 """The HTML report of a run on a suite."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

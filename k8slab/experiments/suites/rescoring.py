@@ -1,7 +1,5 @@
 """Whether the finished runs of a suite can be scored by another metric."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ A real load can rise at any time, so it waits half a period on average for the a
 rises only at its samples, and an autoscaler that ran at those very times would never wait.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The plots of a backtest on a suite."""
 
-from __future__ import annotations
-
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style

@@ -4,8 +4,6 @@ A replica serves one core of load. An autoscaler is charged its replica-hours, i
 PENALTY replica-hours for each core-hour of load that it leaves unserved. Its score is that charge divided by the bound.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

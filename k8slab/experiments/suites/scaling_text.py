@@ -1,7 +1,5 @@
 """The answer, the table and the methods paragraph of a backtest on a suite."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.analysis.latex import TextTable

@@ -1,7 +1,5 @@
 """The answer, the tables and the methods paragraph of a run on a suite."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any, Final

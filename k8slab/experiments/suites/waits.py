@@ -1,7 +1,5 @@
 """What the longest waits say about a suite of job traces: inputs that decide nothing, and starvation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

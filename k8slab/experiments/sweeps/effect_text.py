@@ -1,7 +1,5 @@
 """The sentences and the table that say which parameters of a grid matter."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

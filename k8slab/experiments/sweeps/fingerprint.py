@@ -1,7 +1,5 @@
 """Hashes of code and data, by which a sweep decides whether a stored run is still valid."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 from importlib import metadata

@@ -1,7 +1,5 @@
 """The grid of a sweep: the values of each parameter, and the labels by which tables show them."""
 
-from __future__ import annotations
-
 import math
 import re
 import textwrap

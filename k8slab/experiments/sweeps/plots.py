@@ -1,7 +1,5 @@
 """Plots of a sweep: a metric against one parameter, or against two."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import product
 from typing import Any, Final

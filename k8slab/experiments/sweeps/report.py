@@ -1,7 +1,5 @@
 """The report of a sweep, a self-contained HTML file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

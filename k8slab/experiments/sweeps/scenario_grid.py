@@ -1,7 +1,5 @@
 """A sweep over the keys of a scenario file."""
 
-from __future__ import annotations
-
 import copy
 import tomllib
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Sentences that describe a sweep."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`KubernetesApi`: the source and writer ports on a Kubernetes API server."""
 
-from __future__ import annotations
-
 import math
 import os
 import threading

@@ -1,7 +1,5 @@
 """Send requests to an API server, and translate every failure into a `StoreError` without credentials."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

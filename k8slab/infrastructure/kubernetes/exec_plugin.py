@@ -4,8 +4,6 @@ The official client differs: it hides the plugin's prompts unless stdout is a te
 folder, ignores `interactiveMode`, and passes on the cluster's entry as it is written.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

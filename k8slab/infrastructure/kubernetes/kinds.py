@@ -1,7 +1,5 @@
 """The kinds of objects that the adapter can address, and their URLs."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Load the server's address and the credentials with the official client, without exposing them in messages."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

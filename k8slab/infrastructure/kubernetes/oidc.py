@@ -4,8 +4,6 @@ Many providers accept a refresh token only once, so whoever uses it must store t
 The official client would also contact the provider without verifying its certificate, so it never sees the login.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The connection pool for an API server: which proxy it uses, and how it verifies the server, as kubectl does."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit

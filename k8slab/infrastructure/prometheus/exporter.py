@@ -1,7 +1,5 @@
 """HTTP endpoints that Prometheus scrapes."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import Self
 

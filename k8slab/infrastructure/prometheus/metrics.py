@@ -3,8 +3,6 @@
 No label holds the name of a pod, node or Deployment, so the number of series does not depend on the cluster.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping
 from typing import Final

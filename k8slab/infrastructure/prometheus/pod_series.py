@@ -1,7 +1,5 @@
 """Read the series of pods and containers in the result of a range query, as cAdvisor and dcgm-exporter label them."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

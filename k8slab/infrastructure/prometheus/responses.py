@@ -1,7 +1,5 @@
 """Read the JSON of Prometheus range queries into pandas objects."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

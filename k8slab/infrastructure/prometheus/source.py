@@ -1,7 +1,5 @@
 """Range queries over the HTTP API of Prometheus."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

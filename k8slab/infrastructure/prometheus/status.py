@@ -1,7 +1,5 @@
 """What the exporter reads from an orchestrator at each scrape."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """The queries for the usage of containers, and their replies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 

@@ -13,8 +13,6 @@ of autoscalers, and new commands of the healer. An earlier file gets the current
 entries and snapshot are read as they are.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

@@ -7,8 +7,6 @@ With a key, all members have the same two CurveZMQ key pairs, one to listen and 
 only that client key, through ZeroMQ's authentication protocol (ZAP, RFC 27).
 """
 
-from __future__ import annotations
-
 import hmac
 import logging
 import socket

@@ -1,7 +1,5 @@
 """A NetworkPort between processes, on ZeroMQ."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -14,8 +14,6 @@ The store's head has its current revision, and the revision up to which its hist
 state of one controller, stored as objects of a kind of its own beside the pods and nodes.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The ClusterState of a cache, which can take the stored status of pods."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The JSON bodies of stored objects. Field names, including those of `Pod` and `Node`, are part of the format."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """SQLAlchemy engines for SQLite and PostgreSQL, set up for durable commits and bounded waits."""
 
-from __future__ import annotations
-
 import math
 import os
 import sqlite3

@@ -4,8 +4,6 @@ Every write takes the next revision of the whole store as its object's version. 
 returns all later changes, of every kind, and one comparison shows that nothing has changed.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence

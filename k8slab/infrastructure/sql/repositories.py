@@ -1,7 +1,5 @@
 """The repositories of a cache. Each call is a transaction, unless the caller already holds the state's lock."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Any
 

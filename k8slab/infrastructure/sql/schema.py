@@ -1,7 +1,5 @@
 """The tables, and the upgrade of a database to the current format."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """One database connection that reopens itself, and that reports failures as errors without credentials."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 import weakref

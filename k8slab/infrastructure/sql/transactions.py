@@ -1,7 +1,5 @@
 """A reentrant lock whose outermost block is a transaction."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager

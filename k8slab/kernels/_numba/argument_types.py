@@ -4,8 +4,6 @@ An array is described by an `ArrayType`, a ctypes function by a `CallbackType`, 
 and any other value by its class.
 """
 
-from __future__ import annotations
-
 import ctypes
 from dataclasses import dataclass
 from functools import cache

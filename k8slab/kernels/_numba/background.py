@@ -4,8 +4,6 @@ Numba announces each compilation after it has missed its disk cache. Inside `wit
 passing the kernel and its argument types to a thread and aborting the call. This module imports Numba on first use.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

@@ -1,7 +1,5 @@
 """What the rest of the package needs to know about the disk cache, for any version of Numba."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path

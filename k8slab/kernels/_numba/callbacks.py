@@ -3,8 +3,6 @@
 A kernel receives a callback as an address, so it is compiled once, and cached on disk, for all user functions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any, Final

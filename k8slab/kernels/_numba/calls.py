@@ -3,8 +3,6 @@
 An address is an integer, so a NamedTuple can hold it without making the dispatch of each call slower.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from k8slab.kernels._numba.deferred import intrinsic, ir, types

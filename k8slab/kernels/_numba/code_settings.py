@@ -1,7 +1,5 @@
 """The settings of Numba that change the machine code. Numba's own cache key has only the CPU's name and features."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, Final
 

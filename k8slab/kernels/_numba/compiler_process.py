@@ -4,8 +4,6 @@ The parent sends lists of specializations, and each list replaces the previous o
 exits after a while without work, or when its standard input closes, which also happens if the parent is killed.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import queue

@@ -3,8 +3,6 @@
 Importing Numba and loading a first kernel take longer than all the kernel calls of a small question.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

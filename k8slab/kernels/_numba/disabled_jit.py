@@ -3,8 +3,6 @@
 Interpreted kernels and cached machine code still work then, so a kernel is refused only after it has failed.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

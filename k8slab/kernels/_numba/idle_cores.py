@@ -4,8 +4,6 @@ A thread keeps `CompilerProcess`es supplied with the specializations that the pr
 idle, as between two cells of a notebook, the thread also loads the finished machine code.
 """
 
-from __future__ import annotations
-
 import atexit
 import multiprocessing
 import os

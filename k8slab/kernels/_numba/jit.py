@@ -1,7 +1,5 @@
 """Kernel decorators. This is the only module that configures Numba and its disk cache."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The time that a kernel has lost without machine code, kept in the cache so that a repeated run gets compiled."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@
 has hashes of all its source files and of Numba's settings. Unlike `cache`, this module reads no read-only folder.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A kernel with the types of its arguments, and the compilation of such pairs by several processes together."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ each tuple is one argument, and the kernel loads only the fields that it uses.
 The caller never changes or aliases the referenced memory. LLVM is informed of this, so it can reuse loaded values.
 """
 
-from __future__ import annotations
-
 import hashlib
 from functools import cache
 from typing import Any

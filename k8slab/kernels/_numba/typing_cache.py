@@ -3,8 +3,6 @@
 Without it, Numba tries each of an operator's dozens of overloads at every use of the operator.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from numba.core import types

@@ -1,7 +1,5 @@
 """Read how a user has decorated a function for Numba, and decorate a copy of it in the same way."""
 
-from __future__ import annotations
-
 from types import FunctionType
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Helpers for writing inner loops as LLVM vector code, where LLVM does not vectorize automatically."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from k8slab.kernels._numba.deferred import cgutils, ir

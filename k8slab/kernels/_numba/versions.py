@@ -1,7 +1,5 @@
 """Which of Numba's internals k8slab may use with the installed version. The functions import Numba."""
 
-from __future__ import annotations
-
 from typing import Final
 
 TESTED_VERSION: Final = (0, 68)

@@ -1,7 +1,5 @@
 """Searches over sets of items, for the lower bounds. `words` describes the packed arguments."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -4,8 +4,6 @@ The definitions follow Mommessin, Erlebach and Shakhlevich, "Classification and 
 bin packing". `words` describes the packed arguments.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -9,8 +9,6 @@ number of exchanges in one table. Only pool items change weight, so an iteration
 the search for the best one is a SIMD scan.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ Each dimension has a bit field that can hold its capacity, and one guard bit abo
 guard bits set. Subtracting a size clears a guard bit exactly if the size is too large in that dimension.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel

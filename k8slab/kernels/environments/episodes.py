@@ -8,8 +8,6 @@ K episodes, P pods, N nodes, R resources, D devices per node, C classes of pods 
 a request is its GPU request in device units, and column R of a node is the largest such request that fits.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -5,8 +5,6 @@ until the next scheduling pass. Both are recorded as an `expressions.Program`. T
 for the current time, and then evaluates the program. J is the number of jobs.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -3,8 +3,6 @@
 Few jobs overtake others between two passes, so an insertion sort of the previous order takes nearly linear time.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel

@@ -4,8 +4,6 @@ The queue is the merge of two sorted lists: this backlog, and the m other jobs, 
 the queue tests at most one job of each shape that does not fit, and skips the backlog once all its shapes have failed.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel

@@ -7,8 +7,6 @@ first fit does.
 N nodes, R resources, D GPU devices per node (0 if they are not tracked), P pods, S classes of node constraints.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

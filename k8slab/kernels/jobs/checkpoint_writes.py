@@ -4,8 +4,6 @@ A job works for `interval_ns`, writes for `cost_ns`, and so on. Times count from
 Python, these functions also take arrays as their first argument, so they multiply by a condition instead of branching.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from k8slab.kernels._numba.jit import inlined_kernel

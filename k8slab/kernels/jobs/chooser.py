@@ -1,7 +1,5 @@
 """Let a Python function choose the nodes of a job loop, for policies with scores that the score index lacks."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -3,8 +3,6 @@
 Instruction i of a program writes row i of its registers. Booleans are 0 and 1.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

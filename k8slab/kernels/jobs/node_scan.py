@@ -4,8 +4,6 @@ Keeping the tree current costs O(C) per binding and completion. A trace with tho
 hundred nodes is placed faster by scoring the feasible nodes for each pod, in O(N). The choices are the same.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

@@ -12,8 +12,6 @@ the job at `at`. `next_open` skips the backlog jobs whose shape has failed in th
 `loop_state` defines the terms pass, shape and row, and the letters of the array sizes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ by time, and returns come before takes of the same time. `capacity` is what the 
 The other shapes are those of `kernels.jobs.capacity`.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel

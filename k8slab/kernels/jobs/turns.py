@@ -7,8 +7,6 @@ A pass is one visit of the queue. A shape is a group of jobs with the same needs
 test. J jobs, S shapes, N nodes, R resources, D GPU devices per node.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel

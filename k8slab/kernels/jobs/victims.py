@@ -1,7 +1,5 @@
 """Select the running jobs that a waiting job preempts. `application.jobs.preemptive_pass` explains the rules."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

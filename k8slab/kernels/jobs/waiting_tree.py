@@ -5,8 +5,6 @@ a pass. While the job waits, the leaf holds its total requests, its estimate and
 holds the minima of its two children, and the union of their bits. A row without bits is empty.
 """
 
-from __future__ import annotations
-
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
 from k8slab.kernels.jobs.capacity import covers

@@ -8,8 +8,6 @@ Shapes: N nodes, P pods, C pod classes, R resources. Only filters that depend on
 are exact int64. Nodes are tried in row order, so results are deterministic.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

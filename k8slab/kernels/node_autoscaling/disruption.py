@@ -12,8 +12,6 @@ pod_node        : int32[P]  each pod's current node, or -1
 event_pod, event_node : int64[E]  the pod and the node of each event, or -1
 """
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

@@ -14,8 +14,6 @@ as plain tuples, whose types Numba finds five times as fast. Their loops stay in
 named tuple that its own kernel has built is about 50% slower.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

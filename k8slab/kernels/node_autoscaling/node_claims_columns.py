@@ -7,8 +7,6 @@ The resident tables are `kernels.trials.tables.Tables`, which count pods for aff
 node of these tables, and a layout maps each host to its value of a topology key.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

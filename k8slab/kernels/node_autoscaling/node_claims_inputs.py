@@ -3,8 +3,6 @@
 Shapes: N node rows, C pod classes, G launch options, K pools, R resources.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import kernel

@@ -15,8 +15,6 @@ All changes are undone on return, so the caller must leave enough space in the t
 step costs at most one pass over the nodes and the hosts of the claims.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ Shapes: N nodes, C pod classes, R resources. Only filters that depend on a singl
 int64. Nodes are tried in row order, so results are deterministic.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import kernel

@@ -3,8 +3,6 @@
 The reference implementation is `domain.node_autoscaling.cluster_autoscaler.scale_down.eligibility`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ Each pod gets `min(demand, limit, weight * level)`, where the level is the highe
 All amounts are float64 in mCPU, and an infinite limit means none.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -5,8 +5,6 @@ number of pods that can exceed a limit. A node is "tight" in a resource if eithe
 no node is tight, every pod gets what it wants. N nodes, P pods, and W workloads, which are the "owners" of pods.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

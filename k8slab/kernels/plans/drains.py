@@ -9,8 +9,6 @@ remaining node admits it, or if it takes a node's headroom. The blame of a drain
 and the search changes the drain at random until the blame is 0. Effort is a count of the work done, which limits it.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

@@ -9,8 +9,6 @@ requests and rules. A layout divides the nodes into topology domains, such as zo
 masks of the nodes that a class may use.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -9,8 +9,6 @@ stays while that node is open. Its weight is its size, multiplied by one more th
 Effort is a count of the work done, which limits the search.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ The results equal those of domain.pod_autoscaling.horizontal. One pass over the 
 autoscaler is then decided from those sums and from its ring buffers of history. See horizontal_columns for the arrays.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel

@@ -3,8 +3,6 @@
 Shapes: H autoscalers, M metrics, P pod rows in the state, R resources, C resources that metrics read.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

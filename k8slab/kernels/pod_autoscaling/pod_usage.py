@@ -4,8 +4,6 @@ A pod uses a share of its request, unless its workload (its owner) has a load. A
 which the workload's ready pods divide equally. `rows` holds the numbers of n pods out of P, and R counts the resources.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -3,8 +3,6 @@
 T syncs, H autoscalers, and the two resources CPU and memory. See `pod_usage` for the other dimensions.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@ There are W workloads and B exponential buckets. Bucket n starts at first * (rat
 weight halves with each half-life of age.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -8,8 +8,6 @@ In-flight messages are kept in an unordered array, and finding the next event is
 O(members + messages). The reference implementation is `Raft` run by `RaftLab`; tests compare the distributions.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A sequential random number generator for the Raft kernels."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import no_refcount_kernel

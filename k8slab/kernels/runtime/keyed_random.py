@@ -1,7 +1,5 @@
 """Counter-based random numbers: each draw is a pure function of a seed and a key."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import no_refcount_kernel

@@ -3,8 +3,6 @@
 They are not compiled, because they call the loads, which are Python objects, and loop only inside NumPy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Applying a sequence of events to the cluster state: pod arrivals, bindings, evictions, completions and node joins."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

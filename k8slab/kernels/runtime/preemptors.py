@@ -3,8 +3,6 @@
 N nodes, P pods, R resources. Amounts are exact int64 in the units of the state.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

@@ -5,8 +5,6 @@ A stage is a job of a trace, or several jobs of one name. It is finished when al
 three compiled loops share one `Stages`, and update it in place. S stages, P pod rows.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Timers in a binary min-heap. Each column is (time, row, ...), ordered by time and then by row."""
 
-from __future__ import annotations
-
 from k8slab.kernels._numba.jit import no_refcount_kernel
 
 NEVER = 2**63 - 1

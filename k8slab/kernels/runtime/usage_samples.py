@@ -10,8 +10,6 @@ series    : int64[n]      the series of each container, which has at least one s
 origin_ns : int64[n]      the time of the run at which the container's series is at its time 0
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import no_refcount_kernel

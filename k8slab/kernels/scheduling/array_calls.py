@@ -7,8 +7,6 @@ compiled and starts again, before any plugin was called.
 N nodes of the index, M node rows that the plugins see, R resources, K scores and n pods.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -6,8 +6,6 @@ amounts, the score of a range's better end is a bound. Only the scores in `score
 R resources, B blocks.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -14,8 +14,6 @@ The scores are those of `fused_score`, or else the general ones that `block_rang
 S slots, B blocks, G groups.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

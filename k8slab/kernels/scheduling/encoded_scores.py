@@ -13,8 +13,6 @@ A lane is one class in a SIMD vector, and a strip is 64 lanes of one node. The f
 named `_emit...` run at compile time: they emit LLVM instructions, and their `args` are the LLVM values of a call.
 """
 
-from __future__ import annotations
-
 from functools import reduce
 from typing import Any, NamedTuple
 

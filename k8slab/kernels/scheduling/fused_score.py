@@ -4,8 +4,6 @@ It covers kube-scheduler's default profile and, for one node and many pod classe
 kernels in `scores` take one pass per step, which costs five times as much for short rows.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -8,8 +8,6 @@ N nodes, D devices per node, C request classes, P pods. Functions that take `gpu
 which Numba compiles them to nothing.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """GPU scores for a target workload that can change between pods, so that no fragmentation can be cached."""
 
-from __future__ import annotations
-
 from k8slab.kernels._numba.jit import no_refcount_kernel
 from k8slab.kernels.arrays import Floats
 from k8slab.kernels.scheduling.gpu import (

@@ -3,8 +3,6 @@
 See `group_forest` for groups, marked nodes and cells.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -19,8 +19,6 @@ A lookup costs O(groups + listed nodes + log N), and rescoring a node costs O(C 
 C pod classes, K selector classes, G groups, N nodes, R resources, T counters, L layouts.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

@@ -5,8 +5,6 @@ filters and scores are those of the scan, applied to candidates instead of nodes
 candidate agree in every input to normalization, and their number is known.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ A counter holds the number of matching pods in each topology domain. A node's co
 without the topology key has domain 0, whose slot is always 0. Unsigned indices spare the test for negative ones.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -11,8 +11,6 @@ There, `args[i]` is the LLVM value and `signature.args[i]` the Numba type of the
 constant of None is all zeros. `zext` widens a boolean to 0 or 1, and `sext` widens it to a mask of all bits or none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

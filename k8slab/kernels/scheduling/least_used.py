@@ -1,7 +1,5 @@
 """The orchestrator's default rule: the feasible node with the lowest mean of CPU and memory utilization."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.kernels._numba.jit import kernel

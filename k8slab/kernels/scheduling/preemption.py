@@ -12,8 +12,6 @@ the units of the state. Importance is the order in which kube-scheduler reprieve
 earlier start, then lower index.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ The search for a pod stops once it has found enough feasible nodes, and only tho
 is proportional to the number of nodes visited. Everything else is as in `scan`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

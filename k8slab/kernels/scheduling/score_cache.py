@@ -7,8 +7,6 @@ scores that depend on nothing but the inputs of the node and the pod.
 S distinct pod inputs, N nodes, D GPUs per node.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -18,8 +18,6 @@ caller divides each resource's amounts by their greatest common divisor, and use
 large.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -7,8 +7,6 @@ removed again, so the caller must leave space for all of them in the tables' und
 A node's "rejections" are the BY_ bits of the filters that reject the node. They are 0 if the node is feasible.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from k8slab.kernels._numba.jit import no_refcount_kernel

@@ -7,8 +7,6 @@ A search stops at the first feasible node. While pods are only added, a node wit
 search resumes at its shape's "search start", after the nodes that had no room for the last pod of that shape.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

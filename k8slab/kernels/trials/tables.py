@@ -17,8 +17,6 @@ belong to the classes with that key. Every row names a counter, and its other co
 W node rows including spare ones, R resources, C pod classes, P pod rows, L layouts, E entries of the undo log.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

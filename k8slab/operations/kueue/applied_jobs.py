@@ -5,8 +5,6 @@ of a custom kind, such as a RayJob, into Jobs and Deployments, which this module
 object as "KIND NAMESPACE/NAME". A pod set is Kueue's group of identical pods within a workload.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple

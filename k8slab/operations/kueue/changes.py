@@ -4,8 +4,6 @@ The simulated admission covers all other changes: quotas, cohorts, policies, fla
 and priority of Workloads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

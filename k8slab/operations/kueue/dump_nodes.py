@@ -1,7 +1,5 @@
 """Read what topology-aware scheduling sees of the nodes of a dump, and what its admitted Workloads hold on them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

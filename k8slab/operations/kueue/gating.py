@@ -4,8 +4,6 @@ Kueue suspends a job of any supported kind, or gates each single pod, if it has 
 adds that label in a namespace with a LocalQueue named "default". Source: pkg/controller/jobframework/defaults.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Stop and start the pods of jobs in a dump, as Kueue's job controllers do."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

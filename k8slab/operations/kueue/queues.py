@@ -1,7 +1,5 @@
 """Rebuild the state of Kueue's queues from the Workloads of a dump."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Read the state of Kueue's Workloads in a dump, and find the objects that run them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The instance types and the moves that a plan uses only if it is asked to."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import StrEnum
 from typing import Final

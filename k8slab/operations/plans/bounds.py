@@ -8,8 +8,6 @@ stays while that node is open, or -1. A class is a group of equal pods, and its 
 use. There are N nodes, P pods, R resources and Q demands. Each demand is scaled so that the open nodes must supply 1.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

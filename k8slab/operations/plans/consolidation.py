@@ -12,8 +12,6 @@ An open node stays, a closed node goes, and an optional node is one that may go.
 `Consolidation._rows` gives the state's row of each.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import replace

@@ -4,8 +4,6 @@ Each run is tried alone and without preemption, because runs that overlap can wa
 capacity on nodes that pass the pod's filters. The open nodes are those that a plan keeps. N nodes, R resources.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ A drain is a list of nodes in the order in which they are emptied. `Disturbances
 workloads, and `GentleSearch` exchanges drained nodes for other nodes of the same total cost.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from itertools import combinations, product

@@ -9,8 +9,6 @@ search starts from the nodes that a verified plan with chosen destinations remov
 without blame whose cost lies between a floor and a ceiling.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import cache, partial
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Run a search for a fixed effort, with a progress bar, and stop early at Ctrl-C."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator

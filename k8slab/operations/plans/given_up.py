@@ -1,7 +1,5 @@
 """Find what a drain gives up although all pods run: zones, on-demand nodes, and room for the next rollout."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

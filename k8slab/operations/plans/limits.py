@@ -3,8 +3,6 @@
 An open node is a node that the plan keeps. See `model` for the classes of pods and the rules between them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Answer how to make room for a pending pod, gang or manifest: find its pods, search, and verify the moves."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from dataclasses import replace

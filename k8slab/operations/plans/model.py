@@ -11,8 +11,6 @@ The searches for plans run on arrays instead of plugins. These terms describe th
   topology spread, host ports and shared volumes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The questions of `ClusterWhatIf` whose answer is a plan. The searches are imported on first use."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The room that a consolidation must leave: a free share of the nodes, and room for a loss and for the CronJobs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from functools import cached_property

@@ -5,8 +5,6 @@ none. To place a pod, the search takes other pods, its victims, off a node, and 
 node is open if it may take pods.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Final, NamedTuple

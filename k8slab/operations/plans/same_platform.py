@@ -3,8 +3,6 @@
 On new nodes, a pod also keeps its capacity type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, NamedTuple

@@ -3,8 +3,6 @@
 A pod is stranded if it finds no other node after the loss that the argument `survive` names.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Verify the moves of a plan with the filter plugins that `schedule` uses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Keep a pod from starting while its ReadWriteOnce volume is attached to another node."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from functools import cached_property

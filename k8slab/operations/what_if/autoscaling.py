@@ -1,7 +1,5 @@
 """What the node autoscaler of a dump does after a change: the nodes that it launches and removes, and their cost."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The notices that limit an answer without ruling out that it is ok. The text of an answer repeats them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A change to a cluster, and its effect on the objects of a dump."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -6,8 +6,6 @@ been converted to the inputs of a simulation. To settle is to simulate until not
 orders, starting with order 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from copy import copy

@@ -1,7 +1,5 @@
 """Share the start of a run between the changes that only drain or lose nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Find how many more replicas of a workload fit, by scaling it up until one does not."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Lose each node or each zone in turn, and list those that cannot be lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Add copies of existing nodes to a dump."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import count, cycle, islice

@@ -1,7 +1,5 @@
 """Compare the pods of two steady states, and say what happened to each pod that differs."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Name the NodePools whose limits keep Karpenter from launching a node for a pod."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Why a pod has its outcome, as values. Verdicts and remedies depend only on these values, never on the text."""
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 from typing import Final, NamedTuple

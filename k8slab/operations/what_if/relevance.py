@@ -1,7 +1,5 @@
 """Tell the notices about the workloads that a change touches from those about the rest of the dump."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import cached_property

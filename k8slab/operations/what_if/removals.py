@@ -1,7 +1,5 @@
 """Check the replacements of the pods on removable nodes. cluster-autoscaler assumes that they equal those pods."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

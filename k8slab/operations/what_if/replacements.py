@@ -1,7 +1,5 @@
 """Prepare a run in which most workloads will replace a few pods, at different times or in different continuations."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Say how each rollout of a change ends, why one is stuck, and which change would let it finish."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache

@@ -1,7 +1,5 @@
 """The line under a verdict, which says what was checked and what was not."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump

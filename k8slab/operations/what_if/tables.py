@@ -1,7 +1,5 @@
 """The node and workload tables of a change."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple

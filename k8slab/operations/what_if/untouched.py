@@ -1,7 +1,5 @@
 """Find the pods that a comparison of two steady states can skip, so that a small change is quick to compare."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.application.node_autoscaling.running_pods import is_node_bound

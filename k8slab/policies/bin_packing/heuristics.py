@@ -1,7 +1,5 @@
 """The six constructive heuristics. Each returns the bin of every item."""
 
-from __future__ import annotations
-
 import math
 import time
 from typing import Final

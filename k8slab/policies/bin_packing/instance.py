@@ -1,7 +1,5 @@
 """`Instance`: validated items and a bin, in the forms that the kernels read."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from functools import cached_property

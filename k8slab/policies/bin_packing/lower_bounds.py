@@ -1,7 +1,5 @@
 """Combinatorial lower bounds on the number of bins. A bound for some of the items also holds for all of them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Run the local search of `kernels.bin_packing.search`, starting from the best heuristic."""
 
-from __future__ import annotations
-
 import functools
 import math
 import time

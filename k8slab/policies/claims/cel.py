@@ -1,7 +1,5 @@
 """Evaluation of CEL device selectors with cel-python, in the environment that Kubernetes defines for them."""
 
-from __future__ import annotations
-
 import re
 import sys
 import threading

@@ -1,7 +1,5 @@
 """kube-scheduler's five filters for volumes and resource claims, with its messages and status codes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

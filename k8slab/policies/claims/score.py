@@ -1,7 +1,5 @@
 """The score of kube-scheduler's DynamicResources plugin, which it has from 1.35."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

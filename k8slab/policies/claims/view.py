@@ -1,7 +1,5 @@
 """The claims of one scheduling snapshot: a private ledger, and its rules evaluated over many nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Sequence
 from functools import cached_property
 from typing import Final

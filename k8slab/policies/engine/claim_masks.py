@@ -4,8 +4,6 @@ The kernel knows nothing of claims. The scan stops before each pod that has some
 in place of its static filter results. All other pods run in the kernel without interruption.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 import numpy as np

@@ -4,8 +4,6 @@ The scan kernel knows only whether a pod fits on a node's devices. It therefore 
 added to the static scores, and the policy's rule then chooses the devices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

@@ -3,8 +3,6 @@
 See `policies.devices` for the shapes of pods and the target workload.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final

@@ -4,8 +4,6 @@ The compiled paths cannot take back a decision. Their result stands up to the fi
 stepwise path continues from there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import cached_property

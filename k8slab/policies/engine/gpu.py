@@ -1,7 +1,5 @@
 """The compiled path for policies with a single GPU score, on pods and nodes without other constraints."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ of one counter at one layout by a selector class. Fine-grained reads mark single
 `kernels.scheduling.group_forest`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final

@@ -3,8 +3,6 @@
 The inputs equal those of the stepwise path, but no snapshot is built unless a plugin reads other pods or GPUs.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Generator, Iterator

@@ -4,8 +4,6 @@ Node usage, topology counts and preemption state are shared. The tables that dep
 profile are exchanged between kernel calls; each call places consecutive pods of one profile.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from copy import copy

@@ -8,8 +8,6 @@ For inter-pod constraints, a layout gives each node the slot of its topology dom
 pods in each slot. Selectors cannot tell the pods of one selector class apart. See `policies.selection`.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence

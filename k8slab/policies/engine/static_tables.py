@@ -4,8 +4,6 @@ Each plugin runs once per distinct value of the pod attributes that it reads. Th
 the node that their affinity names, so they share every other result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 The index computes the built-in filters and scores. `engine.plugin_calls` and `interval_calls` call the plugins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

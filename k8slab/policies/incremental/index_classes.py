@@ -1,7 +1,5 @@
 """The pod classes of a score index: which pods are classified, and by which labels."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A filled score index, and how it follows the changes of nodes without a rebuild."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any

@@ -16,8 +16,6 @@ The callback also shows the progress. Only Ctrl-C ends an interval there, so equ
 once the kernels are compiled.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import replace

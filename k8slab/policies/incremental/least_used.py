@@ -4,8 +4,6 @@ The scan serves the pods whose fit depends only on a node's attributes and total
 attributes, once for each class of pods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Static plugin results by node. Nodes with equal static attributes share them, so each is computed once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Keeps the inputs of per-node plugins current in the score index of an `IndexedPlacer`."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.domain.arrays import Ints

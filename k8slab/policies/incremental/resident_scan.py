@@ -10,8 +10,6 @@ Without this scan, these callers would decide in NumPy. On 1,000 nodes, `schedul
 on a state without an estimate of the workload takes nine times as long.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property

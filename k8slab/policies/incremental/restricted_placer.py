@@ -1,7 +1,5 @@
 """Placement on a subset of the nodes, such as one topology domain."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from k8slab.domain.arrays import Ints, Mask

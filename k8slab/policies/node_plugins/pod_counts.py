@@ -1,7 +1,5 @@
 """The number of pods of some workloads on each node or in its topology domain, as an input of per-node plugins."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The inputs of plugins that no column of the pods holds: their workloads, their limits and their waiting times."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -3,8 +3,6 @@
 The packing scores cover every resource that a node has, except pods, relative to the node's allocatable amount.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, Final
 

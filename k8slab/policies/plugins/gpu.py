@@ -4,8 +4,6 @@ The scores read the device table that the GpuDevices filter adds to the snapshot
 GPUs or no pod requests one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Filters that keep GPU placements physically possible. `policies.feasibility` adds them to every policy."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """InterPodAffinity: pod affinity and anti-affinity."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """The score of the policy `least-used`, which is the orchestrator's default."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

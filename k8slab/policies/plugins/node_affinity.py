@@ -1,7 +1,5 @@
 """NodeAffinity: the node labels that a pod or a profile requires or prefers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """NodePorts: each host port can be used only once per node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ The compiled version, `kernels/scheduling/scores.py`, documents the formulas. Th
 kube-scheduler. The only rounding is that of the formulas.
 """
 
-from __future__ import annotations
-
 import operator
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """TaintToleration: hard taints reject a node, and soft taints lower its score."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -5,8 +5,6 @@ The rules follow the plugins NodePorts, PodTopologySpread and InterPodAffinity. 
 counts one group of pods (see `pod_groups`) in each domain of one layout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any

@@ -4,8 +4,6 @@ A layout gives each node a slot, which is the number of its domain, or 0 if it h
 it has a node, so the counts per host do not grow with the nodes that have left.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Copies of the resident tables for one fast-forward interval. See `kernels.scheduling.table_chooser`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -3,8 +3,6 @@
 An addition costs time for the classes or selectors that share a label value with it, not for all of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The filter phase of a pod with inter-pod constraints on the resident tables, as the search for victims needs it."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import numpy as np

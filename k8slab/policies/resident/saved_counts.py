@@ -4,8 +4,6 @@ A counter has the number of matching pods in each topology domain. With a count 
 of them back each time that a run returns to the checkpoint would take too long.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.domain.arrays import Ints

@@ -4,8 +4,6 @@ A static plugin reads only a node's own attributes, such as its labels and taint
 with equal static results. Nodes with equal `node_key` have equal results too, so these can be copied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import replace
 from typing import Any, Final

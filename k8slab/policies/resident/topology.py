@@ -5,8 +5,6 @@ each topology domain of one layout (see `pod_groups` and `layouts`). The constra
 its pods is first placed, and only then do they get counters.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from functools import partial

@@ -4,8 +4,6 @@ A counter is filled when it is first read, from the pods of the classes that it 
 such pods are added and removed. Its cost therefore does not depend on the other pods of the cluster.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Trial placement on the resident tables. Each change, and undoing it, costs time only for what it touches."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 from typing import Final
 

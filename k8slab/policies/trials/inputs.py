@@ -1,7 +1,5 @@
 """The policy and the node columns for a trial placement."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 The rules match `pack_new` in kernels.node_autoscaling.repacking, which handles pods without inter-pod constraints.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

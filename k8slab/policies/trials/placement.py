@@ -1,7 +1,5 @@
 """The source of trials for one policy and one cluster state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

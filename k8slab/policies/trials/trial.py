@@ -1,7 +1,5 @@
 """The interface of a trial placement."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import ClassVar, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Take a dump's descheduler, and the history of its pods that the descheduler's strategies read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from k8slab.datasets.kubernetes.dump import Dump

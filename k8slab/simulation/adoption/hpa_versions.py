@@ -1,7 +1,5 @@
 """Convert HorizontalPodAutoscalers of autoscaling/v1 and v2beta1 to the fields of autoscaling/v2."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import replace

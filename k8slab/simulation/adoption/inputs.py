@@ -8,8 +8,6 @@ What-if questions convert many edited copies of one dump. `dump.reused(function,
 it returns an earlier result of the function if the arguments are equal.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Read what remains of a Job, and its rules for pods that fail or are disrupted."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Give new pods the requests that admission would: a VerticalPodAutoscaler's, or the requests of the running pods."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction

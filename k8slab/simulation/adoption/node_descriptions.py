@@ -8,8 +8,6 @@ On AWS, each pod needs an address of a network interface, so the interfaces of a
 group of EKS also caps the pod limit at 110 or 250.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace

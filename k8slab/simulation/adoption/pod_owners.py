@@ -1,7 +1,5 @@
 """Find the workloads of a dump that measured pods belong to, or belonged to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np

@@ -5,8 +5,6 @@ pod of the workload serves as the "model": whatever it has in addition to its te
 admission, and new pods get it too. The result of a dry run on the API server, if there is one, takes precedence.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The labels by which cloud providers describe an instance type, such as karpenter.k8s.aws/instance-family."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Mapping

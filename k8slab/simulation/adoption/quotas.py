@@ -1,7 +1,5 @@
 """Convert the ResourceQuotas and PriorityClasses of a dump."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, replace
 from typing import Final

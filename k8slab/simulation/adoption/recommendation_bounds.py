@@ -4,8 +4,6 @@ Based on pkg/utils/vpa/capping.go. A limit follows its request, so the maximum o
 limits, bounds a request in proportion.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from fractions import Fraction

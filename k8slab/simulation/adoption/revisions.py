@@ -4,8 +4,6 @@ A revision is one version of a controller's pod template, with the pods of that 
 has one revision in use. The "current" revision is the one whose template the controller has now.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -1,7 +1,5 @@
 """What a real API server has done to a pod of a template in a dry run. New pods get the same changes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction

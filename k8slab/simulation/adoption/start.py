@@ -1,7 +1,5 @@
 """Give the pods and nodes of a dump their observed condition at the start of a run."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Changes to the node autoscalers of a simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
 from typing import Any

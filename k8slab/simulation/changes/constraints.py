@@ -1,7 +1,5 @@
 """Changes to the constraints and priorities of the pods of a simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Changes to the nodes of a simulation, and to their availability."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import count as count_from

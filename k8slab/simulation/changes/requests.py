@@ -1,7 +1,5 @@
 """Changes to the requests of the pods of a simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The reserves of a node autoscaler: nodes that it never removes, and on-demand nodes in place of spot nodes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

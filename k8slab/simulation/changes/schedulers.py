@@ -1,7 +1,5 @@
 """Changes to the placement policy, the job queue and Kueue."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace

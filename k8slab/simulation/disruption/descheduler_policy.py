@@ -6,8 +6,6 @@ The argument `unmodeled` of the functions below is an output list. They append t
 simulated.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Based on the validation.go of each plugin, and on pkg/descheduler/policyconfig.go.
 """
 
-from __future__ import annotations
-
 from typing import Final, Never
 
 from k8slab.datasets.kubernetes.fields import Fields

@@ -1,7 +1,5 @@
 """User-facing specification of the descheduler in a simulation."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields

@@ -1,7 +1,5 @@
 """Scheduled maintenance, which drains nodes at given times and optionally uncordons them later."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """The evictor and disruption budgets that all controllers of a run share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -3,8 +3,6 @@
 They are subject to the same faults as the initial nodes. Each draws from random streams named after the node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property

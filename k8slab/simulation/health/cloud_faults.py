@@ -1,7 +1,5 @@
 """Faults of a cloud provider: it reclaims spot nodes, or has no capacity for some launches."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar, Final

@@ -1,7 +1,5 @@
 """The outages that began before a run, which faults with `steady_state` draw. The control plane already knows them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

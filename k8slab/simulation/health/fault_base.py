@@ -1,7 +1,5 @@
 """Base class of all faults, and validation of their fields."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """What a hang does during a run: it stops the work of a job, and only probes can detect it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Applies the listed faults that change a Node object or its kubelet's connection."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Sequence

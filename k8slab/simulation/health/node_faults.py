@@ -1,7 +1,5 @@
 """Applies the drawn node faults to the simulated kubelets. The control plane is not notified."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Sequence

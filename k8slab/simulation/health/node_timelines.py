@@ -5,8 +5,6 @@ failure detector suspects the node (its "suspicions"). Whenever a node gets furt
 again. The `source` of a fault is the index of its specification among the enabled ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Container crashes, hangs and OOM kills. Each fault's time is computed when the container starts."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable

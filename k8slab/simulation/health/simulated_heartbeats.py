@@ -1,7 +1,5 @@
 """A detector's suspicions in a simulation: computed when the faults are drawn, and delivered when due."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ Such an order, which ages the jobs, changes with time. `recording.record` turns 
 the compiled queue loop can evaluate without calling Python.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Whether waiting jobs can expect nodes that the cloud or a controller has yet to provide."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

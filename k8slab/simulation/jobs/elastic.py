@@ -1,7 +1,5 @@
 """Give each elastic job the pods for its largest size."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

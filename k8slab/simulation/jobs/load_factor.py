@@ -1,7 +1,5 @@
 """Rescale arrival times to change the offered load."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

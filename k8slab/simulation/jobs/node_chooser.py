@@ -9,8 +9,6 @@ The other scores are computed from the loop's free capacity alone, so a time ste
 to undo here. An "encoded" score is a score as the index stores it: the sum of the built-in scores plus a constant.
 """
 
-from __future__ import annotations
-
 from ctypes import CFUNCTYPE, c_void_p, cast
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Let schedulers that take time work through their jobs in the order of a queue policy."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from operator import itemgetter

@@ -7,8 +7,6 @@ Invariant. The journal, the events and the progress of the jobs equal those of a
 scheduling pass is due), run as recorded programs; see `recording`.
 """
 
-from __future__ import annotations
-
 from ctypes import CFUNCTYPE, c_int64
 from functools import cached_property, partial
 from typing import Final, NamedTuple

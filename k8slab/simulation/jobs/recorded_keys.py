@@ -1,7 +1,5 @@
 """Evaluate the shipped orders and timers of preemptive queues with one kernel call each, in a step-by-step run."""
 
-from __future__ import annotations
-
 from k8slab.application.jobs import preemptive_orders
 from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.queue_policy import Order

@@ -1,7 +1,5 @@
 """Which pods of a run form jobs, and how they enter the job table."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Read the speed of jobs from a file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from k8slab.application.jobs.speed import KEYS, NODE_LABEL, Speed, SpeedTable, as_speeds

@@ -4,8 +4,6 @@ The tables also have the pods that arrive after the end of the run, which the st
 is read. In the array shapes, N counts the pods of all tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 from typing import Any

@@ -3,8 +3,6 @@
 Nothing is computed before it is read. In the array shapes, N counts the pods of all tables, and W the workflows.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import cached_property
 from graphlib import TopologicalSorter

@@ -1,7 +1,5 @@
 """Add Kueue to a run: find the queue and the priority of each job, and the quota that its pods count against."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Final

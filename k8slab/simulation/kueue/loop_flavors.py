@@ -4,8 +4,6 @@ The loop knows only the kinds of pods that exist when it is loaded. An admitted 
 index columns and shape of an equal job that had the same flavors then. Python admits the first job of each variant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """`Kueue`: the quotas and queues that admit the jobs of a simulation."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -5,8 +5,6 @@ it boots, and then "joins" the cluster: the calendar calls `run_once`, which add
 by its index in `Cloud.groups`, and a node by its row in the cluster state.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace

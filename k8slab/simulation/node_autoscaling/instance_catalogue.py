@@ -1,7 +1,5 @@
 """Catalogs of instance types, loaded from a CSV or TOML file or from the built-in example."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import timedelta

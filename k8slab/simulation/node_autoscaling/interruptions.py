@@ -5,8 +5,6 @@ control plane finds out as it does for any outage. Once the node is not ready, t
 and the garbage collector deletes its pods.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple

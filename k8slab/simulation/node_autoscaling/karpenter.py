@@ -4,8 +4,6 @@ The simulated cloud knows only node groups, so each pool is divided into groups:
 type, zone and choice of labels. Karpenter chooses a group for each node that it launches.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace

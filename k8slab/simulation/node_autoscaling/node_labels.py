@@ -1,7 +1,5 @@
 """The labels of nodes: their platform, the labels that an autoscaler can launch, and whether pods select them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The price of a node in a catalog, by its instance type, its capacity type and its zone."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from statistics import fmean
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """What AWS, Google Cloud and Azure publish about their instance types, as rules over names and sizes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace

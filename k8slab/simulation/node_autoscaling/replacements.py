@@ -4,8 +4,6 @@ A group keeps trying until it has its target size again. cluster-autoscaler lowe
 that it can choose another group, but its AWS provider never lowers the target below the group's minimum.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -4,8 +4,6 @@ A "series" is one recorded usage history, which several pods may follow. It has 
 the number of containers, and T the number of samples.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

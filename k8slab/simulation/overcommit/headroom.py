@@ -8,8 +8,6 @@ headroom, and stop before a step that makes a node tight.
 The peak of a load is taken over a window of time. It is the longest of `_WINDOWS_NS` in which no node is tight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -6,8 +6,6 @@ memory already excludes that threshold, so the node is "short" of memory once it
 at any time. Pods and nodes are identified by their rows in the cluster state.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The containers of a workload that a vertical autoscaler sizes one by one."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import NamedTuple
 

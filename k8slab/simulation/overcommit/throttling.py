@@ -1,7 +1,5 @@
 """Let a job run at the share of its CPU demand that it gets. A gang runs at the share of its slowest pod."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -3,8 +3,6 @@
 Each function also accepts the constructor's own argument names and returns them unchanged.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from typing import Any, Final

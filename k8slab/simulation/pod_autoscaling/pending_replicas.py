@@ -1,7 +1,5 @@
 """The limit on the pending replicas that autoscalers add. A target in the wrong unit doubles them at each sync."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 import numpy as np

@@ -4,8 +4,6 @@ A resize sets the running request, which is that of the containers and sidecars.
 and an overhead of 250m that is resized to 600m reserves 3,250m; resized to 4 cores, it reserves 4,250m.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Recorded values of a metric: a pandas Series, or the single value in a Kubernetes object."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, field
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """The response times of a workload as the source of an HPA's metric. Its values and its target are in milliseconds."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Delays each controller run until the simulated store has committed it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final

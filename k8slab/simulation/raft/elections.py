@@ -4,8 +4,6 @@ Three presets reproduce published results: `after_crash` for figure 16 of the ex
 9.8), `wide_area` for thesis figures 9.9 and 9.10, and `split_votes` for the formulas of thesis §9.3.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
 from math import comb

@@ -12,8 +12,6 @@ monotonic            : terms never decrease; commit and applied indices decrease
 kept before promised : a vote or an entry is durable before its acknowledgment is sent
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

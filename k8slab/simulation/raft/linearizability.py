@@ -7,8 +7,6 @@ of Wing and Gong (1993) with the memoization of Lowe (2017). Keys are independen
 An operation that never returned may have taken effect at any time after its invocation, or never.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ The `log_cabin` preset reproduces the throughput measurements of thesis chapter 
 this model. Use `RaftLab` to study replication under failures.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Seeded random streams, one per purpose."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import log1p
 from typing import TypeVar

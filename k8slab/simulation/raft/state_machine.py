@@ -5,8 +5,6 @@ each client's latest serial number and response, and answers a duplicate without
 exactly-once semantics (Raft §8, thesis §6.3).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 Values = tuple[int, ...]

@@ -6,8 +6,6 @@ both runs are valid samples, like runs with two seeds. Work that arrives during 
 take effect up to one latency earlier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Sized
 from dataclasses import dataclass
 from enum import StrEnum

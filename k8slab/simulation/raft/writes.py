@@ -4,8 +4,6 @@ A client sends one request at a time, so the later ones wait in its queue during
 when a write was sent would leave out nearly all of the outage (coordinated omission).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The settings that can have no effect on a simulation, which are refused unless a comparison shares them."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """What a run measures for its plugins."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The default length of a run, which must not cut a trace or a recording short."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

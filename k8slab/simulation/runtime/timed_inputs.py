@@ -1,7 +1,5 @@
 """Visit the inputs of a run that can hold recorded times."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 

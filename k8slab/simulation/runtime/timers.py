@@ -1,7 +1,5 @@
 """Per-row timers that are set and collected in batches."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Add start delays to a run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

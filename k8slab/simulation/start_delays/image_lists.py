@@ -1,7 +1,5 @@
 """Keep the images of pods and nodes where ImageLocality reads them: in the pods' specs and the nodes' lists."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import lru_cache
 

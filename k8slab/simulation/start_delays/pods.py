@@ -1,7 +1,5 @@
 """What tells the needs of one pod. The state is read directly, because building columns for each pod is slow."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

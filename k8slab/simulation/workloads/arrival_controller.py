@@ -1,7 +1,5 @@
 """The controller that releases preallocated pods at their arrival times."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Arrival processes, which draw pod arrival times as sorted arrays."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar, Final, Protocol
 

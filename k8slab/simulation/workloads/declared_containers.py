@@ -1,7 +1,5 @@
 """The requests and limits of each container of a pod in a dump. Pairs of amounts are (mCPU, bytes)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Hand the pods that exist at the start of a run to the imported workloads that own them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Find the template from a dump that each simulated pod was created from."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ completions. The lifetimes of those pods are drawn in advance, without advancing
 loop assigns their rows, and the pods that it used are created afterwards.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """Find the step of a recorded load, and the times at which its samples are missing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Convert the samples of a recorded load to cores, by what the name of their series says about them."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

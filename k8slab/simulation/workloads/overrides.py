@@ -1,7 +1,5 @@
 """Loads and startup times that are given by workload name, which is the only way for the workloads of a dump."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

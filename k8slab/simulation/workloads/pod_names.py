@@ -4,8 +4,6 @@ A StatefulSet names its pods NAME-ORDINAL. Other controllers cut a prefix to 58 
 That prefix is NAME-HASH- for a Deployment, NAME-MINUTE- for a CronJob, NAME-INDEX- for an indexed Job, and else NAME-.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The speeds of the pods that the kubelets finish, in seconds of work per second."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import numpy as np

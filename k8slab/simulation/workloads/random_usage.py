@@ -1,7 +1,5 @@
 """Generated usage over time, for studies without measurements."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from dataclasses import dataclass

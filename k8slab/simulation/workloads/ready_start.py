@@ -1,7 +1,5 @@
 """Let the initial replicas of a run skip their startup, so that a service begins like one that has been running."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

@@ -9,8 +9,6 @@ Usage by pod needs more than a lookup, because the measured pods and the pods of
 samples cover only part of the time, a series that continues them. `workload_usage` computes these series.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial

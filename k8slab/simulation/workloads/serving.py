@@ -3,8 +3,6 @@
 All outcomes read this. Controllers must not, because they can observe only a pod's readiness and usage.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

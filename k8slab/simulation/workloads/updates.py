@@ -1,7 +1,5 @@
 """Changes to workloads at given times of a run, which start rollouts."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace

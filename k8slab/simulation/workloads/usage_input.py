@@ -1,7 +1,5 @@
 """The argument `usage` of a simulation: its forms, and how each reaches the pods."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace

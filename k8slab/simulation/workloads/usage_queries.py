@@ -1,7 +1,5 @@
 """Read usage from the result of one query for each resource: the JSON of Prometheus, or an export of Grafana."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ first = [0, 2, 2, 3] describes series with two samples, no samples and one sampl
 index into the state's schema.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 from typing import Final, NamedTuple, Protocol

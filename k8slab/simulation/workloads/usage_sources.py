@@ -1,7 +1,5 @@
 """Choose the reader for a source of measured usage."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from os import PathLike
 from pathlib import Path

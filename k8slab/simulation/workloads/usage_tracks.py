@@ -6,8 +6,6 @@ from its first sample until one step after its last, but not in its gaps. A "ste
 samples. If no part has a sample, as when scrapes fail, the last sum holds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -12,8 +12,6 @@ For example, pod A has samples from 0 to 5 h and no longer exists, and pod B has
 [A, B], and its segments are A from 0, the mean from 5 h, and B from 6 h.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

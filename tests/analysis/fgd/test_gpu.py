@@ -1,7 +1,5 @@
 """GPU metrics of a placement, checked against the FGD study's code and against worked examples."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Raft plots show the data of their run, and the animation is a self-contained SVG."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """Replaying a placement restores the state at each arrival, even if pods have left since."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given, settings

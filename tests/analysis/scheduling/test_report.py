@@ -1,7 +1,5 @@
 """The comparison report is self-contained, complete and deterministic, and its sample code runs."""
 
-from __future__ import annotations
-
 import base64
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Live admission: quotas, limit ranges and priority classes apply to every way of creating a pod."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Simulated admission: quotas are charged, released and never exceeded."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import numpy as np

@@ -1,7 +1,5 @@
 """cluster-autoscaler's snapshot: kernels match the scalar rules, and incremental updates match a rebuild."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Karpenter's scheduling simulation with inter-pod constraints and preferences, by example and against a reference."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

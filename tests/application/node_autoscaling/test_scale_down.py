@@ -1,7 +1,5 @@
 """Scale-down in simulations: agreement with the reference rules, and the rules about pods and taints."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 

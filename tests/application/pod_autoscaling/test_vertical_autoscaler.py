@@ -1,7 +1,5 @@
 """The vertical autoscaler in a simulation: requests follow usage."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

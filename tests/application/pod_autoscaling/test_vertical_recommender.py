@@ -1,7 +1,5 @@
 """The vectorized recommender against the scalar rule."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

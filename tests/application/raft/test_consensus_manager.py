@@ -1,7 +1,5 @@
 """The consensus manager behind its ports: transport, log store, clock."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """The event calendar's order of controllers, random streams and the event log."""
 
-from __future__ import annotations
-
 import pytest
 
 from k8slab.application.runtime.calendar import Calendar, Rank, Ticks

@@ -1,7 +1,5 @@
 """The simulation's controllers in the live orchestrator, on virtual and wall clocks."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """The orchestrator places pods where a simulation does."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Preemption in the live orchestrator, on a virtual clock."""
 
-from __future__ import annotations
-
 import pytest
 
 from k8slab import Cluster, KubernetesOrchestrator, PodPhase, Simulation, Workload

@@ -1,7 +1,5 @@
 """Pending pods are retried after a relevant change, and after a timeout in any case."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Rollouts of Deployments, StatefulSets and DaemonSets in simulations."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """StatefulSets in a simulation: ordered startup, stable names and one replacement at a time."""
 
-from __future__ import annotations
-
 import itertools
 
 import numpy as np

@@ -1,7 +1,5 @@
 """GPUs in dumps: device plugin resources, and the annotations of GPU-sharing schedulers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

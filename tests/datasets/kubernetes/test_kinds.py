@@ -1,7 +1,5 @@
 """The tables of fields and of custom workload kinds."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

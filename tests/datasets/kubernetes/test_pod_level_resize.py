@@ -1,7 +1,5 @@
 """A pod whose pod-level requests are being resized holds what its status reports."""
 
-from __future__ import annotations
-
 import k8slab
 from tests.support.kubernetes.cluster_objects import live_pod, node
 

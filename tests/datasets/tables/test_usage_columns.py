@@ -1,7 +1,5 @@
 """The column that is read as the usage, its missing samples, and usage that is given in place of sizes."""
 
-from __future__ import annotations
-
 import io
 
 import numpy as np

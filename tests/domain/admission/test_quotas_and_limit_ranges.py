@@ -1,7 +1,5 @@
 """ResourceQuota and LimitRange admission: worked examples and properties."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from fractions import Fraction
 

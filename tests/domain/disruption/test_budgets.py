@@ -1,7 +1,5 @@
 """Pod disruption budgets and evictions: worked examples and properties."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

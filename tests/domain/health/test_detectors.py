@@ -1,7 +1,5 @@
 """Failure detectors: closed-form deadlines against step-by-step reference implementations."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from statistics import NormalDist, fmean, pstdev
 

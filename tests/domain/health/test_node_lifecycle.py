@@ -1,7 +1,5 @@
 """Node lifecycle: zone states, heartbeats, taints and the eviction queue."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

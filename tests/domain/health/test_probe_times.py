@@ -1,7 +1,5 @@
 """Closed-form probe outcomes against probe workers that are stepped period by period."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

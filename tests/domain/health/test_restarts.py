@@ -1,7 +1,5 @@
 """Crash loop backoff, restart policies and probe workers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Cluster Autoscaler rules: worked examples and properties."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

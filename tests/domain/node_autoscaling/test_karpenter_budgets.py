@@ -1,7 +1,5 @@
 """Karpenter disruption budgets, cron schedules and consolidation scores."""
 
-from __future__ import annotations
-
 import math
 from datetime import UTC, datetime, timedelta
 

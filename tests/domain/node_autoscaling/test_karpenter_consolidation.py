@@ -1,7 +1,5 @@
 """Karpenter batching and consolidation rules, against worked examples and reference implementations."""
 
-from __future__ import annotations
-
 import math
 from datetime import UTC, datetime, timedelta
 

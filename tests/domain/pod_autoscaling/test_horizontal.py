@@ -1,7 +1,5 @@
 """HorizontalPodAutoscaler v2: worked examples and properties."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Histograms and estimates of the VPA recommender: worked examples and properties."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Raft quorum, membership, progress and log, against reference implementations and properties."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

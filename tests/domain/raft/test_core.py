@@ -1,7 +1,5 @@
 """The Raft core: a transcript of messages and role changes, and the safety properties."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import numpy as np

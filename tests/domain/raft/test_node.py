@@ -1,7 +1,5 @@
 """RaftNode with its store, transport and state machine: normal operation and fatal errors."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest

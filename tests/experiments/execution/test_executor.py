@@ -1,7 +1,5 @@
 """`execute`: results, errors, cancellation and cleanup of worker processes."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import pickle

@@ -1,7 +1,5 @@
 """The port of Go's math/rand: known values and the underlying recurrence."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

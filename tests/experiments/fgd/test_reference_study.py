@@ -1,7 +1,5 @@
 """The FGD study's tables equal those of a reference implementation written from the specification."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

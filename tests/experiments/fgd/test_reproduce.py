@@ -1,7 +1,5 @@
 """Reproducing the FGD study: the run matrix, resuming, output files and input errors."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

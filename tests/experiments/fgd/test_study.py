@@ -1,7 +1,5 @@
 """The FGD study's inputs, and its runs against the published values if they are available."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """Backtests of node autoscalers: runs paired by seed, and compared by cost and pending time."""
 
-from __future__ import annotations
-
 import matplotlib as mpl
 import numpy as np
 import pytest

@@ -1,7 +1,5 @@
 """The PreVote and CheckQuorum ablation, against the object-based Raft core and known properties."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Counterfactual runs: what stays constant, and the statistics of paired runs."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 import numpy as np

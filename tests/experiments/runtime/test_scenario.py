@@ -1,7 +1,5 @@
 """Scenario files and the simulate command. Every error names the file, the key and the value."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

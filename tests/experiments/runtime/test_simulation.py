@@ -1,7 +1,5 @@
 """Simulation runs: results, determinism, interruption and input errors."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

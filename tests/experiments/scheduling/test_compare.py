@@ -1,7 +1,5 @@
 """`compare`: paired runs, reproducibility, summaries, partial results and progress display."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

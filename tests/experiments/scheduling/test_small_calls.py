@@ -1,7 +1,5 @@
 """Repeated small calls of `schedule` use the kernels, but a single one does not wait for them."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

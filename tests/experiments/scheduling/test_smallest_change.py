@@ -1,7 +1,5 @@
 """The smallest change that makes a pod schedulable, against exhaustive search and worked examples."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

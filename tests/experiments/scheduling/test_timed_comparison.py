@@ -1,7 +1,5 @@
 """`compare(metric="seconds")` times warm runs, and changes no decision."""
 
-from __future__ import annotations
-
 import itertools
 import pickle
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """`what_if`: equivalence with separate `schedule` calls, and input errors."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

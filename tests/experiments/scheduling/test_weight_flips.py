@@ -1,7 +1,5 @@
 """Sensitivity of decisions to each score weight, and the web shop data set."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The kernels for Karpenter's candidates and simulation inputs, against NumPy references on random clusters."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import numpy as np

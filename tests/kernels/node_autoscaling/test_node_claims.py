@@ -1,7 +1,5 @@
 """Karpenter's scheduling kernels against the reference implementation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Repacking kernels of cluster-autoscaler against the scalar rules."""
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """The compiled keyed random generator against Python integers."""
 
-from __future__ import annotations
-
 import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The order in which the fast-forward loop retries pending pods, against NumPy."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

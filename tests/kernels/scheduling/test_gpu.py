@@ -1,7 +1,5 @@
 """GPU placement kernels: equivalence with the reference implementation, invariants and examples."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """SIMD primitives against NumPy and scalar references."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from math import floor
 

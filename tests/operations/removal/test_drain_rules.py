@@ -1,7 +1,5 @@
 """Which pods keep a node under cluster-autoscaler, `removable_nodes` and the descheduler."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """`removable_nodes` against a reference implementation and worked examples."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What acts on the pods that a change creates: queues, other schedulers, webhooks, Pod Security and gangs."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

@@ -1,7 +1,5 @@
 """Questions in which the dump's Karpenter or cluster-autoscaler reacts."""
 
-from __future__ import annotations
-
 import pytest
 
 import k8slab

@@ -1,7 +1,5 @@
 """Volumes and devices in what-if answers: attachments, and claims that cannot be evaluated."""
 
-from __future__ import annotations
-
 import pytest
 
 import k8slab

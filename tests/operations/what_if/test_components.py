@@ -1,7 +1,5 @@
 """Changes whose effect comes from a controller, a webhook or the kubelet, and the caveats of removable nodes."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

@@ -1,7 +1,5 @@
 """Verdicts, findings, outages, tested remedies, `fail_on` and `lose_any`."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

@@ -1,7 +1,5 @@
 """Cordons, taints, restarts, drains one by one, and the budgets that block drains."""
 
-from __future__ import annotations
-
 import pytest
 
 import k8slab

@@ -1,7 +1,5 @@
 """The six what-if questions, on recorded drains and on small clusters."""
 
-from __future__ import annotations
-
 import json
 import lzma
 

@@ -1,7 +1,5 @@
 """What-if against 63 changes that were made on a Kubernetes 1.34.3 control plane."""
 
-from __future__ import annotations
-
 import json
 import lzma
 from collections import Counter

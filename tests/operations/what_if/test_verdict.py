@@ -1,7 +1,5 @@
 """An answer is ok only for what was evaluated. These tests cover the whole tables of notices, kinds and fields."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

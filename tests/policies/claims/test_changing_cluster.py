@@ -1,7 +1,5 @@
 """Claims in a cluster state, in drains and under node autoscalers."""
 
-from __future__ import annotations
-
 import pickle
 from collections import Counter
 from dataclasses import replace

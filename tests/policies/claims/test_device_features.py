@@ -1,7 +1,5 @@
 """Device taints, partitionable devices, consumable capacity and extended resources backed by DRA."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

@@ -1,7 +1,5 @@
 """What one pod takes is unavailable to the next, on every path and under every policy."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from dataclasses import replace

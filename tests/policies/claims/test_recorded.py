@@ -1,7 +1,5 @@
 """Volume, resource claim and drain cases that were recorded from Kubernetes 1.34.3."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """Pod departures during placement: every path matches a pod-by-pod loop."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

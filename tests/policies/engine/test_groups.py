@@ -1,7 +1,5 @@
 """The groups path matches the scan, the stepwise path and the reference scheduler."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

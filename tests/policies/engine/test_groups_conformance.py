@@ -1,7 +1,5 @@
 """The groups path reproduces kube-scheduler's recorded decisions."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """kube-default: the scan matches the stepwise path and the reference scheduler, including preemption."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 from typing import Any

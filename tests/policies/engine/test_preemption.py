@@ -1,7 +1,5 @@
 """Compiled preemption matches the stepwise path, the reference scheduler and kube-scheduler's recordings."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The placement service decides like NumPy on a new snapshot, whichever path it takes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

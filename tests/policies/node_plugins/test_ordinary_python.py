@@ -1,7 +1,5 @@
 """Scores with plain helpers, lists and random numbers."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

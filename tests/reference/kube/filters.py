@@ -4,8 +4,6 @@ The constructor is the PreFilter step, which computes counts over all nodes. `fi
 `update(pod, node, delta)` adds or removes another pod, for nominated pods and preemption.
 """
 
-from __future__ import annotations
-
 import copy
 from abc import ABC, abstractmethod
 from collections import Counter

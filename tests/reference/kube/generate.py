@@ -5,8 +5,6 @@ include missing, empty, unusually formatted and invalid values to cover edge cas
 of the objects.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from decimal import Decimal

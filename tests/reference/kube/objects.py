@@ -1,7 +1,5 @@
 """Kubernetes objects as the scheduler reads them (§1, §3): request vectors, selectors, tolerations, nodes."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping

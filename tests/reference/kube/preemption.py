@@ -1,7 +1,5 @@
 """DefaultPreemption (§5): select the victims and the node to nominate."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.reference.kube.filters import Plugin, run_filters

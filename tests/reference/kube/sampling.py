@@ -1,7 +1,5 @@
 """Node sampling (§2): visit zones round-robin, from where the last search ended, until enough nodes are feasible."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.reference.kube.objects import Node

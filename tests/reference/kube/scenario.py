@@ -1,7 +1,5 @@
 """Compute the `expect` section of a scenario, for one scheduling cycle or a sequence of pods."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

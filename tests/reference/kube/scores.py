@@ -1,7 +1,5 @@
 """Score plugins (§4). Each returns raw and normalized scores for the feasible nodes, or None if it is skipped."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from itertools import pairwise

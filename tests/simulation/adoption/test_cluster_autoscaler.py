@@ -1,7 +1,5 @@
 """A dump that contains cluster-autoscaler configures it."""
 
-from __future__ import annotations
-
 import json
 import warnings
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """HorizontalPodAutoscalers of every API version start from the metrics in their status."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

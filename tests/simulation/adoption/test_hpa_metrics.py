@@ -1,7 +1,5 @@
 """An HPA follows its metrics in any order, and a metric that cannot follow the load is named."""
 
-from __future__ import annotations
-
 import pickle
 from itertools import permutations
 

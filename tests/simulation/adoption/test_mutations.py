@@ -1,7 +1,5 @@
 """New pods get what admission gives them: the recommendation of a VerticalPodAutoscaler, or what running pods show."""
 
-from __future__ import annotations
-
 import pytest
 
 import k8slab

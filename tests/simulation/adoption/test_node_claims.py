@@ -1,7 +1,5 @@
 """A dump's NodeClaims, its minValues and the version of its Karpenter."""
 
-from __future__ import annotations
-
 import warnings
 
 import pytest

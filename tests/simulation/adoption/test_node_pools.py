@@ -1,7 +1,5 @@
 """NodePool manifests launch, keep and remove the nodes that Karpenter would."""
 
-from __future__ import annotations
-
 import pytest
 
 import k8slab

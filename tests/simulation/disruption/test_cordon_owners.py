@@ -1,7 +1,5 @@
 """Each controller undoes only its own cordon and drain."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

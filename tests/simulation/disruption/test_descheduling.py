@@ -1,7 +1,5 @@
 """The descheduler: its strategies, and their interaction with the scheduler."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Nodes that join during a run are subject to the same faults and detection as the initial nodes."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Fault sampling and the resulting heartbeats, against reference implementations."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import log
 

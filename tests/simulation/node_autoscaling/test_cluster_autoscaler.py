@@ -1,7 +1,5 @@
 """Cluster Autoscaler in simulations: timing, choice and cost of added and removed nodes."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from dataclasses import replace

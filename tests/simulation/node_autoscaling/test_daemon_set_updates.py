@@ -1,7 +1,5 @@
 """Node templates follow the updates of DaemonSets."""
 
-from __future__ import annotations
-
 import pytest
 
 import k8slab

@@ -1,7 +1,5 @@
 """`ClusterAutoscaler.from_flags` applies, accepts, reports or rejects each flag."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Instance types, node groups and instance catalogs: contents, files and validation."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import numpy as np

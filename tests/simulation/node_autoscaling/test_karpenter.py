@@ -1,7 +1,5 @@
 """Karpenter in simulations: provisioning, disruption and invariants."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Karpenter's compiled simulations of pods with constraints equal the filter plugins, as the cluster changes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

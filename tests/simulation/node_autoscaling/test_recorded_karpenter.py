@@ -4,8 +4,6 @@ A case has a dump, a catalog, and in `expected` the accepted first outcomes and 
 pending pods. It holds if one of three seeds meets all of them.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 

@@ -1,7 +1,5 @@
 """Whole runs equal those recorded from cluster-autoscaler 1.36.1 with kube-scheduler 1.36.3."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections import Counter

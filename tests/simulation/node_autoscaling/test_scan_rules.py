@@ -1,7 +1,5 @@
 """Rules of cluster-autoscaler that the recorded runs exercise little or not at all."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

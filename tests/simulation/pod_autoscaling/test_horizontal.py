@@ -1,7 +1,5 @@
 """Horizontal pod autoscalers in simulations: scaling, determinism and validation."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import matplotlib.pyplot as plt

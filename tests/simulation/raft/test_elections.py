@@ -1,7 +1,5 @@
 """The compiled election model against published figures, the formulas of the Raft thesis, and the Raft core."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

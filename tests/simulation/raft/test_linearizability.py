@@ -1,7 +1,5 @@
 """The linearizability checker against brute force, and on histories with known verdicts."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """RaftLab catches every mutant of the Raft core, and finds no violation in the unmodified core."""
 
-from __future__ import annotations
-
 import pytest
 
 from k8slab.simulation.raft import lab as raft_lab

@@ -1,7 +1,5 @@
 """The compiled replication model against worked examples, the Raft core and published throughput."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The control plane's store in simulations: commit latency, leader loss, and their effect on controllers."""
 
-from __future__ import annotations
-
 import heapq
 from itertools import pairwise
 

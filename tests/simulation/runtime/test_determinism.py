@@ -1,7 +1,5 @@
 """A run with all features is byte-identical for a seed, and observers or extra controllers do not change it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

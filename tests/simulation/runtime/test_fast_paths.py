@@ -1,7 +1,5 @@
 """Random combinations of all controllers give the same result with and without fast paths."""
 
-from __future__ import annotations
-
 from collections import Counter
 from copy import copy
 from dataclasses import replace

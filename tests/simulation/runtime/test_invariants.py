@@ -1,7 +1,5 @@
 """Invariants that hold at every step of a simulation under random operations."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import settings

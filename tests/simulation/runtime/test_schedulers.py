@@ -1,7 +1,5 @@
 """Schedulers whose decisions take time, against a plain loop and against the full filters."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Jobs inside the compiled pod loop give the results of a step-by-step run."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Placement constraints in workload pod templates: scheduling and validation."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

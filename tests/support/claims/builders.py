@@ -1,7 +1,5 @@
 """Builders for storage and device objects that an API server accepts, and random claims that use them."""
 
-from __future__ import annotations
-
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 
 INSTANCE_TYPE = "node.kubernetes.io/instance-type"

@@ -1,7 +1,5 @@
 """Random pods with volumes and resource claims."""
 
-from __future__ import annotations
-
 import random
 
 import k8slab

@@ -1,7 +1,5 @@
 """Random clusters with device taints, partitions, shared devices and extended resources."""
 
-from __future__ import annotations
-
 import random
 
 from tests.support.claims import builders as make

@@ -1,7 +1,5 @@
 """Hypothesis strategies for GPU nodes and pods."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.reference import naive_gpu as naive

@@ -1,7 +1,5 @@
 """Clusters and workloads built from generated GPU cases."""
 
-from __future__ import annotations
-
 import pandas as pd
 
 from k8slab.datasets import Cluster, Workload

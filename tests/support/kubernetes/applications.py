@@ -1,7 +1,5 @@
 """Builders for Services, autoscalers and the questions about a small application."""
 
-from __future__ import annotations
-
 import json
 
 import k8slab

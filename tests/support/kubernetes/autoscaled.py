@@ -1,7 +1,5 @@
 """Objects of clusters that run cluster-autoscaler."""
 
-from __future__ import annotations
-
 import yaml
 
 NOW = "2026-06-01T12:00:00Z"

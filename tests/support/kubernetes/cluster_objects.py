@@ -1,7 +1,5 @@
 """Builders for the objects of a running cluster: nodes, controllers and the pods that they own."""
 
-from __future__ import annotations
-
 from k8slab.datasets import ZONE
 
 _CREATED = "2026-01-01T00:00:00Z"

@@ -1,7 +1,5 @@
 """Builders for Kubernetes objects as kubectl prints them."""
 
-from __future__ import annotations
-
 import copy
 
 from k8slab.datasets import ZONE

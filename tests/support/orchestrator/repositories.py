@@ -1,7 +1,5 @@
 """Built-in and minimal user-style repositories for service and contract tests."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """Small simulations with a replicated store."""
 
-from __future__ import annotations
-
 import k8slab
 from k8slab.simulation import Deployment, PodStream, Store
 from k8slab.simulation.workloads.arrivals import Poisson

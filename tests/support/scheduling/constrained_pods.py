@@ -1,7 +1,5 @@
 """Nodes and pods with affinity and spread constraints, and a checked way to place them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

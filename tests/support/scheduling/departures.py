@@ -1,7 +1,5 @@
 """A Hypothesis strategy for pod departure times."""
 
-from __future__ import annotations
-
 import numpy as np
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Mutants of the group placement kernels: one source passage is replaced, and the result runs as plain Python."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pathlib import Path
 from typing import Any, NamedTuple

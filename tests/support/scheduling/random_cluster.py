@@ -1,7 +1,5 @@
 """A random cluster state with GPUs, and policies of every kind, for comparing the placement paths."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

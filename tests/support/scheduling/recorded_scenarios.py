@@ -1,7 +1,5 @@
 """Scenarios recorded from kube-scheduler 1.34.1."""
 
-from __future__ import annotations
-
 from tests.support.paths import ROOT
 
 RECORDED = ROOT / "tests" / "recorded" / "kube-scheduler"

@@ -7,8 +7,6 @@ Hypothesis validates each new strategy, which costs more than a draw. So the fun
 only strategies that already exist.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """A simple reference placer: the node with the most free CPU, and the lowest row among ties."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A comparable form of a scheduler snapshot."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from k8slab.policies.snapshot import SchedulingSnapshot

@@ -1,7 +1,5 @@
 """Predicates on the taints of generated nodes."""
 
-from __future__ import annotations
-
 from k8slab.domain.columns import NodeColumns
 
 

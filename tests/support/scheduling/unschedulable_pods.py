@@ -1,7 +1,5 @@
 """Clusters with one unschedulable pod, as inputs for `smallest_change`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from k8slab import Workload

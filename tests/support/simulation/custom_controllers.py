@@ -1,7 +1,5 @@
 """Custom controllers and inputs that several test files share."""
 
-from __future__ import annotations
-
 from k8slab.simulation import InstanceType, NodeGroup
 
 MACHINE = InstanceType(name="m4", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.5, boot="20s")

@@ -1,7 +1,5 @@
 """A small failure-detection run."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.datasets.cluster import Cluster

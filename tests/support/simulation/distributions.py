@@ -1,7 +1,5 @@
 """A two-sample test for equal distributions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Seeded small simulations that combine any features, and the invariants that each run must keep."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from random import Random

@@ -1,7 +1,5 @@
 """Generated inputs for the kernels that fit pods into free capacity."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Generated pod traces, and the state columns on which two runs are compared."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

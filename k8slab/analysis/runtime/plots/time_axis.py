@@ -1,7 +1,5 @@
 """The time axis and the caption that all plots of a run share."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 

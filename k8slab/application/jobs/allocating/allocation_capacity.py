@@ -5,8 +5,6 @@
 devices that its pods occupy; see `Room`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The requests of jobs and the capacity as vectors: milli-CPU, bytes of memory and milli-GPU."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

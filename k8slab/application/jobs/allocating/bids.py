@@ -1,7 +1,5 @@
 """What each job asks for, kept from one call of an allocation function to the next."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from k8slab.application.jobs.allocating.reservations import Demand

@@ -5,8 +5,6 @@ bidder is undecided until it has asked for a grant, or an earlier bidder has dis
 cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 

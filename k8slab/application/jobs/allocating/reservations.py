@@ -5,8 +5,6 @@ each of which says when one pod takes or returns its resources. `kernels.jobs.re
 searches it. D is the number of GPU devices per node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import repeat
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Give a run its own copy of an allocation function's state, which the queue's other functions and speeds share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import replace

@@ -4,8 +4,6 @@
 finds the earliest time at which there is room for another job.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final

@@ -5,8 +5,6 @@ has an account. In every round, the account is owed its fraction of a round, and
 of what they are owed run first. A job's bid is its size and its requests; see `Capacity.bid`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The allocation of Optimus."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from k8slab.application.jobs.planning import ActiveJob, Capacity, Division, dominant_share, nodes_for, request, total

@@ -3,8 +3,6 @@
 Each function uses only NumPy and the public attributes of a job, so that it can be copied on its own.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -5,8 +5,6 @@ them by unfairness, and `_Offers` gives each a lease if there is room, which mea
 The first bidder that gets no lease reserves nodes for a later time, so that smaller jobs cannot delay it forever.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -6,8 +6,6 @@ its pool's `consolidate_after` has not passed since its last pod event. "Budget"
 in `allowed` and `_active_budgets`, and a PodDisruptionBudget elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import chain

@@ -6,8 +6,6 @@ label selectors treat alike. A layout numbers the values of a topology key: `lay
 if the node does not count.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import cached_property

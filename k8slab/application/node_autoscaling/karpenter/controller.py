@@ -9,8 +9,6 @@ An option is one way to launch a node: an instance type in a zone, with a capaci
 the provider. A static pool keeps a fixed number of nodes, whatever the pods need.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -4,8 +4,6 @@ A node claim keeps several instance types open, and they differ in their GPUs. E
 packs its pods onto the devices of every instance type that it may still become.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The topology domains (zone, rack, ...) in which Karpenter's simulation can open a NodeClaim."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -9,8 +9,6 @@ A host is a node row of the tables. A NodeClaim, which is a node to launch, has 
 claim in `with_claims` and `_claim_filters`. A pod's relaxation steps are its versions with fewer and fewer preferences.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple

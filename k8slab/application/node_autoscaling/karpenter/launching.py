@@ -1,7 +1,5 @@
 """Launch the cheapest available option of a NodeClaim, and fall back to the next if the cloud rejects it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

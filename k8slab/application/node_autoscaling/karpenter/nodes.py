@@ -5,8 +5,6 @@ nodes, and the order is then rebuilt. Each pod class has a search start: no sche
 the class. Only a node that has gained free capacity since the last update can lower a search start.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 
 import numpy as np

@@ -9,8 +9,6 @@ know only concrete nodes, so a claim is represented by one empty node, a host, i
 shapes, P counts pods, M the input's nodes, G launch options and D domains.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ A launch option is an instance type in one zone, with one capacity type, in one 
 launch options, K pools and R resources.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The relaxation steps of the pods in a scheduling simulation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

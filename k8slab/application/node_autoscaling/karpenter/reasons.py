@@ -1,7 +1,5 @@
 """Track why nodes are not disrupted. A scan covers thousands of nodes, so only changed reasons are reported."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.domain.arrays import Ints

@@ -3,8 +3,6 @@
 In the recorded rows, -1 stands for no node or no command. An option is the index of a node group of the provider.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The relaxation steps of the pod classes of resident tables, as arrays that grow."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from k8slab.application.node_autoscaling.karpenter.domains import keys_of

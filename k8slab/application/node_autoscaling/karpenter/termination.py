@@ -11,8 +11,6 @@ The rules follow pkg/controllers/node/termination/terminator, and apply whatever
 Upstream also evicts the DaemonSet pods that do not tolerate the taint. Here they end with their node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final

@@ -4,8 +4,6 @@ Such a pod depends on other pods only through attach limits. The kernel applies 
 simulation, so its result stands only if no host that received a volume came close to its limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 

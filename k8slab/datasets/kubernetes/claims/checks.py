@@ -1,7 +1,5 @@
 """Report the objects that pods' claims need and the input lacks, and keep those that a workload brings along."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace

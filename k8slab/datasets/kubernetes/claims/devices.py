@@ -1,7 +1,5 @@
 """Read ResourceSlices, DeviceTaintRules and the allocations of ResourceClaims."""
 
-from __future__ import annotations
-
 from k8slab.datasets.kubernetes.claims.pods import milli_amount, milli_amounts
 from k8slab.datasets.kubernetes.fields import Fields
 from k8slab.domain.api_parsing import parse_node_terms

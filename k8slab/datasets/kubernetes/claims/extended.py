@@ -4,8 +4,6 @@ A node without a device plugin for the resource is given an allocatable amount, 
 work as with a plugin. The amount is an upper bound. The pod also gets a claim, which decides whether the pod fits.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from dataclasses import replace

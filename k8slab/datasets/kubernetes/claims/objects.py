@@ -1,7 +1,5 @@
 """Read the storage and device objects of a dump."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial

@@ -4,8 +4,6 @@ The replicas of a controller share one parsed template, so a claim whose name de
 POD_NAME in that name.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Any, Final

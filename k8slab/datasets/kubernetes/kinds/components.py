@@ -3,8 +3,6 @@
 The functions take objects as they were parsed, and treat a malformed part as absent.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

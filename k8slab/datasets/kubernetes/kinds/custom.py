@@ -9,8 +9,6 @@ that is found in this way is a role, and becomes one controller. A path has dots
 alternatives; the last alternative of a count may be a number, which is the default.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ A field that is not listed is unknown. Pod templates are checked after they are 
 report their own `notModeled` paths.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.datasets.kubernetes.kinds.field_table import Schema, classify

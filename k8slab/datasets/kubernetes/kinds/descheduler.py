@@ -1,7 +1,5 @@
 """Recognize the descheduler's policy, as a file of its own or inside a ConfigMap."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final

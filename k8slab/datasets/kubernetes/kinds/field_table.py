@@ -5,8 +5,6 @@ as intended. The names are those of Kubernetes 1.34, with a few of other version
 server's OpenAPI schema.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ A kind that is not read, not listed here and not a custom workload (`custom`) is
 kind's identity, because other groups also have a Role, a Secret or a Gateway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ The manifest's fields win. A field that only the live object has is removed if t
 field. Otherwise the field is kept, because another client has set it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

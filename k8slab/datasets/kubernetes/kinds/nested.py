@@ -1,7 +1,5 @@
 """Search an object of any kind, whose pod templates can be at any depth."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 That record tells a field that the manifest no longer sets, and which is removed, from one that a controller has set.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final

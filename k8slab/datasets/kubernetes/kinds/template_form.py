@@ -1,7 +1,5 @@
 """A canonical form of pod templates, in which a manifest equals the object that the API server stores for it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

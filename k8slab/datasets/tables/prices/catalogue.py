@@ -1,7 +1,5 @@
 """Read a table of instance types into rows of plain strings."""
 
-from __future__ import annotations
-
 import difflib
 from contextlib import suppress
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Users download these lists, and cannot correct them. The reference promises that such a cell counts as empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Read a history of prices by instance type and zone, such as the output of `aws ec2 describe-spot-price-history`."""
 
-from __future__ import annotations
-
 from os import PathLike
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Read what providers' price lists add to a catalog: regions, zones, architectures and network interfaces."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 A *plain* cell has its prices per hour, as numbers without a currency or thousands separators.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Read the table of jobs in Slurm's accounting database, such as slurm-log.csv of the MIT Supercloud dataset."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

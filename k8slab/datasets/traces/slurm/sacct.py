@@ -1,7 +1,5 @@
 """Read the fields of Slurm's `sacct`, as its manual page describes them."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import Any, Final

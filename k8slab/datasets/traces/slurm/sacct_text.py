@@ -4,8 +4,6 @@ sacct prints each cell as it is. A quotation mark therefore means nothing, and f
 contain the delimiter or a line break.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Based on pkg/controller/nodelifecycle/scheduler/rate_limited_queue.go. The caller passes in the time.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

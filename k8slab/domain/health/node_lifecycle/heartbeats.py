@@ -5,8 +5,6 @@ it is first observed, not by the timestamp that the node wrote. `NodeMonitor` is
 conformance tests; simulations use its closed form, `LeaseMonitor`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Taints that the node lifecycle controller derives from a node's conditions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Based on pkg/controller/tainteviction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final

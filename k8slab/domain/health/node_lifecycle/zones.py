@@ -3,8 +3,6 @@
 Based on the node lifecycle controller's ComputeZoneState, handleDisruption and setLimiterInZone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum

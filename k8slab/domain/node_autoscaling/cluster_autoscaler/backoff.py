@@ -4,8 +4,6 @@ Follows cluster-autoscaler's utils/backoff: the backoff starts at 5 minutes, dou
 3 hours after the last failure. A failure during a backoff restarts it without doubling its duration.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

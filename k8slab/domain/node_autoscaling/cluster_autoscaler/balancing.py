@@ -1,7 +1,5 @@
 """Similar node groups, and the division of a scale-up among them. Follows processors/nodegroupset."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass

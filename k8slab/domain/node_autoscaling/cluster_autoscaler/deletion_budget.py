@@ -4,8 +4,6 @@ Follows core/scaledown/budgets. Atomic (all-or-nothing) groups are handled first
 at all. To avoid starvation, one atomic group may exceed the budget as long as some budget remains.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ addition (upstream uses the order of a hash map).
 `kernels/node_autoscaling/repacking.py`. They are compared by `test_pack_new_matches_estimator`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 

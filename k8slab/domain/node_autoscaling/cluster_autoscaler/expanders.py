@@ -4,8 +4,6 @@ Follows cluster-autoscaler's expander packages. Each expander is a filter that k
 A chain applies filters until one option remains. Otherwise its fallback, which is random upstream, breaks the tie.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The command line of cluster-autoscaler: the flags of version 1.36, and the flags removed since 1.25."""
 
-from __future__ import annotations
-
 import shlex
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

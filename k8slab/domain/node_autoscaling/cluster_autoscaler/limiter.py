@@ -3,8 +3,6 @@
 Follows estimator/threshold_based_limiter.go and its thresholds. A limit of 0 means unlimited, and -1 allows no nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

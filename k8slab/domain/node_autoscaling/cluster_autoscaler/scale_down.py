@@ -7,8 +7,6 @@ Simulations run the compiled version of `eligibility`, `kernels/node_autoscaling
 `test_eligibility_matches_reference`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

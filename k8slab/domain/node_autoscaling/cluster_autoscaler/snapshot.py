@@ -4,8 +4,6 @@ Filters run in the order of kube-scheduler's default profile: host ports, then C
 spread. There is no scoring: a pod goes to the first node that fits.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ On a GPU node only GPUs count. Simulations run the compiled version, `kernels/no
 They are compared by `test_eligibility_matches_reference`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The window in which Karpenter batches pending pods. Times are in ns."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.domain.instants import SECOND_NS

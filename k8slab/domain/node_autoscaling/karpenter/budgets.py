@@ -1,7 +1,5 @@
 """Karpenter's NodePool disruption budgets, which limit how many nodes are disrupted at once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 Follows single-node and multi-node consolidation in Karpenter's disruption package.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ The grammar is that of ParseStandard in github.com/robfig/cron, which Karpenter 
 steps. If neither day field is "*", a day must match one of them. Otherwise it must match both.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Final

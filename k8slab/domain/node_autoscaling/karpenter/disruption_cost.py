@@ -1,7 +1,5 @@
 """Pod eviction cost and the score of the Balanced consolidation policy, from Karpenter's disruption package."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ Karpenter plans where the pods of a node fit, but kube-scheduler places them. If
 pending and get a new node, which Karpenter then consolidates again. Upstream has no rule that ends this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Karpenter's preference relaxation: preferences start as requirements, and are dropped until the pod fits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import lru_cache

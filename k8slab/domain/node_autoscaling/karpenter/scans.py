@@ -1,7 +1,5 @@
 """When Karpenter repeats a search for consolidation. Follows ConsolidationState in its cluster state."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Final
 

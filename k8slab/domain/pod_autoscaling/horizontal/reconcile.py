@@ -7,8 +7,6 @@ Simulations run the compiled version, `kernels/pod_autoscaling/horizontal.py`, s
 `test_compiled_sync_matches_scalar_rule`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -3,8 +3,6 @@
 Amounts are in milli-units (mCPU, thousandths of a byte), like upstream's int64 MilliValue. Times are in nanoseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final

@@ -5,8 +5,6 @@ upstream. The conformance suite checks the scalar functions, and tests/reference
 the reference implementation for `VerticalRecommender`.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ Follows vertical-pod-autoscaler/pkg/recommender/util. Simulations run the compil
 `kernels/pod_autoscaling/vertical.py`. They are compared by `test_recommender_matches_scalar_rule`.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final, Protocol

@@ -4,8 +4,6 @@ The input, `checked`, has one row for each moment at which a wait was checked. I
 has a second obstacle or "", and `weight_ns` has the waiting time that the moment stands for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Tell the effect of a remedy from chance, by its results on further seeds."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """One change to a simulation, which can be applied or printed as Python."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

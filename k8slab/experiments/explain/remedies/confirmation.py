@@ -1,7 +1,5 @@
 """Repeat a run and one of its remedies with further seeds."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What the moments of one cause show about the waiting pods, and about the nodes that they could use."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import cached_property
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Test the remedies of a run, each in one further run with the same seed, and confirm the best on further seeds."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Final

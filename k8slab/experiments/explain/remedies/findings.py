@@ -1,7 +1,5 @@
 """Compare each changed run with the original: the wait removed, the cost, and the pods or jobs that wait longer."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ that cause. A `Change` has a label, a function of `k8slab.simulation.changes`, a
 keyword arguments. A *pool* is the single node that stands for a whole machine in a replay.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from dataclasses import replace

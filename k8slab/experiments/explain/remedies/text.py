@@ -1,7 +1,5 @@
 """Tested remedies in words."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Notes on the assumptions behind a ranking, for the report and the terminal."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Plots of a comparison."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The plot of one scheduling decision: the score breakdown of the chosen node and the runner-up."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The notebook view of one scheduling decision: the answer, the scores that decided it, and the rest folded."""
 
-from __future__ import annotations
-
 from html import escape
 from typing import Final
 

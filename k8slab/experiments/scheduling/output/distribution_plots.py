@@ -1,7 +1,5 @@
 """Cumulative distributions of utilization and stranded capacity over the nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

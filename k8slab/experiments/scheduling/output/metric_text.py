@@ -1,7 +1,5 @@
 """Labels and number formats of comparison metrics, for the report, the terminal and notebooks."""
 
-from __future__ import annotations
-
 import math
 
 from k8slab.analysis.frames import percent_column, stem_of

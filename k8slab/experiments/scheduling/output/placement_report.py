@@ -1,7 +1,5 @@
 """The report of one placement, a self-contained HTML file."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

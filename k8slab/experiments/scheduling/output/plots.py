@@ -1,7 +1,5 @@
 """The plots of placements and comparisons, as `result.plot` offers them."""
 
-from __future__ import annotations
-
 from k8slab.analysis.overlays import shares_axes
 from k8slab.analysis.plot_namespace import PlotNamespace, bind
 from k8slab.experiments.result_plots import TrialPlots

@@ -1,7 +1,5 @@
 """The comparison report, a self-contained HTML file."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any, Final

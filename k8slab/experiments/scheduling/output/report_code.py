@@ -1,7 +1,5 @@
 """The Python example in the comparison report."""
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """The first figure of the comparison report, and its sections that hold plots."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The metric of a timed comparison, and the sentences that say what was timed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from k8slab.domain.metric import Metric

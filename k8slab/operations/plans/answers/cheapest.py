@@ -5,8 +5,6 @@ the scheduler, which may need the `spare` nodes too. So the texts distinguish "w
 commands achieve. `Plan` describes the private methods that this class overrides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Self

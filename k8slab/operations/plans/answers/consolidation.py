@@ -4,8 +4,6 @@ The plan has two results: the nodes `removed` could go if each pod's destination
 `drainable` can go with a plain drain. `Plan` describes the private methods that this class overrides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Self

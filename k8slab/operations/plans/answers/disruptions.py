@@ -1,7 +1,5 @@
 """What the commands of a plan do to workloads, although all pods run again."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 
 

@@ -1,7 +1,5 @@
 """Fit the main facts of a plan into ten lines, or write them as a paragraph."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ and it provides `_steps` if it has commands. A plan whose simulation or replay s
 "stranded" if it could not run elsewhere after the loss of its node or zone.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from copy import deepcopy

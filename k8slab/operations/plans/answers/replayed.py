@@ -1,7 +1,5 @@
 """What a replay of a plan's new requests shows, beside the same replay with the current requests."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The plan of `make_room`, with its text and commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Find the outages and the restarts in a simulation of a plan's commands, and those of its patches."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 

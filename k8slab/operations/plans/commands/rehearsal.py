@@ -4,8 +4,6 @@ Kubernetes leaves it to chance in which order replacement pods reach the schedul
 go. So the steps are run on a fresh `SimulatedCluster` for each of several orders, and must do no harm in any of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Write shell commands and comments in lines of readable length."""
 
-from __future__ import annotations
-
 import shlex
 import textwrap
 from collections.abc import Iterable

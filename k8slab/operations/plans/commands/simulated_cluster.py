@@ -1,7 +1,5 @@
 """A simulated cluster on which the steps of a plan act, and the harm that they do to it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple

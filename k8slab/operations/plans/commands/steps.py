@@ -1,7 +1,5 @@
 """The steps of a plan. Each has the lines that an operator runs, and the same action on a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterable, Mapping, Sequence

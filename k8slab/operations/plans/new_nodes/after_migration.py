@@ -1,7 +1,5 @@
 """Describe the verified commands that move all pods to new nodes: what they wait for, disrupt and give up."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

@@ -16,8 +16,6 @@ In every `Problem` here, the new nodes come first, and the existing nodes that s
 the classes and masks of a problem.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from copy import copy
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Choose the spare nodes that keep room for the CronJobs after a move to new nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Compare new nodes with a consolidation of the current ones, which is always a candidate."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import fields, replace
 from typing import Final

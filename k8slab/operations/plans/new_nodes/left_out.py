@@ -1,7 +1,5 @@
 """Leave the unusual instance types of a catalog out of a plan, and find what they would save."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Find the current nodes that can stay in place of new nodes of the same kind."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 import numpy as np

@@ -3,8 +3,6 @@
 The scheduler spreads pods, so it needs more room than the chosen destinations of that plan.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

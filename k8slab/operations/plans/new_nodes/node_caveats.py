@@ -1,7 +1,5 @@
 """What a plan assumes about its new nodes and their prices."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -4,8 +4,6 @@ A catalog does not list the labels and taints that a node gets from its pool. So
 existing node, which the code calls `like`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace

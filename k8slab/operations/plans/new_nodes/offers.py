@@ -7,8 +7,6 @@ Nodes are numbered in three ways:
 - by their position in the result of `Offers.nodes`: first the new nodes, and then those that stay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import replace

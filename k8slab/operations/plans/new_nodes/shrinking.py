@@ -1,7 +1,5 @@
 """Give each node of a plan the cheapest kind that holds its pods. The search knows only some of the kinds."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ A spare node is a new node beyond the nodes of the plan. The blame of an old nod
 other node (see `DrainEstimate`). The search opens candidates, so that they take pods, until no blame is left.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Limit the instance types of each node group, since each type is a further group to create."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

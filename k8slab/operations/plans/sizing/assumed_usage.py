@@ -1,7 +1,5 @@
 """Turn assumed usage, such as fractions of the requests, into the samples that a monitoring system would record."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

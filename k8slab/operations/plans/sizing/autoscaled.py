@@ -1,7 +1,5 @@
 """Prepare the autoscaled workloads of a dump for a replay."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a plan must say about its new requests besides their values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Measure the CPU that the pods of a replay lack because their nodes are full."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 

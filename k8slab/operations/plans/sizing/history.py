@@ -3,8 +3,6 @@
 Deployments and StatefulSets are scaled. Other pods that the dump lacks get a "stand-in": a Deployment without replicas.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Container, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decide which requests stay as they are: a plan changes only what was measured, and what its patches reach."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 from typing import Final

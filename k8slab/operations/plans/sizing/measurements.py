@@ -1,7 +1,5 @@
 """Read every form of usage that a plan takes, and group its samples by the workloads of a dump."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections import defaultdict

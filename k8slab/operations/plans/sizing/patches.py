@@ -1,7 +1,5 @@
 """Write new requests as strategic merge patches of the workloads' pod templates."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Answer a question about nodes with other requests, and with the current ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final

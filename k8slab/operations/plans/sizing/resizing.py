@@ -3,8 +3,6 @@
 Both sources take the same path: usage is first turned into a made-up VerticalPodAutoscaler that recommends it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The search for nodes resizes pods where they run, which is fast. But a rollout moves pods, and may not finish.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import cache, cached_property

@@ -1,7 +1,5 @@
 """The rule that turns samples of usage into a request: a percentile, a margin and a floor."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

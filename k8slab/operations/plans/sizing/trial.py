@@ -3,8 +3,6 @@
 A replay simulates the cluster under the measured usage (see `replay`), and a window is a period in which its HPAs act.
 """
 
-from __future__ import annotations
-
 import gc
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence

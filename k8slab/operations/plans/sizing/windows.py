@@ -1,7 +1,5 @@
 """Choose the periods of a history in which a replay runs the HPAs."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple

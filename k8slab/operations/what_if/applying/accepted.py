@@ -4,8 +4,6 @@ Accepted objects are simulated like all others. A notice that only they cause do
 notice says that the cluster refuses the change.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Evaluate the update of an Argo Rollout as that of a Deployment, which it resembles once every step is promoted."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """What an applied DeschedulerPolicy does: the evictions of its first cycle, and whether later cycles stop evicting."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from functools import cache

@@ -6,8 +6,6 @@ with a capital letter is Kueue's API object, and the class `Workload` is the sam
 What this does not decide is reported: by `kueue.gating` for pods, and by `kueue.changes` for Kueue's own objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The manifests of a change, which are read once and then filtered, validated and applied."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Apply manifests to a dump and restart its workloads, as kubectl does."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

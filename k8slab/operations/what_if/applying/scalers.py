@@ -1,7 +1,5 @@
 """What a dump can tell about applied HorizontalPodAutoscalers and KEDA ScaledObjects, although it has no load."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Find the manifests that equal an existing object. They change nothing, so their kind need not be modeled."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

@@ -3,8 +3,6 @@
 These checks cover the replacements of evicted pods as well as the pods of applied manifests.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from functools import cached_property

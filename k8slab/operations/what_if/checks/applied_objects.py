@@ -1,7 +1,5 @@
 """Report the applied objects, and the updates of existing ones, whose effect on pods is not simulated."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Find the workloads that no drain can evict after a change, because of their PodDisruptionBudgets."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from typing import NamedTuple

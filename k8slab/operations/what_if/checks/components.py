@@ -3,8 +3,6 @@
 Only the pods of such a component are simulated, and not what it does.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

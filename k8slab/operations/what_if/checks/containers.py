@@ -1,7 +1,5 @@
 """Find the containers of applied pods that mount a volume which is not defined."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from k8slab.datasets.kubernetes.fields import Fields

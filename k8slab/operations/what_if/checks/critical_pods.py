@@ -1,7 +1,5 @@
 """GKE admits the pods of a system priority class only in a namespace that has a ResourceQuota for that class."""
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Check manifests against the quotas on kinds that a dump does not hold in full, such as ConfigMaps and Secrets."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final

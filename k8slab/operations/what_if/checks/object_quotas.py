@@ -1,7 +1,5 @@
 """Check a change against the limits on storage and object counts. The simulation enforces those for pods."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from fractions import Fraction

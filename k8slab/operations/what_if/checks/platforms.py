@@ -3,8 +3,6 @@
 The scheduler does not look at images, so it makes such a move unless a selector or a taint prevents it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property

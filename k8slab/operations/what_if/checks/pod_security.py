@@ -1,7 +1,5 @@
 """The latest Pod Security Standards, which the API server enforces in namespaces that have a label for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Check the new sizes of existing PersistentVolumeClaims, as validation and PersistentVolumeClaimResize do."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decide which of the notices that a change causes rule out an ok answer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

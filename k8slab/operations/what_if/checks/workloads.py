@@ -1,7 +1,5 @@
 """Find the applied manifests that the API server refuses, or whose pods need something that the dump lacks."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 

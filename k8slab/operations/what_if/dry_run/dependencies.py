@@ -1,7 +1,5 @@
 """Decide whether a refusal counts, or is due to an object that the same change creates or updates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 from typing import Final

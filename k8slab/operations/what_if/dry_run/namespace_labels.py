@@ -1,7 +1,5 @@
 """Ask the API server which webhooks and policies read the labels that a change gives to a Namespace."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

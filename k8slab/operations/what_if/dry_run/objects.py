@@ -1,7 +1,5 @@
 """Compare the applied objects with those on the API server, and send the changed ones as dry runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

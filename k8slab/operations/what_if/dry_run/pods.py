@@ -1,7 +1,5 @@
 """Send one pod of each controller that a change makes create pods, and record what admission does to it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 

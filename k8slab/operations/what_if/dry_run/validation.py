@@ -1,7 +1,5 @@
 """The dry run of a whole change: first its objects, and then the pods of their templates."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 

@@ -7,8 +7,6 @@ its containers has a port of that name and protocol. A pod that only waits for a
 because it has a finding of its own.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple

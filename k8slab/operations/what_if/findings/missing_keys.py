@@ -3,8 +3,6 @@
 The kubelet starts no container of such a pod. A pod that already runs fails when it is next restarted or replaced.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

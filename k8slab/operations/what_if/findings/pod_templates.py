@@ -1,7 +1,5 @@
 """The walk over everything that can start a pod after a change, whether or not it has a pod now."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 from itertools import product

@@ -3,8 +3,6 @@
 The API server accepts such a probe. The kubelet cannot run it, so the new pods never become ready.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

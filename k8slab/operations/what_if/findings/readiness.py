@@ -1,7 +1,5 @@
 """Follow the number of ready pods of each workload through the journal of a run."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Collection, Iterable

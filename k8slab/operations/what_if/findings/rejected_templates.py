@@ -1,7 +1,5 @@
 """Find the workloads that cannot replace their pods after a change to a ResourceQuota or a LimitRange."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

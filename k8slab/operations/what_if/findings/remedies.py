@@ -3,8 +3,6 @@
 A rule proposes at most one remedy per finding. One simulation tests all that a rule proposes, and none of other rules.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

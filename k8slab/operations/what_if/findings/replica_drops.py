@@ -5,8 +5,6 @@ A manifest that keeps the field overwrites the autoscaler's count. Kubernetes de
 Deployments and StatefulSets to horizontal autoscaling". Without an autoscaler, the new count is meant to stay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from k8slab.datasets.kubernetes.fields import ApiObject

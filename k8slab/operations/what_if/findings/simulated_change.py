@@ -1,7 +1,5 @@
 """What the module of a kind of finding gets, and what it returns."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property

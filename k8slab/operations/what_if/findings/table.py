@@ -1,7 +1,5 @@
 """The findings of an answer, and which of them make a change unsafe."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from importlib import import_module

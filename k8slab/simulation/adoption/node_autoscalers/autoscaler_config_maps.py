@@ -1,7 +1,5 @@
 """Read the ConfigMaps of cluster-autoscaler: the status that it writes, and the priorities of its expander."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple

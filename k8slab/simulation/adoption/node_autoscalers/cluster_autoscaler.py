@@ -5,8 +5,6 @@ flags. The "members" of a group are its existing nodes. Each member gets a label
 the simulated autoscaler recognizes it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

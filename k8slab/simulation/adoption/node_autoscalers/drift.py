@@ -4,8 +4,6 @@ Karpenter compares a node's labels with the pool's requirements, and a hash of t
 hash at the node's launch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

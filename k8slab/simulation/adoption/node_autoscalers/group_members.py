@@ -6,8 +6,6 @@ group a node is in. However, providers derive the names of groups and machines f
 matches the names.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

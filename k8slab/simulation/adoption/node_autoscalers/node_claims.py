@@ -1,7 +1,5 @@
 """Read what a dump tells about its running Karpenter: the state in its NodeClaims, and its version."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final

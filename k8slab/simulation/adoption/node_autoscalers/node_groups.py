@@ -1,7 +1,5 @@
 """Describe a node group by the nodes that it has in a dump."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ pool's custom labels. An existing node is managed if it is assigned to one of th
 node in the cluster. A "drifted" node no longer matches its pool, so Karpenter replaces it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

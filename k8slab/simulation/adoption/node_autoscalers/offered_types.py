@@ -1,7 +1,5 @@
 """The instance types that NodePools choose from."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The creation times of a dump's pods, as far as cluster-autoscaler depends on them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby

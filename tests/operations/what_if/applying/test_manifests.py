@@ -1,7 +1,5 @@
 """Applied manifests: namespaces, merging, autoscalers, custom kinds, and what cannot be evaluated."""
 
-from __future__ import annotations
-
 import io
 import json
 

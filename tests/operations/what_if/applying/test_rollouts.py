@@ -1,7 +1,5 @@
 """Rollouts, scale-down and Job policies in what-if answers."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest
