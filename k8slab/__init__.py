@@ -11,7 +11,7 @@ Names are imported on first use, so `import k8slab` is fast.
 from k8slab import _compat
 from k8slab._lazy import lazy_exports
 
-__version__ = "0.17.0"
+__version__ = "0.18.0"
 
 __all__, __getattr__, __dir__ = lazy_exports(__name__)
 __all__.insert(0, "__version__")

@@ -12,8 +12,9 @@ from k8slab._collector import gc_paused
 def importing() -> Iterator[None]:
     """Exempt what the imports in the block create from garbage collection, during the command and at its exit.
 
-    Modules are never garbage, and scanning them took a sixth of the time of a small question. Do not load a user's
-    file in the block, because its open files would not be closed at the exit.
+    The block reads the lazy names that the command will need, which imports them. Modules are never garbage, and
+    scanning them took a sixth of the time of a small question. Do not load a user's file in the block, because its
+    open files would not be closed at the exit.
     """
     modules = len(sys.modules)
     with gc_paused():

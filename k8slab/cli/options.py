@@ -8,6 +8,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from k8slab import limits
+lazy from k8slab.application.jobs.queue_policy import queue_names_text
 lazy from k8slab.policies import ALL_POLICY_NAMES, policy
 
 # In the help of an option, this stands for the names of the built-in queues.
@@ -31,9 +32,7 @@ class Command(TyperCommand):
     def format_help(self, ctx: Any, formatter: Any) -> None:
         for param in self.params:
             if isinstance(param, TyperOption) and param.help and QUEUE_NAMES in param.help:
-                # Importing the queues when the option is defined would slow the start of every command.
-                from k8slab.application.jobs.queue_policy import queue_names_text
-
+                # Naming the queues when the option is defined would import them at the start of every command.
                 param.help = param.help.replace(QUEUE_NAMES, queue_names_text())
         super().format_help(ctx, formatter)
 

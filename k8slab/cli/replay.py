@@ -52,10 +52,14 @@ from k8slab.cli.simulate import parse_time
 from k8slab.cli.suite import SuiteOption, suite_command
 from k8slab.cli.usage_option import UsageOption, read_usage_option
 from k8slab.errors import InputError, Interrupted, UnknownName
+lazy from k8slab.analysis.kueue.reporter import KUEUE_FRAMES
 lazy from k8slab.application.jobs.progress import Checkpoints
 lazy from k8slab.application.jobs.queue_policy import QueuePolicy, load_queue
-lazy from k8slab.datasets import Trace, example_trace, load_trace
-lazy from k8slab.experiments.jobs.replay import DEFAULT_QUEUES
+lazy from k8slab.datasets import Cluster, Trace, example_trace, load_trace
+lazy from k8slab.datasets.inputs import read_cluster, with_mapped_tables
+lazy from k8slab.experiments.jobs.replay import DEFAULT_QUEUES, replay
+lazy from k8slab.policies.python_file import load_policy
+lazy from k8slab.simulation.jobs.speed_file import load_speed
 lazy from k8slab.simulation.kueue.settings import Kueue
 
 _NODES_PANEL: Final = "Nodes"
@@ -371,12 +375,7 @@ def replay_command(
     if suite is not None:
         return _replay_suite(context, queue or [], baseline, workers)
     with importing():
-        from k8slab.analysis.kueue.reporter import KUEUE_FRAMES
-        from k8slab.datasets import Cluster
-        from k8slab.datasets.inputs import read_cluster, with_mapped_tables
-        from k8slab.experiments.jobs.replay import replay
-        from k8slab.policies.python_file import load_policy
-        from k8slab.simulation.jobs.speed_file import load_speed
+        _ = KUEUE_FRAMES, read_cluster, replay, load_policy, load_speed
 
     if resample and seeds > 1:
         raise InputError("each sample of --resample has its own seed; leave out --seeds")
@@ -447,8 +446,7 @@ def replay_command(
 
 def _replay_suite(context: typer.Context, texts: list[str], baseline: str | None, workers: int | None) -> None:
     with importing():
-        from k8slab.application.jobs.queue_policy import load_queue
-        from k8slab.experiments.jobs.replay import replay
+        _ = load_queue, replay
 
     queue_of_text = {text: load_queue(text) for text in texts}
     run = partial(

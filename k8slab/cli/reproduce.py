@@ -24,6 +24,7 @@ from k8slab.cli.output.results import (
 )
 from k8slab.errors import InputError
 from k8slab.extras import install_hint
+lazy from k8slab.experiments.fgd.report import render
 lazy from k8slab.experiments.fgd.reproduce import SEEDS, reproduce_fgd
 lazy from k8slab.experiments.fgd.reproduction import Reproduction, short_name
 
@@ -124,8 +125,6 @@ def reproduce_command(
         written = result.write_tables(output)
         report = None
         if not no_report:
-            from k8slab.experiments.fgd.report import render
-
             with report_spinner():
                 result.write_figures(output, "figures/")
                 report = output.write_text(REPORT, render(result))

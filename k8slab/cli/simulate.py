@@ -50,6 +50,7 @@ from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
 lazy from k8slab.experiments.explain.remedies.result import Remedies
 lazy from k8slab.experiments.runtime.counterfactual import Counterfactual
+lazy from k8slab.experiments.runtime.report import render
 lazy from k8slab.experiments.runtime.run import Run, check_table_format
 lazy from k8slab.experiments.runtime.scenario import example_scenario
 lazy from k8slab.files.output import OutputFolder
@@ -189,8 +190,6 @@ def simulate_command(
             tested = write_remedies(run, output, files, max_runs, workers) if remedies else None
             with report_spinner():
                 if not no_report:
-                    from k8slab.experiments.runtime.report import render
-
                     sections = [] if tested is None else tested.sections()
                     files["report"] = output.write_text(REPORT, render(run, other, sections))
                 if explore:

@@ -34,7 +34,9 @@ lazy from k8slab.analysis.what_if.text import FindingGroup, Section, finding_gro
 lazy from k8slab.domain.notices import Notice
 lazy from k8slab.operations.plans.answers import Plan
 lazy from k8slab.operations.what_if.answers import Answer
+lazy from k8slab.operations.what_if.findings.table import failing_kinds
 lazy from k8slab.operations.what_if.questions import ClusterWhatIf
+lazy from k8slab.policies.python_file import load_policy
 
 _MAX_ROWS: Final = 30
 _MAX_CAUSES: Final = 10
@@ -327,10 +329,7 @@ def what_if_command(
         _write_script(script, ["echo 'The plan is not confirmed.' >&2", "exit 1"])
     report = _report_path(out, no_report=no_report)
     with importing():
-        from k8slab.operations.what_if.findings.table import failing_kinds
-        from k8slab.operations.what_if.questions import ClusterWhatIf
-        from k8slab.policies.python_file import load_policy
-
+        _ = failing_kinds, ClusterWhatIf, load_policy
         if report is not None:
             import_module("k8slab.analysis.what_if.report")
 
@@ -397,7 +396,7 @@ def _write_answer(
 ) -> dict[str, Any]:
     """Write the report, print the answer, and return its JSON form. The printed notices are added to `printed`."""
     with importing():
-        from k8slab.operations.plans.answers import Plan
+        _ = Plan
 
     document = answer.to_dict()  # This tests the remedies, under a progress bar of its own.
     if document.get("interrupted"):

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.raft.consensus_manager import ConsensusManager
@@ -18,10 +18,11 @@ from k8slab.policies import PolicyLike
 lazy from k8slab.application.admission.namespaces import Namespace
 lazy from k8slab.coordination.durable import DurableCoordinator
 lazy from k8slab.coordination.replicated import ReplicatedCoordinator
+lazy from k8slab.datasets import Cluster
 lazy from k8slab.domain.ports.storage import ElectionPort, StoragePort
 
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster
+type _Namespace = Namespace
+type _Cluster = Cluster
 
 
 @dataclass(frozen=True)
@@ -37,14 +38,14 @@ class Options:
     policy: PolicyLike
     background: bool
     budgets: Iterable[Budget]
-    namespaces: Iterable[Namespace]
+    namespaces: Iterable[_Namespace]
     priority_classes: Mapping[str, int]
     store: LogStorePort | None
     snapshot_every: int
     compact: bool | None
     interval_s: float
     schema: ResourceSchema
-    cluster: Cluster | None = None
+    cluster: _Cluster | None = None
 
     def single_member(self) -> ConsensusManager:
         """Return a Raft member without peers."""

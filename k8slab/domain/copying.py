@@ -16,7 +16,7 @@ def without_keys[T](mapping: Mapping[str, T], keys: Container[str]) -> dict[str,
 def deepcopy_replacing[T](value: T, memo: dict[int, Any]) -> T:
     """Return `deepcopy(value, memo)`, with the functions replaced that the memo has by their ids.
 
-    From Python 3.14, `deepcopy` returns a function without looking it up in the memo.
+    `deepcopy` returns a function without looking it up in the memo.
 
     >>> deepcopy_replacing({"steps": [(min, 1)]}, {id(min): max})
     {'steps': [(<built-in function max>, 1)]}

@@ -1,13 +1,9 @@
 """A table of lists or dicts that a checkpoint can restore without visiting all of them."""
 
 from collections.abc import Callable
-from typing import TypeVar
-
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 
-class GrowingTable(dict[_K, _V]):
+class GrowingTable[K, V](dict[K, V]):
     """Like a defaultdict, for values that only get new entries at their ends, and only through `table[key]`.
 
     accessed : by ID, the values that may have grown
@@ -18,12 +14,12 @@ class GrowingTable(dict[_K, _V]):
     ({'a': [1]}, [[1]])
     """
 
-    def __init__(self, factory: Callable[[], _V]) -> None:
+    def __init__(self, factory: Callable[[], V]) -> None:
         super().__init__()
         self._factory = factory
-        self.accessed: dict[int, _V] = {}
+        self.accessed: dict[int, V] = {}
 
-    def __getitem__(self, key: _K) -> _V:
+    def __getitem__(self, key: K) -> V:
         value = self.get(key)
         if value is None:
             value = self[key] = self._factory()

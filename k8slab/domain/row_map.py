@@ -1,13 +1,10 @@
 """The renumbering of pod rows when a cluster state drops its deleted pods."""
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-
-V = TypeVar("V")
 
 
 class RowMap(dict[int, int]):
@@ -25,6 +22,6 @@ class RowMap(dict[int, int]):
         """Return the new numbers of the given rows, omitting the dropped ones."""
         return np.array([self[row] for row in rows if row in self], dtype=np.int64)
 
-    def rekey(self, by_row: Mapping[int, V]) -> dict[int, V]:
+    def rekey[V](self, by_row: Mapping[int, V]) -> dict[int, V]:
         """Return the mapping keyed by new row numbers, omitting the dropped rows."""
         return {self[row]: value for row, value in by_row.items() if row in self}

@@ -5,5 +5,5 @@ from collections.abc import Iterator
 
 
 def serial_numbers(start: int = 0) -> Iterator[int]:
-    """Count from `start`. Copying or pickling `itertools.count` warns from Python 3.12, and fails from 3.14."""
+    """Count from `start`. Unlike `itertools.count`, it can be copied and pickled."""
     return iter(range(start, sys.maxsize))

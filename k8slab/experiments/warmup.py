@@ -14,6 +14,7 @@ from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 from k8slab.policies import Policy
+lazy from k8slab.application.cluster_scheduler.warm_up import warm_up as warm_up_scheduler
 lazy from k8slab.datasets.live.cache import ClusterCache
 lazy from k8slab.experiments.runtime.report import render
 lazy from k8slab.kernels._numba.cache_entry import saved_in
@@ -96,9 +97,7 @@ def _what_if(policy: Policy | None) -> None:
 
 
 def _scheduler(policy: Policy | None) -> None:
-    from k8slab.application.cluster_scheduler.warm_up import warm_up
-
-    warm_up(policy or k8slab.policy("kube-default"), ClusterCache("k8slab"), "k8slab")
+    warm_up_scheduler(policy or k8slab.policy("kube-default"), ClusterCache("k8slab"), "k8slab")
 
 
 def _pack(_: Policy | None) -> None:

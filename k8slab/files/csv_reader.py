@@ -8,10 +8,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice, repeat
 from statistics import median_high
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
 
 from k8slab.errors import InputError
 from k8slab.files.chunks import ChunkStream
@@ -19,8 +20,8 @@ from k8slab.files.csv_writer import quoted_line
 from k8slab.limits import PODS
 from k8slab.units import counted
 
-if TYPE_CHECKING:
-    import pandas as pd
+type _Frame = pd.DataFrame
+type _Counts = pd.Series[int]
 
 _SEPARATORS: Final = ",;\t| "
 _HEADER_SEARCH_LINES: Final = 100
@@ -74,8 +75,8 @@ class Rows:
         The number of cells on each line.
     """
 
-    frame: pd.DataFrame
-    widths: pd.Series[int]
+    frame: _Frame
+    widths: _Counts
 
 
 def find_header(text: str, name: str, is_heading: Callable[[str], int]) -> Header:
@@ -158,8 +159,6 @@ def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], boo
     strip : bool, default True
         Whether to remove the spaces around each cell.
     """
-    import pandas as pd
-
     end = len(text) - len(text[-100:]) + len(text[-100:].rstrip("\r\n"))  # so that the text is copied only once
     body = text[header.end : end].rstrip("\r\n")
     if "\r" in body and ('"' not in body or text[header.end - 1] == "\r"):
@@ -248,8 +247,6 @@ def _may_end_in_space(body: str, separator: str) -> bool:
 
 def _parse_cells(body: str, separator: str, width: int, texts: list[int], strip: bool) -> pd.DataFrame | None:
     """Return one row per record, or None if a record has more than `width` cells or an unclosed quote."""
-    import pandas as pd
-
     pieces = (body[start : start + _PIECE].encode() for start in range(0, len(body), _PIECE))
     try:
         frame = pd.read_csv(

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from k8slab.errors import InputError
 from k8slab.limits import MAX_NESTING
+lazy from k8slab.files.yaml_loader import load_yaml
 
 _JSON_START: Final = re.compile(r"\s*+[{\[]")
 _JSON_SEPARATOR: Final = re.compile(r"(?:\s++|^---(?!\S))*+", re.MULTILINE)
@@ -91,8 +92,6 @@ def parse_toml(text: str, origin: str) -> dict[str, Any]:
 
 
 def _parse_yaml(text: str, origin: str) -> list[Any]:
-    from k8slab.files.yaml_loader import load_yaml  # Most runs never need PyYAML, which is slow to import.
-
     with parse_errors(origin, "YAML"):
         return load_yaml(text, origin)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -17,14 +17,13 @@ from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.infrastructure.field_columns import FieldColumns
 
-Entity = TypeVar("Entity", Pod, Node)
 # Each pair is CPU and memory: in cores and MiB as the entity was saved, and for `units` in milli-CPU and bytes.
 _POD_AMOUNTS: Final = np.dtype([("saved", np.float64, 2), ("units", np.int64, 2), ("limit", np.float64, 2)])
 _NODE_AMOUNTS: Final = np.dtype([("saved", np.float64, 2), ("units", np.int64, 2), ("capacity", np.float64, 2)])
 _UNITS_PER_AMOUNT: Final = np.array([1000, 2**20])
 
 
-class LazyEntities(Sequence[Entity]):
+class LazyEntities[Entity: (Pod, Node)](Sequence[Entity]):
     """Pods or nodes that are built on access. Read them only while the state is locked."""
 
     def __init__(

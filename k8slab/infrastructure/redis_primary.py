@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 lazy import redis
@@ -16,8 +16,6 @@ lazy from redis.sentinel import MasterNotFoundError, Sentinel
 from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.errors import InputError
 from k8slab.infrastructure.urls import ServerUrl
-
-Result = TypeVar("Result")
 
 _EXAMPLE_URL: Final = "redis://:password@host:6379/0"
 _SENTINEL_USAGE: Final = 'RedisConsensus("redis://:password@SERVICE/0", sentinels=["redis://host:26379", ...])'
@@ -152,7 +150,7 @@ class RedisPrimary:
 
         return self.request(send)
 
-    def request(self, send: Callable[[], Result]) -> Result:
+    def request[Result](self, send: Callable[[], Result]) -> Result:
         """Return the result of a function that uses `client`, or raise StoreError."""
         try:
             return send()

@@ -1,8 +1,7 @@
 """Pure functions over arrays, compiled by Numba. The caller provides the input and output arrays.
 
-Numba is imported only when a kernel is first needed. Most callers import a kernel inside the calling function. Code
-that runs at every simulation step uses the lazy attributes below instead, as in `kernels.timers.put(...)`, because an
-import statement takes longer than such a kernel.
+Numba is imported only when a kernel is first needed. Callers import kernels lazily, or use the lazy attributes below,
+as in `kernels.timers.put(...)`. Kernel modules import each other eagerly, because Numba rejects a lazy global.
 """
 
 from k8slab._lazy import lazy_exports

@@ -14,7 +14,7 @@ from k8slab.analysis.explain.obstacles import Obstacles
 from k8slab.application.kueue.controller import KueueController
 from k8slab.domain.columns import Codes
 from k8slab.domain.kueue.explanation import PastScheduler, has_no_usable_flavor, latest_misfits
-from k8slab.domain.kueue.flavors import FIT, PREEMPT, Assignment, assign
+from k8slab.domain.kueue.flavors import Assignment, FitMode, assign
 from k8slab.domain.kueue.quota import Workload
 from k8slab.units import listed
 lazy from k8slab.analysis.explain.diagnosis import Diagnosis
@@ -42,11 +42,11 @@ class PastAdmission:
             return Finding(Cause.NOT_ADMITTED, "", queue.name)
 
         entry = assign(replace(workload, resume=()), past.scheduler.config.fair_strategies)
-        if entry.mode is PREEMPT and all(victim.is_evicting for victim in entry.victims):
+        if entry.mode is FitMode.PREEMPT and all(victim.is_evicting for victim in entry.victims):
             return Finding(Cause.PREEMPTION, "", queue.name)
         # In a strict queue, only the first job can be admitted.
         is_behind = queue.config.is_strict and pending.head() is not workload
-        if entry.mode < PREEMPT:
+        if entry.mode < FitMode.PREEMPT:
             return Finding(Cause.QUOTA, "", queue.name).along_with(
                 self._overtaken(workload) or self._full(entry, demand)
             )
@@ -58,10 +58,10 @@ class PastAdmission:
             return self._without_placement(self._fit(demand, flavors[:1]))
 
         if not is_behind:
-            return Finding(Cause.QUEUE_ORDER if entry.mode is FIT else Cause.QUOTA, "", queue.name)
+            return Finding(Cause.QUEUE_ORDER if entry.mode is FitMode.FIT else Cause.QUOTA, "", queue.name)
         # A job behind another in a strict queue is held by the order, unless the nodes were full anyway.
         behind = Finding(Cause.QUEUE_ORDER, "", queue.name, "queueingStrategy")
-        full = self._full(entry, demand) if entry.mode is FIT else None
+        full = self._full(entry, demand) if entry.mode is FitMode.FIT else None
         return behind if full is None else full.along_with(behind)
 
     def _fit(self, demand: Demand, flavors: list[str]) -> Fit:

@@ -7,8 +7,9 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from numbers import Integral, Real
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+import pandas as pd
 lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
 
@@ -20,9 +21,8 @@ from k8slab.files.data_frames import as_pandas
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.simulation.runtime.settings import RunInputs
 
-if TYPE_CHECKING:
-    import pandas as pd
-
+type DrawsOnAxes = Callable[[Axes], object]
+type MakesFigure = Callable[[], Figure]
 
 Metrics = dict[str, tuple[float, str]]
 Frames = Mapping[str, "pd.DataFrame | Callable[[], pd.DataFrame]"]
@@ -52,9 +52,9 @@ class Section:
 
     title: str
     text: str = ""
-    plots: Mapping[str, Callable[[Axes], object]] = field(default_factory=dict)
+    plots: Mapping[str, DrawsOnAxes] = field(default_factory=dict)
     table: pd.DataFrame | None = None
-    figures: Mapping[str, Callable[[], Figure]] = field(default_factory=dict)
+    figures: Mapping[str, MakesFigure] = field(default_factory=dict)
 
 
 class Reporter:
@@ -268,8 +268,6 @@ def checked_metric(name: str, metric: Any) -> tuple[float, str]:
 
 def checked_frame(name: str, frame: Any) -> pd.DataFrame:
     """Return a frame that survives saving: without an index, and with only numbers, booleans and text."""
-    import pandas as pd
-
     frame = as_pandas(frame)
     if not isinstance(frame, pd.DataFrame):
         raise InputError(f"{name!r} has type {type(frame).__name__}; expected a pandas.DataFrame")

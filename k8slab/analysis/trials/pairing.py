@@ -12,6 +12,8 @@ from k8slab.errors import QuantityError
 from k8slab.units import duration_ns
 lazy from k8slab.analysis.trials.trials import Trials
 
+type _Trials = Trials
+
 DOUBT_MARK: Final = "(*)"
 OWN: Final = "trace itself"
 # A value that can stand without the name of its parameter.
@@ -39,7 +41,7 @@ class Pairing(NamedTuple):
     doubted    : the names of the variants whose mean has an unreliable interval
     """
 
-    trials: Trials
+    trials: _Trials
     baselines: Ints
     names: Sequence[str]
     conditions: Sequence[str]

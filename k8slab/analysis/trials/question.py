@@ -3,7 +3,7 @@
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol, Self, TypeVar
+from typing import Any, Final, Protocol, Self
 
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.notices import warn_of_input
@@ -13,7 +13,6 @@ lazy from k8slab.analysis.trials.study import Study
 
 MetricNames = str | Iterable[str] | None
 Better = str | Mapping[str, str] | None
-Result = TypeVar("Result", bound="Answering")
 # The key of a single direction in `Question.better`, until the runs show which metrics have none of their own.
 _UNASSIGNED: Final = ""
 
@@ -50,7 +49,7 @@ class Question:
         if self.baseline is not None and self.baseline not in names:
             raise UnknownName("baseline", self.baseline, names)
 
-    def ask(self, result: Result) -> Result:
+    def ask[Result: Answering](self, result: Result) -> Result:
         """Return the result with this question. An error keeps the finished runs as its `partial`."""
         if not self or not study_of(result).trials.metrics:  # If every run failed, the default answer gives the error.
             return result
@@ -61,7 +60,7 @@ class Question:
             error.add_note("The finished runs are in the attribute `partial` of this error. Call its focus().")
             raise
 
-    def run(self, experiment: Callable[[], Result]) -> Result:
+    def run[Result: Answering](self, experiment: Callable[[], Result]) -> Result:
         """Run an experiment and `ask` its result, or the partial result of an error if that can answer."""
         try:
             result = experiment()

@@ -3,15 +3,15 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from k8slab.analysis.trials.contrast import Contrast
 from k8slab.analysis.trials.pairing import Pairing
 from k8slab.analysis.trials.question import Question
 from k8slab.errors import InputError
+lazy from k8slab.analysis.trials.trials import Trials
 
-if TYPE_CHECKING:
-    from k8slab.analysis.trials.trials import Trials
+type _Trials = Trials
 
 
 @dataclass(frozen=True)
@@ -24,7 +24,7 @@ class Study:
     row_order       : gives the variants of a contrast in the order of the rows of tables
     """
 
-    trials: Trials
+    trials: _Trials
     question: Question
     default_metrics: Callable[[], list[str]]
     pair: Callable[[str, Any], Pairing]

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from k8slab.application.cluster_scheduler.binder import Binder
 from k8slab.application.cluster_scheduler.election import LeaseElection
@@ -28,8 +28,6 @@ from k8slab.domain.ports import TimePort
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.versions import KubernetesVersion, following_cluster, version_notices, version_reason
-
-T = TypeVar("T")
 
 _LOG: Final = logging.getLogger("k8slab")
 _POLL_S: Final = 0.05
@@ -143,7 +141,7 @@ class ClusterScheduler:
         if not stop.is_set():
             _LOG.info("The kernels are ready after %.1f s.", (self._clock.now() - started_ns) / SECOND_NS)
 
-    def _supervise(
+    def _supervise[T](
         self, work: Callable[[], T], stop: threading.Event, busy_since_ns: Callable[[], int], notice: str
     ) -> T | None:
         """Run work in a thread, because neither a compilation nor a plugin can be interrupted.

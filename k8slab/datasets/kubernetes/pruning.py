@@ -332,17 +332,15 @@ class ObjectShrinker:
 
     def __init__(self, *, whole_templates: bool = False) -> None:
         self._whole_templates = whole_templates
-        # The one shared copy of each list or dict, by its serialized form, and of each string.
+        # The one shared copy of each list or dict, by its serialized form.
         self._shared: dict[bytes, Any] = {}
-        self._texts: dict[str, str] = {}  # Interned strings are never freed in Python 3.12.
 
     def __call__(self, item: Any, document: Body | None = None) -> Any:
         """Return an object in compact form. If it has no kind, it takes that of the list `document`."""
         if type(item) is not dict:
             return item
-        for table in (self._shared, self._texts):
-            if len(table) > _MAX_SHARED_VALUES:
-                table.clear()
+        if len(self._shared) > _MAX_SHARED_VALUES:
+            self._shared.clear()
         kind = str((document or {}).get("kind", "")).removesuffix("List")
         pruned = prune(item, kind, whole_templates=self._whole_templates)
         # Metadata, spec and status as a whole are rarely equal, so sharing starts one level below.
@@ -354,7 +352,7 @@ class ObjectShrinker:
         shared = {}
         for name, value in fields.items():
             if type(value) is str:  # Most fields are strings, which are not worth a call.
-                shared[sys.intern(name)] = self._texts.setdefault(value, value)
+                shared[sys.intern(name)] = sys.intern(value)
             elif name == "template" and self._whole_templates:  # These are large, and nearly all differ.
                 shared["template"] = value
             else:
@@ -364,7 +362,7 @@ class ObjectShrinker:
     def _share(self, value: Any) -> Any:
         """Return the shared copy of a value. The first of several equal values becomes that copy."""
         if type(value) is str:
-            return self._texts.setdefault(value, value)
+            return sys.intern(value)
         if type(value) is not dict and type(value) is not list:
             return value
         key = marshal.dumps(value, 2)  # Later formats depend on reference counts.

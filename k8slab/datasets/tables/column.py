@@ -4,10 +4,11 @@ import re
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
+lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import NO_VALUE, AmbiguousCell, NumberFormat, cell_text
 from k8slab.domain.notices import SKIPPED_TEXT, Notice
@@ -15,8 +16,7 @@ from k8slab.errors import InputError
 from k8slab.files.data_frames import as_printed
 from k8slab.units import counted
 
-if TYPE_CHECKING:
-    import pandas as pd
+type _Series = pd.Series[Any]
 
 type Mask = npt.NDArray[np.bool_]
 type Numbers = npt.NDArray[np.float64]
@@ -54,7 +54,7 @@ class Cells:
         The lowercase texts that stand for an empty cell.
     """
 
-    values: pd.Series[Any]
+    values: _Series
     heading: str
     locate: Callable[[int], str]
     number_format: NumberFormat = field(default_factory=NumberFormat)

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import numpy as np
 lazy import pandas as pd
+lazy import pyarrow.parquet
 
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
 from k8slab.datasets.tables.extra_rows import check_short_rows, data_rows, drop_last_total, drop_total_rows
@@ -248,8 +249,6 @@ def parquet_frame(
 ) -> pd.DataFrame:
     """Parse a Parquet file. `what` describes it in messages, and `is_text` is as for `as_pandas`."""
     require("pyarrow", "parquet", f"{name}: Parquet instead of CSV")
-    import pyarrow.parquet  # type: ignore[import-untyped, unused-ignore]
-
     try:
         PODS.check(pyarrow.parquet.read_metadata(io.BytesIO(content)).num_rows, name)
         schema = pyarrow.parquet.read_schema(io.BytesIO(content))

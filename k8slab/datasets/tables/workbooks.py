@@ -12,6 +12,10 @@ from contextlib import closing, contextmanager
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
+lazy import openpyxl
+lazy from openpyxl.cell.read_only import EMPTY_CELL
+lazy from openpyxl.worksheet.cell_range import CellRange
+
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.text import MIN_EXPANSION_BYTES, decode
@@ -103,8 +107,6 @@ def table_text(
 @contextmanager
 def _opened(content: bytes, name: str, *, formulas: bool) -> Iterator[Any]:
     """Open a workbook for streaming. Otherwise openpyxl creates an object for each cell of each merged range."""
-    import openpyxl  # type: ignore[import-untyped, unused-ignore]
-
     try:
         with zipfile.ZipFile(io.BytesIO(content)) as archive, _FILTERS_LOCK, warnings.catch_warnings():
             if sum(member.file_size for member in archive.infolist()) > MIN_EXPANSION_BYTES:
@@ -139,8 +141,6 @@ def _visible_sheets(content: bytes, name: str) -> list[_Sheet]:
 
 def _cells(source: Any, name: str) -> Iterator[Any]:
     """Yield the cells that a sheet stores."""
-    from openpyxl.cell.read_only import EMPTY_CELL  # type: ignore[import-untyped, unused-ignore]
-
     source.reset_dimensions()  # the stated size can be wrong, and openpyxl would pad each row to it
     count = 0
     for row in source.iter_rows():
@@ -162,8 +162,6 @@ def _check_size(cells: int, title: str, name: str) -> None:
 
 def _merged_ranges(source: Any) -> list[Any]:
     """Return the merged ranges of a sheet, for which the streaming reader has no public interface."""
-    from openpyxl.worksheet.cell_range import CellRange  # type: ignore[import-untyped, unused-ignore]
-
     with source._get_source() as xml:
         return [CellRange(reference.decode()) for reference in _MERGED.findall(xml.read())]
 

@@ -1,7 +1,7 @@
 """Derive traces from a trace: a time window, another load, or a sample of its blocks of time."""
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 lazy import pandas as pd
@@ -21,10 +21,10 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.limits import BLOCKS
 from k8slab.units import counted, format_duration
+lazy from k8slab.datasets.traces.trace import Trace
 lazy from k8slab.datasets.workload import Workload
 
-if TYPE_CHECKING:
-    from k8slab.datasets.traces.trace import Trace
+type _Trace = Trace
 
 DOUBTFUL_BLOCKS: Final = "doubtful-blocks"
 MIN_BLOCKS: Final = 5
@@ -149,7 +149,7 @@ class Blocks:
     numbers  : int64[jobs]  the block of each job; `count` or more for the jobs that are left out
     """
 
-    trace: Trace
+    trace: _Trace
     block_ns: int
     length_s: float
     start_s: float

@@ -9,17 +9,17 @@ import math
 from functools import cached_property
 from itertools import pairwise
 
-from k8slab.domain.kueue.config import ANY, LOWER_PRIORITY, NEVER, PreemptionPolicy
+from k8slab.domain.kueue.config import PreemptionPolicy
 from k8slab.domain.kueue.quota import Node, Queue, Share, Usage
 
 
 def highest_victim_priority(policy: PreemptionPolicy, priority: int) -> float:
     """Return the highest priority that a policy lets a workload of some priority preempt."""
-    if policy == NEVER:
+    if policy == PreemptionPolicy.NEVER:
         return -math.inf
-    if policy == ANY:
+    if policy == PreemptionPolicy.ANY:
         return math.inf
-    return priority - 1 if policy == LOWER_PRIORITY else priority
+    return priority - 1 if policy == PreemptionPolicy.LOWER_PRIORITY else priority
 
 
 def highest_priority_while_borrowing(queue: Queue, priority: int) -> float:

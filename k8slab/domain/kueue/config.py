@@ -33,10 +33,6 @@ class PreemptionPolicy(_ApiValue):
     ANY = "Any"
 
 
-# Python 3.11 reads a member from its enum ten times as slowly as from the module.
-NEVER, LOWER_PRIORITY, LOWER_OR_NEWER_EQUAL_PRIORITY, ANY = PreemptionPolicy
-
-
 class FairStrategy(_ApiValue):
     """When fair sharing allows a preemption. The preemptor's share includes the pending workload."""
 
@@ -117,8 +113,8 @@ class ClusterQueue(Cohort):
     """
 
     is_strict: bool = False
-    within_queue: PreemptionPolicy = NEVER
-    reclaim: PreemptionPolicy = NEVER
+    within_queue: PreemptionPolicy = PreemptionPolicy.NEVER
+    reclaim: PreemptionPolicy = PreemptionPolicy.NEVER
     borrow_threshold: int | None = None
     stops_at_borrowing: bool = True
     stops_at_preemption: bool = False

@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
-from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, grouped_requests
+from k8slab.domain.kueue.flavors import Assignment, FitMode, assign, grouped_requests
 from k8slab.domain.kueue.nodes import Misfit
 from k8slab.domain.kueue.quota import Flavors, PodSet, Queue, Workload
 from k8slab.domain.kueue.scheduler import Event, EventKind, KueueScheduler
@@ -118,20 +118,20 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
     is_blocked = head is not workload
     if is_blocked:
         sentences.append(f"It is behind job {names[head.number]} in ClusterQueue {queue.name}, which is StrictFIFO.")
-    if entry.mode is not FIT:
+    if entry.mode is not FitMode.FIT:
         sentences += _shortfalls(entry)
     misfits = [misfit.text for misfit in latest_misfits(scheduler, workload)]
     sentences += misfits
     # If the queue never preempts and a topology is the obstacle, its preemption policies would explain nothing.
     policies_matter = queue.preempts or not misfits
-    may_be_admitted = entry.mode >= PREEMPT  # The modes are ordered, and FIT is above PREEMPT.
-    if entry.mode is NO_CANDIDATES and policies_matter:
+    may_be_admitted = entry.mode >= FitMode.PREEMPT  # The modes are ordered, and FIT is above PREEMPT.
+    if entry.mode is FitMode.NO_CANDIDATES and policies_matter:
         policies = f"withinClusterQueue is {queue.config.within_queue}, reclaimWithinCohort is {queue.config.reclaim}"
         sentences.append(f"Preemption cannot free enough ({policies}).")
-    elif entry.mode is PREEMPT and all(victim.is_evicting for victim in entry.victims):
+    elif entry.mode is FitMode.PREEMPT and all(victim.is_evicting for victim in entry.victims):
         sentences.append(f"It waits for the eviction of {counted(len(entry.victims), 'job')}.")
     elif may_be_admitted and not is_blocked and not misfits:
-        how = "fits" if entry.mode is FIT else "fits after preemption"
+        how = "fits" if entry.mode is FitMode.FIT else "fits after preemption"
         sentences.append(f"It {how}, but other jobs of its queue or cohort take precedence or preempt in a cycle.")
     return " ".join(dict.fromkeys(sentences))
 

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import NEVER, ClusterQueue, FairStrategy
+from k8slab.domain.kueue.config import ClusterQueue, FairStrategy, PreemptionPolicy
 from k8slab.domain.kueue.nodes import Misfit, Placement
 from k8slab.domain.kueue.preemption import Victims, find_victims, remove_usage, restore_usage
 from k8slab.domain.kueue.quota import Demand, Flavors, Option, PodSet, Queue, Usage, Workload
@@ -37,10 +37,6 @@ class FitMode(IntEnum):
     # One resource fits after a preemption in other queues only.
     RECLAIM = 3
     FIT = 4
-
-
-# Python 3.11 reads a member from its enum ten times as slowly as from the module.
-NO_FIT, NO_CANDIDATES, PREEMPT, RECLAIM, FIT = FitMode
 
 
 class Fit(NamedTuple):
@@ -85,8 +81,8 @@ class Assignment(NamedTuple):
     misfit: Misfit | None = None
 
 
-_NO_FIT: Final = Fit(NO_FIT, 0)
-_FIT_WITHOUT_BORROWING: Final = Fit(FIT, 0)
+_NO_FIT: Final = Fit(FitMode.NO_FIT, 0)
+_FIT_WITHOUT_BORROWING: Final = Fit(FitMode.FIT, 0)
 
 
 def assign(workload: Workload, strategies: tuple[FairStrategy, ...], keep: Flavors | None = None) -> Assignment:
@@ -95,7 +91,7 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...], keep: Flavo
     strategies : those of fair sharing; () if it is off
     keep       : the flavors of an earlier attempt, to use again
     """
-    mode = FIT
+    mode = FitMode.FIT
     level = 0
     usage: Usage = {}
     flavors: dict[str, Mapping[str, str]] = {}
@@ -114,7 +110,7 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...], keep: Flavo
             choice, next_position = _choose_flavor(workload, allowed, start, usage, strategies)
             if choice is None:
                 # Kueue keeps the results of the earlier pod sets, and they affect the order of its cycle.
-                return Assignment(workload, NO_FIT, level, usage, flavors, {}, resume if any(resume) else ())
+                return Assignment(workload, FitMode.NO_FIT, level, usage, flavors, {}, resume if any(resume) else ())
             choices.append(choice)
             positions += (next_position,)
         resume = positions
@@ -122,8 +118,8 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...], keep: Flavo
         for choice in choices:
             # Only the worst resource counts, as in Kueue. Under PreemptionOverBorrowing that can be one that fits by
             # borrowing, so the workload counts as fitting and searches no victims although another resource needs them.
-            if choice.worst.mode is not FIT:
-                mode = PREEMPT
+            if choice.worst.mode is not FitMode.FIT:
+                mode = FitMode.PREEMPT
             level = max(level, choice.borrowing_level)
             lacking += choice.lacking
             assigned.update(choice.option.flavors)
@@ -133,11 +129,11 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...], keep: Flavo
     if workload.queue.nodes is not None:
         return _with_placement(Assignment(workload, mode, level, usage, flavors, {}, resume), lacking, strategies)
     victims: Victims = {}
-    if mode is PREEMPT:
+    if mode is FitMode.PREEMPT:
         if workload.queue.preempts:
             victims = find_victims(workload, _without_pods(workload.queue, usage), set(lacking), strategies)
         if not victims:
-            mode = NO_CANDIDATES
+            mode = FitMode.NO_CANDIDATES
     return Assignment(workload, mode, level, usage, flavors, victims, resume)
 
 
@@ -150,8 +146,8 @@ def _with_placement(entry: Assignment, lacking: list[int], strategies: tuple[Fai
     entry = entry._replace(flavors=with_leaders(workload.pod_sets, entry.flavors))
     groups = groups_to_place(queue, workload.pod_sets, entry.flavors)
     if isinstance(groups, Misfit):
-        return entry._replace(mode=NO_FIT, misfit=groups)
-    if entry.mode is FIT:
+        return entry._replace(mode=FitMode.NO_FIT, misfit=groups)
+    if entry.mode is FitMode.FIT:
         placement = nodes.place(groups)
         if not isinstance(placement, Misfit):
             return entry._replace(placement=placement)
@@ -159,7 +155,7 @@ def _with_placement(entry: Assignment, lacking: list[int], strategies: tuple[Fai
     on_empty = nodes.place_on_empty(groups)
     if isinstance(on_empty, Misfit):
         text = on_empty.text.removesuffix(".") + ", even if no other workload is admitted."
-        return entry._replace(mode=NO_FIT, misfit=on_empty._replace(text=text))
+        return entry._replace(mode=FitMode.NO_FIT, misfit=on_empty._replace(text=text))
     # The free quota may be scattered over the domains, so even if it suffices, all its users are candidates.
     placed_flavors = [entry.flavors[group.workers.name] for group in groups]
     slots = {queue.slots[flavor, resource] for chosen in placed_flavors for resource, flavor in chosen.items()}
@@ -170,12 +166,12 @@ def _with_placement(entry: Assignment, lacking: list[int], strategies: tuple[Fai
             workload, wanted, {*lacking, *slots}, strategies, lambda: not isinstance(nodes.place(groups), Misfit)
         )
     if not victims:
-        return entry._replace(mode=NO_CANDIDATES, placement=on_empty)
+        return entry._replace(mode=FitMode.NO_CANDIDATES, placement=on_empty)
     remove_usage(victims)
     placement = nodes.place(groups)
     restore_usage(victims)
     assert not isinstance(placement, Misfit)
-    return entry._replace(mode=PREEMPT, victims=victims, placement=placement)
+    return entry._replace(mode=FitMode.PREEMPT, victims=victims, placement=placement)
 
 
 def _total(usage: Usage, more: Usage) -> Usage:
@@ -222,12 +218,12 @@ def _stops_search(fit: Fit, config: ClusterQueue) -> bool:
     """Return whether flavorFungibility accepts a flavor without trying the next."""
     if fit.borrowing_level and not config.stops_at_borrowing:
         return False
-    return fit.mode is FIT or (fit.mode >= PREEMPT and config.stops_at_preemption)
+    return fit.mode is FitMode.FIT or (fit.mode >= FitMode.PREEMPT and config.stops_at_preemption)
 
 
 def is_better(fit: Fit, other: Fit, config: ClusterQueue) -> bool:
     """Compare by mode and then by borrowing, or the other way round if the queue would rather preempt than borrow."""
-    borrowing_first = config.prefers_preemption and min(fit.mode, other.mode) >= PREEMPT
+    borrowing_first = config.prefers_preemption and min(fit.mode, other.mode) >= FitMode.PREEMPT
     if fit.mode is other.mode or (borrowing_first and fit.borrowing_level != other.borrowing_level):
         return fit.borrowing_level < other.borrowing_level
     return fit.mode > other.mode
@@ -248,7 +244,7 @@ def _fit_flavor(
             worst = fit
         if fit.borrowing_level > level:
             level = fit.borrowing_level
-        if fit.mode is not FIT:
+        if fit.mode is not FitMode.FIT:
             lacking.append(slot)
     assert worst is not None
     return FlavorFit(option, worst, level, lacking)
@@ -261,7 +257,7 @@ def _fit_resource(workload: Workload, slot: int, amount: int, strategies: tuple[
         return _NO_FIT
     level, fits_below_root = queue.borrowing_level(slot, amount)
     if amount <= queue.available(slot):
-        return Fit(FIT, level) if level else _FIT_WITHOUT_BORROWING
+        return Fit(FitMode.FIT, level) if level else _FIT_WITHOUT_BORROWING
     # A queue has a claim to its nominal quota, and to what is unused in a subtree around it, because others must have
     # borrowed that. Beyond those, it preempts only if its policies let it do so while it borrows.
     has_claim = amount <= queue.quota[slot] or fits_below_root
@@ -271,17 +267,17 @@ def _fit_resource(workload: Workload, slot: int, amount: int, strategies: tuple[
     victims = find_victims(workload, {slot: amount}, (slot,), strategies) if queue.preempts else {}
     if not victims:
         # Not NO_FIT, even for a queue that never preempts: such a workload reserves quota in the cycle.
-        return Fit(NO_CANDIDATES, level)
+        return Fit(FitMode.NO_CANDIDATES, level)
     # Without the victims, the workload may need to borrow less.
     remove_usage(victims)
     level, _ = queue.borrowing_level(slot, amount)
     restore_usage(victims)
     has_own_victim = any(victim.queue is queue for victim in victims)
-    return Fit(PREEMPT if has_own_victim else RECLAIM, level)
+    return Fit(FitMode.PREEMPT if has_own_victim else FitMode.RECLAIM, level)
 
 
 def _may_preempt_to_borrow(config: ClusterQueue, strategies: tuple[FairStrategy, ...]) -> bool:
-    return config.borrow_threshold is not None or (bool(strategies) and config.reclaim != NEVER)
+    return config.borrow_threshold is not None or (bool(strategies) and config.reclaim != PreemptionPolicy.NEVER)
 
 
 # -- The options of a workload, which do not depend on the usage -------------------------------------------------------

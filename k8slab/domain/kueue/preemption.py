@@ -25,7 +25,7 @@ from k8slab.domain.kueue.bounds import (
     highest_priority_while_borrowing,
     highest_victim_priority,
 )
-from k8slab.domain.kueue.config import LOWER_OR_NEWER_EQUAL_PRIORITY, NEVER, FairStrategy
+from k8slab.domain.kueue.config import FairStrategy, PreemptionPolicy
 from k8slab.domain.kueue.quota import Node, Queue, Share, Usage, VictimOrder, Workload
 
 
@@ -93,7 +93,7 @@ def _candidates(
     config = preemptor.queue.config
     policy = config.within_queue if queue is preemptor.queue else config.reclaim
     highest = min(highest, highest_victim_priority(policy, preemptor.priority))
-    spares_older = policy == LOWER_OR_NEWER_EQUAL_PRIORITY
+    spares_older = policy == PreemptionPolicy.LOWER_OR_NEWER_EQUAL_PRIORITY
     for is_evicting, workloads in ((True, queue.evicting), (False, queue.admitted)):
         for other in workloads:
             if other.priority > highest:
@@ -225,7 +225,7 @@ def _classical_reason(preemptor: Workload, candidate: _Candidate) -> Reason:
 
 def _cohort_sources(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> list[_Source]:
     """Return the other queues with candidates, going up from the preemptor's queue one cohort at a time."""
-    if preemptor.queue.config.reclaim == NEVER:
+    if preemptor.queue.config.reclaim == PreemptionPolicy.NEVER:
         return []
     found = []
     group = _PRIORITY

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
-from k8slab.domain.kueue.config import NEVER, ClusterQueue, Cohort, KueueConfig
+from k8slab.domain.kueue.config import ClusterQueue, Cohort, KueueConfig, PreemptionPolicy
 from k8slab.domain.kueue.nodes import NodeUsage, Placement, PodNeeds
 from k8slab.domain.resources import PODS
 from k8slab.domain.topology.request import TopologyRequest
@@ -270,7 +270,7 @@ class Queue(Node):
         self.admitted: list[Workload] = []
         self.evicting: list[Workload] = []
         self.generation = 0
-        self.preempts = config.within_queue != NEVER or config.reclaim != NEVER
+        self.preempts = config.within_queue != PreemptionPolicy.NEVER or config.reclaim != PreemptionPolicy.NEVER
         self.pod_slots = {slot for (_, resource), slot in slots.items() if resource == PODS}
         self._usage_by_priority: dict[int, dict[int, int]] = {}
 

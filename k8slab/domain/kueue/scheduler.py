@@ -16,8 +16,8 @@ from enum import StrEnum
 from functools import cache
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import ANY, KueueConfig
-from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, demand_of
+from k8slab.domain.kueue.config import KueueConfig, PreemptionPolicy
+from k8slab.domain.kueue.flavors import Assignment, FitMode, assign, demand_of
 from k8slab.domain.kueue.nodes import Misfit, NodeUsage, Placement
 from k8slab.domain.kueue.pending import PendingWorkloads, lacks_quota, leading_failures
 from k8slab.domain.kueue.preemption import remove_usage, restore_usage
@@ -224,21 +224,21 @@ class KueueScheduler:
             entries.append(entry)
             if self.nodes is not None:
                 self._record_misfit(entry, now_ns)
-            if entry.mode >= PREEMPT:
+            if entry.mode >= FitMode.PREEMPT:
                 viable += 1
             elif not entry.resume and not head.queue.config.is_strict:  # The head of a StrictFIFO queue blocks it.
                 self.pending[head.queue].park(head)
         if not viable:
             return
         for entry in self._accepted(entries, viable):
-            if entry.mode is FIT:
+            if entry.mode is FitMode.FIT:
                 self.admit(entry.workload, entry.usage, entry.flavors, now_ns, entry.placement)
             else:
                 self._preempt(entry, now_ns)
 
     def _fails_without_effect(self, head: Workload) -> bool:
         """Return whether a head surely fails, and neither reserves quota nor changes the order of the other heads."""
-        if head.queue.config.reclaim != ANY or self.config.fair_strategies or self.nodes is not None:
+        if head.queue.config.reclaim != PreemptionPolicy.ANY or self.config.fair_strategies or self.nodes is not None:
             return False
         return lacks_quota(head, {}, is_fair=False)
 
@@ -273,7 +273,7 @@ class KueueScheduler:
     def _unless_stopped(self, entry: Assignment) -> Assignment:
         """Remove the victims from the entry of a workload that was stopped from preempting to end a cycle."""
         if entry.victims and entry.workload in self._stopped[entry.workload.queue.root]:
-            return entry._replace(mode=NO_CANDIDATES, victims={})
+            return entry._replace(mode=FitMode.NO_CANDIDATES, victims={})
         return entry
 
     def _accepted(self, entries: list[Assignment], viable: int) -> list[Assignment]:
@@ -288,14 +288,14 @@ class KueueScheduler:
         for nominated in ordered:
             entry = self._placed_again(nominated, victims) if nominated.placement else nominated
             usage: Usage = {}
-            if entry.mode is NO_CANDIDATES:
+            if entry.mode is FitMode.NO_CANDIDATES:
                 usage = _reservation(entry)
-            elif entry.mode >= PREEMPT and _still_fits(entry, victims):
+            elif entry.mode >= FitMode.PREEMPT and _still_fits(entry, victims):
                 usage = entry.usage
                 accepted.append(entry)
                 victims.update(entry.victims)
             # After the last viable entry, no later entry can be accepted, so nothing needs to be set aside.
-            if nominated.mode >= PREEMPT:
+            if nominated.mode >= FitMode.PREEMPT:
                 viable -= 1
                 if not viable:
                     break
@@ -312,7 +312,7 @@ class KueueScheduler:
 
     def _placed_again(self, entry: Assignment, earlier_victims: set[Workload]) -> Assignment:
         """Repeat an attempt in the same flavors if the earlier entries of its cycle have taken only its nodes."""
-        if entry.mode < PREEMPT or _still_fits(entry, earlier_victims):
+        if entry.mode < FitMode.PREEMPT or _still_fits(entry, earlier_victims):
             return entry
         if not _still_fits(entry._replace(placement=None), earlier_victims):
             return entry
@@ -379,7 +379,7 @@ def _reservation(entry: Assignment) -> Usage:
     reclaim from any workload needs no such protection.
     """
     queue = entry.workload.queue
-    if queue.config.reclaim == ANY:
+    if queue.config.reclaim == PreemptionPolicy.ANY:
         return {}
     limit = queue.ceiling if entry.borrowing_level else queue.quota
     return {slot: int(max(0, min(amount, limit[slot] - queue.usage[slot]))) for slot, amount in entry.usage.items()}

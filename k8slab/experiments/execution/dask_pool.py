@@ -56,10 +56,9 @@ def check_client(client: Any) -> None:
 
 def _client_type() -> Any:
     try:
-        from distributed import Client
+        return Client
     except ImportError as error:
         raise InputError(f"running on Dask needs dask.distributed. Run: {install_hint('dask')}") from error
-    return Client
 
 
 class DaskPool:

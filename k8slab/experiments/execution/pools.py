@@ -11,6 +11,8 @@ from multiprocessing import Pipe, resource_tracker
 from typing import Any, Protocol
 lazy from multiprocessing.connection import Connection
 
+lazy from loky import ProcessPoolExecutor
+
 from k8slab.experiments.execution.job import Job, ReceivedJob
 from k8slab.kernels._numba import compile_notice
 
@@ -117,8 +119,6 @@ class ProcessPool:
 
     def _new_executor(self) -> Any:
         # Unlike multiprocessing, loky needs no `if __name__ == "__main__"`. It starts the process with the first task.
-        from loky import ProcessPoolExecutor
-
         return ProcessPoolExecutor(1, initializer=_start_process, initargs=(self._pipe_ends[0], self._payload))
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 
@@ -31,8 +31,6 @@ from k8slab.policies.plugins import (
 from k8slab.policies.plugins.node_state import TAINT_BY_STATE
 from k8slab.units import counted, joined
 lazy from k8slab.policies import Policy
-
-P = TypeVar("P")
 
 BUILTIN_FILTERS: Final = (
     NodeUnschedulable, NodeName, TaintToleration, NodeAffinity, NodePorts, NodeResourcesFit, PodTopologySpread,
@@ -118,7 +116,7 @@ class PodConstraints:
         """Return the constraints of the given kinds."""
         return [item for item in self.all if item.kind in kinds]
 
-    def _filter(self, kind: type[P]) -> P | None:
+    def _filter[P](self, kind: type[P]) -> P | None:
         return next((item for item in self._policy.filters if isinstance(item, kind)), None)
 
     def _collect(self) -> Iterator[Constraint]:

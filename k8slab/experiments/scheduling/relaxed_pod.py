@@ -8,7 +8,7 @@ N nodes, R resources. Nodes are numbered by their rows.
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 
@@ -31,8 +31,6 @@ from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, NodeAffinity
 from k8slab.policies.plugins.gpu_fit import has_accepted_model
 from k8slab.policies.snapshot import SchedulingSnapshot
 lazy from k8slab.policies import Policy
-
-V = TypeVar("V")
 
 # These kinds are relaxed in the cluster or in the policy, not in the pod.
 _EXTERNAL_KINDS: Final = ("existing anti-affinity", "default spread", "added node affinity")
@@ -229,7 +227,7 @@ class RelaxedPod:
         """Return the pod's spec without the relaxed constraints. A relaxed spread constraint becomes soft."""
         removed = {(item.kind, item.value) for item in relaxation}
 
-        def remaining(kind: str, values: Iterable[V]) -> tuple[V, ...]:
+        def remaining[V](kind: str, values: Iterable[V]) -> tuple[V, ...]:
             return tuple(value for value in values if (kind, value) not in removed)
 
         spec = self.pods.spec(0)

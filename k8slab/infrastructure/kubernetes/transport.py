@@ -69,7 +69,7 @@ def _tls_context(configuration: Any) -> ssl.SSLContext:
         raise InputError(
             "the kubeconfig's certificate-authority, client-certificate or client-key is not valid, unencrypted PEM"
         ) from None
-    # Python 3.13 also demands key identifiers, which older authorities of EKS and GKE lack and kubectl does not need.
+    # Python also demands key identifiers, which older authorities of EKS and GKE lack and kubectl does not need.
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     context.hostname_checks_common_name = False
     return context

@@ -13,8 +13,9 @@ import socket
 import threading
 from collections.abc import Callable, Mapping
 from time import monotonic
-from typing import TYPE_CHECKING, Final, NamedTuple, get_args
+from typing import Final, NamedTuple, get_args
 
+lazy import zmq
 lazy from zmq.utils import z85
 lazy from zmq.utils.monitor import recv_monitor_message
 
@@ -25,10 +26,7 @@ from k8slab.errors import InputError
 from k8slab.infrastructure.addresses import Address
 from k8slab.infrastructure.raft import codec
 
-if TYPE_CHECKING:
-    import zmq
-
-    Socket = zmq.Socket[bytes]
+type Socket = zmq.Socket[bytes]
 
 _LOG: Final = logging.getLogger("k8slab")
 
@@ -46,8 +44,6 @@ _REJECTED: Final = "the handshake failed. Check that it is a Raft member and tha
 
 def _handshake_failures() -> int:
     """Return the mask of the monitor events for a failed handshake."""
-    import zmq
-
     return zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_HANDSHAKE_FAILED_AUTH
 
 
@@ -59,8 +55,6 @@ class _KeyPair(NamedTuple):
 
     @classmethod
     def of(cls, material: bytes) -> _KeyPair:
-        import zmq
-
         private = z85.encode(material)
         return cls(zmq.curve_public(private), private)
 
@@ -83,8 +77,6 @@ class _Peer:
         self.connect()
 
     def connect(self) -> None:
-        import zmq
-
         self.retry_at_s: float | None = None
         self.socket = self._context.socket(zmq.PUSH)
         self.socket.immediate = True  # Queue nothing while the peer is down.
@@ -100,8 +92,6 @@ class _Peer:
         self.socket.connect(f"tcp://{self.address}")
 
     def read_event(self) -> None:
-        import zmq
-
         event = recv_monitor_message(self.monitor)["event"]
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             self.problem, self.reported, self.retry_at_s = "", "", None
@@ -129,8 +119,6 @@ class ZmqConnection:
         key: bytes | None,
         receive: Callable[[Envelope], None],
     ) -> None:
-        import zmq
-
         self.is_open = True
         self._member, self._receive = member, receive
         self._keys = None if key is None else _Keys(_KeyPair.of(key[:32]), _KeyPair.of(key[32:]))
@@ -153,8 +141,6 @@ class ZmqConnection:
         self._thread.start()
 
     def _bind(self, address: Address) -> None:
-        import zmq
-
         inbox = self._inbox
         inbox.maxmsgsize = MAX_MESSAGE_BYTES
         inbox.tcp_keepalive = 1
@@ -189,8 +175,6 @@ class ZmqConnection:
             threading.Thread(target=self._send_to, args=(peer, envelope), daemon=True).start()
 
     def _send_to(self, peer: _Peer, envelope: Envelope) -> None:
-        import zmq
-
         frame = WIRE_HEADER + codec.encode(envelope).encode("ascii")
         if len(frame) > MAX_MESSAGE_BYTES:
             self._warn_once(f"member {self._member!r} cannot send a {envelope.message.kind} message of over 1 GiB")
@@ -230,8 +214,6 @@ class ZmqConnection:
                 self._context.destroy()
 
     def _poll(self) -> None:
-        import zmq
-
         sockets = [self._inbox, self._authenticator, *(peer.monitor for peer in self._peers.values())]
         readable = dict(zmq.zmq_poll([(one, zmq.POLLIN) for one in sockets], _POLL_MS))
         if self._authenticator in readable:

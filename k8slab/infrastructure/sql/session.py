@@ -5,14 +5,12 @@ import time
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import sqlalchemy as sa
 
 from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.infrastructure.urls import ServerUrl
-
-Result = TypeVar("Result")
 
 # Prefixes of the SQLSTATEs of outages: connection exceptions, a server that is stopping or starting, too many clients,
 # and a transaction that was idle for too long. PgBouncer reports all of its own errors as 08P01.
@@ -48,7 +46,7 @@ class Session:
         """Run an update, and return whether it changed a row. SQLite has no RETURNING before 3.35."""
         return self.call(lambda connection: connection.execute(statement, parameters).rowcount > 0)
 
-    def repeatable(self, request: Callable[[], Result]) -> Result:
+    def repeatable[Result](self, request: Callable[[], Result]) -> Result:
         """Run a request that is safe to repeat. If the server has dropped the connection, repeat it on a new one."""
         if self.in_transaction or not self._open:
             return request()
@@ -93,7 +91,7 @@ class Session:
         finally:
             self.roll_back()
 
-    def call(self, request: Callable[[sa.Connection], Result]) -> Result:
+    def call[Result](self, request: Callable[[sa.Connection], Result]) -> Result:
         """Call a function with the connection, waiting up to the timeout while SQLite is locked."""
         deadline = time.monotonic() + self.timeout_s
         while True:

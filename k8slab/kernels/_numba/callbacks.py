@@ -11,12 +11,14 @@ from numba import cfunc, njit, typeof, types
 from numba.core import cgutils
 from numba.core.errors import NumbaError, UnsupportedBytecodeError
 from numba.extending import intrinsic
+lazy from numba.core.ccallback import CFunc
 
 from k8slab.errors import PluginError
 from k8slab.kernels._numba import versions
 from k8slab.kernels._numba.deferred import register_kernel_type
 from k8slab.kernels._numba.disabled_jit import NEEDS_COMPILER, is_jit_disabled
 from k8slab.kernels._numba.specialization import sole_compiler
+lazy from k8slab.kernels._numba.cache import cache_for
 
 _FLOATS = types.CPointer(types.float64)
 _INT = types.int64
@@ -87,10 +89,6 @@ def compile_callback(function: Callable[..., None], *, cached: bool) -> Any:
     """
     if not cached or versions.is_newer_than_tested():
         return cfunc(types.void(*_ARGUMENTS), error_model="numpy")(function)
-
-    from numba.core.ccallback import CFunc
-
-    from k8slab.kernels._numba.cache import cache_for
 
     compiled = CFunc(function, (_ARGUMENTS, types.void), locals={}, options={"error_model": "numpy"})
     compiled._cache = cache = cache_for(function)

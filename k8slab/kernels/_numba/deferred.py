@@ -8,15 +8,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, update_wrapper
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from numba import extending, typeof
+lazy from numba.extending import typeof_impl
 
 from k8slab._interrupts import call_in_thread
 from k8slab.kernels._numba import tiers
 from k8slab.kernels._numba.disabled_jit import explaining_disabled_jit, is_jit_disabled
 from k8slab.kernels._numba.specialization import sole_compiler
-
-if TYPE_CHECKING:
-    from k8slab.kernels._numba.cache_entry import KernelCache
+lazy from k8slab.kernels._numba.cache_entry import KernelCache
 
 _LOADING: Final = threading.RLock()
 # The kernel of each dispatcher that has been created.
@@ -94,9 +95,6 @@ class DeferredKernel:
 @cache
 def register_kernel_type() -> None:
     """Let compiled functions call a DeferredKernel as they would call its dispatcher."""
-    from numba import typeof
-    from numba.extending import typeof_impl
-
     typeof_impl.register(DeferredKernel, lambda kernel, context: typeof(kernel.load()))
 
 
@@ -113,8 +111,6 @@ class _DeferredIntrinsic:
 
     def load(self) -> Any:
         """Return Numba's intrinsic."""
-        from numba import extending
-
         if self._intrinsic is None:
             self._intrinsic = extending.intrinsic(self._definition)
         return self._intrinsic

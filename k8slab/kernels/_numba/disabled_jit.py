@@ -8,6 +8,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+lazy from numba import NumbaError
+
+lazy from k8slab.errors import InputError
+
 NEEDS_COMPILER: Final = (
     "this call needs Numba's compiler, which NUMBA_DISABLE_JIT turns off. Unset that variable, and restart Python. "
     "To debug a plugin, call it as plain Python, as in my_score(types.SimpleNamespace(free_cpu_milli=500), pod)"
@@ -22,13 +26,9 @@ def is_jit_disabled() -> bool:
 @contextmanager
 def explaining_disabled_jit() -> Iterator[None]:
     """Replace the errors of a compiler that finds plain functions where it expects compiled ones."""
-    from numba import NumbaError
-
     try:
         yield
     except (AttributeError, NotImplementedError, NumbaError) as error:
         if is_jit_disabled():
-            from k8slab.errors import InputError  # The kernels load without the rest of the package.
-
             raise InputError(NEEDS_COMPILER) from error
         raise

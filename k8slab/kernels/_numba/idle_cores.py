@@ -15,6 +15,8 @@ from contextlib import suppress
 from functools import cache
 from typing import Final
 
+lazy from loky import cpu_count
+
 from k8slab.kernels._numba.compiler_process import CompilerProcess
 from k8slab.kernels._numba.specialization import Specialization
 
@@ -29,8 +31,6 @@ _IDLE_AFTER_S: Final = 0.5
 @cache
 def idle_core_count() -> int:
     """Return the number of cores that a run on one core leaves idle."""
-    from loky import cpu_count
-
     return int(cpu_count()) - 1
 
 

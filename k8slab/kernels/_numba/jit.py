@@ -6,6 +6,9 @@ from typing import Any, Final
 
 from k8slab.kernels._numba import versions
 from k8slab.kernels._numba.deferred import DeferredKernel
+lazy from k8slab.kernels._numba.cache import cache_for
+lazy from k8slab.kernels._numba.dispatcher import Kernel
+lazy from k8slab.kernels._numba.public_cache import njit_cached
 
 _REFCOUNT_OPTION: Final = "_nrt"
 _INLINE_OPTION: Final = "forceinline"
@@ -39,24 +42,13 @@ def inlined_kernel(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _create_dispatcher(deferred: DeferredKernel, *, refcounts: bool, inlined: bool = False) -> Any:
-    from numba import njit
-
     # Always set inlining and reference counting explicitly: otherwise a kernel inherits them from its caller.
     options: dict[str, Any] = {"error_model": "numpy", "nogil": True, _INLINE_OPTION: inlined}
     if versions.is_newer_than_tested():
-        from k8slab.kernels._numba.public_cache import njit_cached
-
         dispatcher, deferred.cache = njit_cached(deferred.py_func, options)
         return dispatcher
 
-    from k8slab.kernels._numba.cache import cache_for
-
     options[_REFCOUNT_OPTION] = refcounts
-    if versions.is_tested():
-        from k8slab.kernels._numba.dispatcher import Kernel
-
-        dispatcher = Kernel(deferred.py_func, options, deferred.interpreted_version)
-    else:
-        dispatcher = njit(**options)(deferred.py_func)
+    dispatcher = Kernel(deferred.py_func, options, deferred.interpreted_version)
     dispatcher._cache = deferred.cache = cache_for(deferred.py_func)
     return dispatcher

@@ -5,16 +5,18 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from filelock import FileLock, Timeout
+lazy from numba import typeof
+lazy from numba.core.compiler_lock import global_compiler_lock
 
 from k8slab._interrupts import call_in_thread
 from k8slab.kernels._numba import compile_notice
 from k8slab.kernels._numba.argument_types import sample
 from k8slab.kernels._numba.cache_entry import UNCACHED, CacheEntry
 from k8slab.kernels._numba.lost_time import SECONDS_PER_BYTE, add_lost_time
-
-if TYPE_CHECKING:
-    from k8slab.kernels._numba.deferred import DeferredKernel
+lazy from k8slab.kernels._numba.deferred import DeferredKernel
 
 _POLL_S: Final = 0.05
 # About the time that Numba takes for one line of a kernel.
@@ -46,8 +48,6 @@ class Specialization:
     @cached_property
     def signature(self) -> tuple[Any, ...]:
         """Numba's types of the arguments."""
-        from numba import typeof
-
         return tuple(typeof(value) for value in sample(self.argument_types))
 
     @cached_property
@@ -114,8 +114,6 @@ def _claim(entry: CacheEntry, wait_s: float) -> Iterator[bool]:
     with ExitStack() as held:
         is_ours = True
         if not entry.exists() and (path := entry.lock_file()) is not None:
-            from filelock import FileLock, Timeout
-
             try:
                 held.enter_context(FileLock(path, timeout=wait_s))
             except Timeout:
@@ -132,8 +130,6 @@ def sole_compiler(entry: CacheEntry) -> Iterator[None]:
     The entry's lock is always taken before Numba's compiler lock. A thread that has the latter already does not wait,
     so that no two threads wait for each other.
     """
-    from numba.core.compiler_lock import global_compiler_lock
-
     entry = UNCACHED if global_compiler_lock.is_locked() else entry
     if entry.stems and not entry.exists():
         compile_notice.notify()

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import numpy as np
 
@@ -17,9 +17,6 @@ from k8slab.kernels.plans.packing import EFFORT, Model, Packing
 from k8slab.kernels.plans.search import Fleet, Search, anneal, close_in_turn
 from k8slab.operations.plans.answers.plan import NOT_SIMULATED, Plan
 from k8slab.validation import check_positive
-
-T = TypeVar("T")
-P = TypeVar("P", bound=Plan)
 
 TOLERANCE: Final = 1e-6
 # The default effort of a search, in nodes and pods that are looked at.
@@ -78,7 +75,7 @@ class Effort:
         self.unsimulated: Callable[[], Plan] | None = None
         self._end_s = math.inf
 
-    def answer(self, ask: Callable[[], P], *, may_skip_simulation: bool = True) -> P:
+    def answer[P: Plan](self, ask: Callable[[], P], *, may_skip_simulation: bool = True) -> P:
         """Return the result of `ask`, unless that takes too long after Ctrl-C.
 
         The result is then the plan of `unsimulated`, which is not ok. Without one, this raises Interrupted.
@@ -109,7 +106,7 @@ class Effort:
             with progress_bar("", 1, show=self.progress, announce=False) as bar:
                 bar.print_message("Verifying the best plan so far.")
 
-    def verify(self, simulate: Callable[[], T]) -> T:
+    def verify[T](self, simulate: Callable[[], T]) -> T:
         """Return the result of a simulation. The first Ctrl-C starts it again, because no plan is ok without it."""
         while True:
             with self.interruptible():

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from os import PathLike
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from k8slab._collector import infrequent_gc
 from k8slab.datasets.kubernetes.dump import Dump
@@ -33,7 +33,6 @@ lazy from k8slab.simulation.workloads.usage_input import UsageLike
 
 type Requests = UsageLike | Mapping[str, Any]
 Catalogue = InstanceCatalogue | str | PathLike[str]
-P = TypeVar("P", bound=Plan)
 
 _GROUP_WORDS: Final = ("pool", "nodepool", "node-pool", "nodegroup", "node-group")
 
@@ -284,7 +283,7 @@ class PlanQuestions(ABC):
         return Effort(factor, baseline.seed, progress=baseline.progress)
 
     @infrequent_gc()
-    def _with_requests(
+    def _with_requests[P: Plan](
         self,
         plan: Callable[[Baseline, Trial | None], P],
         effort: Effort,

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
@@ -99,7 +99,6 @@ _MAX_ORDERS: Final = 12
 _PODS_IN_ALL_ORDERS: Final = 500
 # The maximum of an autoscaler is often a mere placeholder, which would take long to simulate.
 _MAX_TESTED_REPLICAS: Final = 5000
-_AnswerT = TypeVar("_AnswerT", bound=Answer)
 
 
 def adopt_for_steady_state(
@@ -290,7 +289,7 @@ class Evaluation:
         """Return what the change does. If it fails in some order of placement, the answer shows that order."""
         return self._with_accept_to_pass(Evaluation._worst_answer)
 
-    def _with_accept_to_pass(self, ask: Callable[[Evaluation], _AnswerT]) -> _AnswerT:
+    def _with_accept_to_pass[A: Answer](self, ask: Callable[[Evaluation], A]) -> A:
         """Return an answer. If it is not evaluated, ask again with objects accepted, to name those that pass it."""
         answer = ask(self)
         if answer.verdict != NOT_EVALUATED or self._manifests is None:

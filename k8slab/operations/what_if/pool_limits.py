@@ -15,6 +15,7 @@ from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 from k8slab.simulation.node_autoscaling.node_labels import selects_node
 from k8slab.simulation.runtime.world import World
 from k8slab.units import joined
+lazy from k8slab.application.node_autoscaling.karpenter.provisioning import EXCEEDS_LIMITS
 
 
 def limits_by_pool(dump: Dump) -> dict[str, str]:
@@ -41,9 +42,6 @@ def _is_full(pool: ApiObject, dump: Dump) -> bool:
 
 def rows_beyond_limits(world: World) -> set[int]:
     """Return the pods for which Karpenter's last event says that a launch would exceed a pool's limits."""
-    # Karpenter has many modules, which a question without autoscalers need not import.
-    from k8slab.application.node_autoscaling.karpenter.provisioning import EXCEEDS_LIMITS
-
     events = world.sink.columns("events")
     failed = events["event"] == "FailedScheduling"
     # The scheduler's events have the same name, and an event has only a text.

@@ -23,9 +23,9 @@ from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.node_plugins.inputs import PHYSICAL
 from k8slab.policies.node_plugins.views import Nodes, Pods, SomePods
 from k8slab.policies.plugins import Decision
+from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot, SnapshotColumns
 from k8slab.policies.user import UserFilter, UserPlugin, UserScore, check_overflow, checked_scores, read_only
-lazy from k8slab.policies.policy import Policy
 
 _Callback: Final = CFUNCTYPE(None)
 NO_DECISIONS: Final = np.zeros(0, dtype=np.int64)

@@ -1,7 +1,5 @@
 """The pod classes of a score index: which pods are classified, and by which labels."""
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from k8slab.domain.arrays import NO_ROWS, Ints, Mask
@@ -15,9 +13,6 @@ from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.pod_class_index import ClassKey, KeyColumns, PodClassIndex
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
-
-if TYPE_CHECKING:
-    pass
 
 
 class IndexClasses(PodClassIndex):

@@ -2,13 +2,13 @@
 
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab import kernels
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import request_limits
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
@@ -23,10 +23,9 @@ from k8slab.policies.pod_class_index import NO_CLASS
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 lazy from k8slab.kernels.scheduling.gpu_fit import Gpus
+lazy from k8slab.kernels.scheduling.score_index import ScoreIndex
 
-if TYPE_CHECKING:
-    from k8slab.domain.arrays import Floats
-    from k8slab.kernels.scheduling.score_index import ScoreIndex
+type _ScoreIndex = ScoreIndex
 
 
 @dataclass(eq=False)
@@ -56,8 +55,8 @@ class IndexState:
     templates   : the same, by the template of a node that will join
     """
 
-    store: ScoreIndex
-    index: ScoreIndex
+    store: _ScoreIndex
+    index: _ScoreIndex
     rows: Ints
     position: Ints
     max_removed: Floats

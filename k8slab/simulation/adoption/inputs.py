@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 
@@ -61,8 +61,6 @@ from k8slab.simulation.workloads.imported import NOT_READY, READY_IN, ExistingPo
 from k8slab.simulation.workloads.overrides import loads_by_name
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 from k8slab.simulation.workloads.usage_input import as_recorded
-
-Pods = TypeVar("Pods", bound=Workload)
 
 DEFAULT_JOB_DURATION: Final = "10m"
 # Notices of the reader that do not apply: quotas are enforced, and missing pods are left to the controllers.
@@ -352,7 +350,7 @@ class _PodMarker:
             if _may_own(item.controller, pod)
         }
 
-    def mark(self, columns: Pods) -> Pods:
+    def mark[Pods: Workload](self, columns: Pods) -> Pods:
         """Return the pods with the WORKLOAD, REVISION and NOT_READY labels, and with limits in their specs."""
         by_name = {pod.full_name: pod for pod in self._pods}
         pods = [by_name[name] for name in columns.names]
@@ -360,7 +358,7 @@ class _PodMarker:
         marked = replace(columns, labels=labels, specs=Codes.of(self._specs_with_limits(columns, pods)))
         return marked if self.now_ns is None else with_ages(marked, pods, self.now_ns)
 
-    def _labels(self, columns: Pods, pods: list[ApiObject]) -> dict[str, Codes[str]]:
+    def _labels[Pods: Workload](self, columns: Pods, pods: list[ApiObject]) -> dict[str, Codes[str]]:
         """Return the label columns in which at least one of the pods has a value."""
         added = {
             WORKLOAD: Codes.of(self.workload_of.get(pod.full_name) for pod in pods),
@@ -378,7 +376,7 @@ class _PodMarker:
             added[key] = Codes.of(pod_labels.get(key) for pod_labels in others)
         return {key: column for key, column in added.items() if column.values}
 
-    def _specs_with_limits(self, columns: Pods, pods: list[ApiObject]) -> list[PodSpec | None]:
+    def _specs_with_limits[Pods: Workload](self, columns: Pods, pods: list[ApiObject]) -> list[PodSpec | None]:
         """Return the specs, with all limits where a quota counts them, and with the enforced limits of bare pods."""
         specs = [columns.specs[row] for row in range(len(pods))]
         # By the code of a spec and the limits, so that the pods of a controller still share their spec.

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from k8slab import policies
 from k8slab.application.jobs.queue_policy import as_queue
@@ -19,8 +19,6 @@ from k8slab.validation import check_number
 lazy from k8slab.simulation.kueue.building import quota_resources
 lazy from k8slab.simulation.kueue.settings import Kueue
 lazy from k8slab.simulation.runtime.settings import RunInputs
-
-Owner = TypeVar("Owner", bound=Cohort)
 
 PACKING_POLICIES: Final = ("most-allocated", "best-fit")
 
@@ -233,7 +231,7 @@ def no_borrowing_limits(simulation: RunInputs) -> dict[str, Any]:
         The argument `kueue`.
     """
 
-    def unlimited(owner: Owner) -> Owner:
+    def unlimited[Owner: Cohort](owner: Owner) -> Owner:
         quotas = tuple(quota._replace(borrowing_limit=None, lending_limit=None) for quota in owner.quotas)
         return replace(owner, quotas=quotas)
 

@@ -2,17 +2,15 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.api_parsing import check_field_types
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.errors import UnknownName
+from k8slab.simulation.distributions import Duration
 from k8slab.units import duration_ns
-
-if TYPE_CHECKING:
-    from k8slab.simulation.distributions import Duration
 
 
 @dataclass(frozen=True, kw_only=True)

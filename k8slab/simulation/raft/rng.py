@@ -2,12 +2,9 @@
 
 from collections.abc import Sequence
 from math import log1p
-from typing import TypeVar
 from zlib import crc32
 
 import numpy as np
-
-Item = TypeVar("Item")
 
 
 class RandomStream:
@@ -37,5 +34,5 @@ class RandomStream:
         """Return an exponentially distributed value, rounded down to an integer."""
         return int(-mean * log1p(-self.uniform()))
 
-    def pick(self, items: Sequence[Item]) -> Item:
+    def pick[Item](self, items: Sequence[Item]) -> Item:
         return items[int(self.uniform() * len(items))]

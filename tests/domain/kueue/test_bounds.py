@@ -3,7 +3,7 @@
 import pytest
 
 from k8slab.domain.kueue.bounds import QuotaBound, competing_nodes
-from k8slab.domain.kueue.config import ANY, LOWER_PRIORITY, Cohort
+from k8slab.domain.kueue.config import Cohort, PreemptionPolicy
 from tests.support.kueue.queues import admit, queue, scheduler
 
 
@@ -13,7 +13,7 @@ def largest(kueue, priority=5, is_fair=False):
 
 
 def test_own_workloads_of_lower_priority_add_to_the_free_quota():
-    kueue = scheduler(queue("a", 10, within_queue=LOWER_PRIORITY))
+    kueue = scheduler(queue("a", 10, within_queue=PreemptionPolicy.LOWER_PRIORITY))
     admit(kueue, "a", 3, priority=4)
     admit(kueue, "a", 5, priority=5)
     assert largest(kueue) == 2 + 3
@@ -28,7 +28,9 @@ def test_nothing_fits_an_overdrawn_quota_but_nothing():
 
 
 def test_queue_reclaims_its_nominal_quota_less_what_it_keeps():
-    kueue = scheduler(queue("a", 10, within_queue=LOWER_PRIORITY, reclaim=ANY), queue("b", 10))
+    kueue = scheduler(
+        queue("a", 10, within_queue=PreemptionPolicy.LOWER_PRIORITY, reclaim=PreemptionPolicy.ANY), queue("b", 10)
+    )
     admit(kueue, "a", 2, priority=0)
     admit(kueue, "a", 3, priority=9)
     admit(kueue, "b", 15, priority=9)
@@ -36,7 +38,9 @@ def test_queue_reclaims_its_nominal_quota_less_what_it_keeps():
 
 
 def test_only_candidates_of_borrowing_queues_can_be_reclaimed():
-    kueue = scheduler(queue("a", 10, reclaim=LOWER_PRIORITY), queue("b", 2), queue("c", 2), queue("idle", 0))
+    kueue = scheduler(
+        queue("a", 10, reclaim=PreemptionPolicy.LOWER_PRIORITY), queue("b", 2), queue("c", 2), queue("idle", 0)
+    )
     admit(kueue, "b", 3, priority=4)
     admit(kueue, "b", 8, priority=5)
     admit(kueue, "c", 2, priority=0)
@@ -45,7 +49,9 @@ def test_only_candidates_of_borrowing_queues_can_be_reclaimed():
 
 @pytest.mark.parametrize(("threshold", "expected"), [(None, 1), (0, 4), (9, 4 + 5)])
 def test_borrowing_queue_preempts_up_to_its_threshold_and_below_its_priority(threshold, expected):
-    kueue = scheduler(queue("a", 1, reclaim=ANY, borrow_threshold=threshold), queue("b", 1), queue("idle", 13))
+    kueue = scheduler(
+        queue("a", 1, reclaim=PreemptionPolicy.ANY, borrow_threshold=threshold), queue("b", 1), queue("idle", 13)
+    )
     for cpu, priority in ((4, 0), (5, 4), (6, 5)):
         admit(kueue, "b", cpu, priority)
     assert largest(kueue) == expected
@@ -53,7 +59,11 @@ def test_borrowing_queue_preempts_up_to_its_threshold_and_below_its_priority(thr
 
 @pytest.mark.parametrize("lending", [None, 1])
 def test_queue_reclaims_the_unused_quota_of_its_subtree(lending):
-    queues = [queue("a", 4, "team", reclaim=ANY, lending=lending), queue("sibling", 6, "team"), queue("b", 0)]
+    queues = [
+        queue("a", 4, "team", reclaim=PreemptionPolicy.ANY, lending=lending),
+        queue("sibling", 6, "team"),
+        queue("b", 0),
+    ]
     kueue = scheduler(*queues, cohorts=[Cohort("team", "all")])
     admit(kueue, "a", 1)
     admit(kueue, "b", 9 if lending is None else 7)
@@ -62,10 +72,10 @@ def test_queue_reclaims_the_unused_quota_of_its_subtree(lending):
     assert (ours.name, theirs.name) == ("team", "b")
 
 
-@pytest.mark.parametrize(("own", "expected"), [(LOWER_PRIORITY, 2 + 9), ("Never", 2 + 9 - 1)])
+@pytest.mark.parametrize(("own", "expected"), [(PreemptionPolicy.LOWER_PRIORITY, 2 + 9), ("Never", 2 + 9 - 1)])
 def test_fair_share_reaches_that_of_the_largest_borrower(own, expected):
     borrowers = [queue("b", 1), queue("c", 1), queue("d", 1)]
-    kueue = scheduler(queue("a", 2, reclaim=ANY, within_queue=own), *borrowers, queue("idle", 12))
+    kueue = scheduler(queue("a", 2, reclaim=PreemptionPolicy.ANY, within_queue=own), *borrowers, queue("idle", 12))
     for name, cpu in (("a", 1), ("b", 3), ("c", 10), ("d", 3)):
         admit(kueue, name, cpu)
     assert largest(kueue, is_fair=True) == expected
@@ -73,7 +83,11 @@ def test_fair_share_reaches_that_of_the_largest_borrower(own, expected):
 
 
 def test_claim_excludes_what_the_queue_and_its_subtree_use():
-    queues = [queue("a", 4, "team", reclaim=ANY, lending=1), queue("sibling", 6, "team"), queue("b", 0)]
+    queues = [
+        queue("a", 4, "team", reclaim=PreemptionPolicy.ANY, lending=1),
+        queue("sibling", 6, "team"),
+        queue("b", 0),
+    ]
     kueue = scheduler(*queues, queue("idle", 20), cohorts=[Cohort("team", "all")])
     for name, cpu in (("a", 1), ("sibling", 2), ("b", 25)):
         admit(kueue, name, cpu)
@@ -81,12 +95,14 @@ def test_claim_excludes_what_the_queue_and_its_subtree_use():
 
 
 def test_fair_sharing_ignores_the_threshold_for_borrowing():
-    kueue = scheduler(queue("a", 2, reclaim=ANY, borrow_threshold=9, weight=0), queue("b", 1), queue("idle", 5))
+    kueue = scheduler(
+        queue("a", 2, reclaim=PreemptionPolicy.ANY, borrow_threshold=9, weight=0), queue("b", 1), queue("idle", 5)
+    )
     admit(kueue, "b", 8)
     assert largest(kueue, is_fair=True) == 2
 
 
 def test_queue_does_not_reclaim_from_itself():
-    kueue = scheduler(queue("a", 1, reclaim=ANY, borrow_threshold=9), queue("idle", 5))
+    kueue = scheduler(queue("a", 1, reclaim=PreemptionPolicy.ANY, borrow_threshold=9), queue("idle", 5))
     admit(kueue, "a", 6)
     assert largest(kueue) == 0

@@ -3,17 +3,15 @@
 import pytest
 
 from k8slab.domain.kueue.config import (
-    ANY,
-    LOWER_OR_NEWER_EQUAL_PRIORITY,
-    LOWER_PRIORITY,
     ClusterQueue,
     Cohort,
     Flavor,
+    PreemptionPolicy,
     Quota,
     ResourceGroup,
 )
 from k8slab.domain.kueue.explanation import why_pending
-from k8slab.domain.kueue.flavors import NO_CANDIDATES, NO_FIT, PREEMPT, assign, may_ever_fit
+from k8slab.domain.kueue.flavors import FitMode, assign, may_ever_fit
 from k8slab.domain.kueue.pending import leading_failures
 from k8slab.domain.kueue.preemption import Reason, _beyond_local_quota, _candidates, find_victims
 from k8slab.domain.kueue.quota import PodSet, Workload
@@ -48,7 +46,7 @@ def test_later_pod_sets_count_the_usage_of_the_earlier_ones():
     assert (chosen(entry), entry.usage, entry.resume) == (list("xxyz"), {0: 5, 1: 1, 2: 5}, (1, 1, 2, 0))
     assert chosen(assign(workload, (), keep=entry.flavors)) == list("xxyz")
     failed = assign(add(kueue, {"cpu": 5}, {"cpu": 5}, {"cpu": 5}, {"cpu": 1}), ())
-    assert (failed.mode, failed.resume) == (NO_FIT, (1, 2, 0))
+    assert (failed.mode, failed.resume) == (FitMode.NO_FIT, (1, 2, 0))
 
 
 def test_best_flavor_wins_if_none_ends_the_search():
@@ -56,12 +54,12 @@ def test_best_flavor_wins_if_none_ends_the_search():
     admit(kueue, "a", 10)
     kueue.queues["a"].add({1: 2})
     assert chosen(assign(add(kueue, {"cpu": 1}), ())) == ["z"]
-    kueue = scheduler(flavored({"x": 2, "y": 2}, within_queue=LOWER_PRIORITY))
+    kueue = scheduler(flavored({"x": 2, "y": 2}, within_queue=PreemptionPolicy.LOWER_PRIORITY))
     admit(kueue, "a", 2, priority=9)
     victim = add(kueue, {"cpu": 2})
     kueue.run(0)
     entry = assign(add(kueue, {"cpu": 2}, priority=1), ())
-    assert (entry.mode, chosen(entry), list(entry.victims)) == (PREEMPT, ["y"], [victim])
+    assert (entry.mode, chosen(entry), list(entry.victims)) == (FitMode.PREEMPT, ["y"], [victim])
 
 
 @pytest.mark.parametrize("order", [("cpu", "memory"), ("memory", "cpu")])
@@ -69,7 +67,7 @@ def test_flavor_fits_as_its_worst_resource(order):
     kueue = scheduler(flavored({"x": 4}, order))
     add(kueue, {"cpu": 1, "memory": 4})
     kueue.run(0)
-    assert assign(add(kueue, {"cpu": 1, "memory": 1}), ()).mode is NO_CANDIDATES
+    assert assign(add(kueue, {"cpu": 1, "memory": 1}), ()).mode is FitMode.NO_CANDIDATES
 
 
 def test_every_pod_set_needs_one_flavor_that_holds_all_its_resources():
@@ -79,7 +77,7 @@ def test_every_pod_set_needs_one_flavor_that_holds_all_its_resources():
 
 
 def test_victims_hold_the_lacking_resource_and_are_not_searched_for_pods():
-    kueue = scheduler(flavored({"x": 4}, ("cpu", "memory", "pods"), within_queue=LOWER_PRIORITY))
+    kueue = scheduler(flavored({"x": 4}, ("cpu", "memory", "pods"), within_queue=PreemptionPolicy.LOWER_PRIORITY))
     holder = add(kueue, {"cpu": 4}, priority=1)
     add(kueue, {"memory": 4}, size=3)
     kueue.run(0)
@@ -89,7 +87,7 @@ def test_victims_hold_the_lacking_resource_and_are_not_searched_for_pods():
 
 
 def test_only_newer_workloads_of_equal_priority_are_victims():
-    kueue = scheduler(queue("a", 3, within_queue=LOWER_OR_NEWER_EQUAL_PRIORITY))
+    kueue = scheduler(queue("a", 3, within_queue=PreemptionPolicy.LOWER_OR_NEWER_EQUAL_PRIORITY))
     lower, _, newer = (admit(kueue, "a", 1, priority, now_ns) for priority, now_ns in ((0, 0), (1, 5), (1, 6)))
     preemptor = submit(kueue, "a", 2, priority=1, now_ns=5)
     assert list(find_victims(preemptor, {0: 2}, (0,), ())) == [lower, newer]
@@ -98,7 +96,7 @@ def test_only_newer_workloads_of_equal_priority_are_victims():
 
 @pytest.mark.parametrize("strategies", [(), ("LessThanInitialShare",)])
 def test_victims_must_also_free_room_on_the_nodes(strategies):
-    kueue = scheduler(queue("a", 9, within_queue=LOWER_PRIORITY))
+    kueue = scheduler(queue("a", 9, within_queue=PreemptionPolicy.LOWER_PRIORITY))
     first, second, _ = (admit(kueue, "a", 1, priority) for priority in range(3))
     preemptor = submit(kueue, "a", 1, priority=9)
     victims = find_victims(preemptor, {0: 1}, (0,), strategies, lambda: preemptor.queue.usage[0] <= 1)
@@ -106,7 +104,7 @@ def test_victims_must_also_free_room_on_the_nodes(strategies):
 
 
 def test_queue_has_a_claim_to_the_unused_quota_of_its_subtree():
-    queues = [queue("a", 2, "team", reclaim=ANY), queue("sibling", 4, "team"), queue("b", 0)]
+    queues = [queue("a", 2, "team", reclaim=PreemptionPolicy.ANY), queue("sibling", 4, "team"), queue("b", 0)]
     kueue = scheduler(*queues, cohorts=[Cohort("team", "all")])
     borrower = admit(kueue, "b", 6, priority=9)
     assert assign(submit(kueue, "a", 5), ()).victims == {borrower: Reason.RECLAMATION}
@@ -127,7 +125,7 @@ def test_borrowing_limit_counts_the_usage_and_nothing_always_fits():
 
 @pytest.mark.parametrize(
     ("settings", "amount", "level", "expected"),
-    [({}, 2, 0, {0: 2}), ({}, 9, 0, {0: 3}), ({}, 9, 1, {0: 5}), ({"reclaim": ANY}, 2, 0, {})],
+    [({}, 2, 0, {0: 2}), ({}, 9, 0, {0: 3}), ({}, 9, 1, {0: 5}), ({"reclaim": PreemptionPolicy.ANY}, 2, 0, {})],
 )
 def test_workload_without_victims_reserves_what_its_queue_has_left(settings, amount, level, expected):
     kueue = scheduler(queue("a", 4, borrowing=2, **settings))
@@ -176,7 +174,7 @@ def test_earlier_workload_of_a_shape_moves_it_ahead():
 
 
 def test_explanation_tells_how_far_a_preemption_has_come():
-    kueue = scheduler(queue("a", 2, within_queue=LOWER_PRIORITY))
+    kueue = scheduler(queue("a", 2, within_queue=PreemptionPolicy.LOWER_PRIORITY))
     assert why_pending(kueue, submit(kueue, "a", 1), NAMES).startswith("It fits, but other jobs")
     victims = [admit(kueue, "a", 1) for _ in range(2)]
     assert why_pending(kueue, submit(kueue, "a", 2), NAMES).endswith("reclaimWithinCohort is Never).")
@@ -224,7 +222,7 @@ def test_failure_is_foreseen_unless_a_scan_can_resume(quotas, pod_sets, count):
 
 @pytest.mark.parametrize(("cpu", "size", "count"), [(2, 1, 1), (1, 2, 0)])
 def test_lack_of_pods_is_no_sure_failure_in_a_queue_that_preempts(cpu, size, count):
-    kueue = scheduler(flavored({"x": 1}, ("cpu", "pods"), within_queue=LOWER_PRIORITY))
+    kueue = scheduler(flavored({"x": 1}, ("cpu", "pods"), within_queue=PreemptionPolicy.LOWER_PRIORITY))
     workload = add(kueue, {"cpu": cpu}, size=size)
     assert leading_failures(workload.queue, kueue.pending[workload.queue].active, False) == count
 
@@ -250,7 +248,7 @@ def test_entry_counts_on_the_victims_of_earlier_entries():
 
 
 def test_workload_that_holds_nothing_lacking_is_no_victim():
-    kueue = scheduler(flavored({"x": 4}, ("cpu", "memory"), within_queue=LOWER_PRIORITY))
+    kueue = scheduler(flavored({"x": 4}, ("cpu", "memory"), within_queue=PreemptionPolicy.LOWER_PRIORITY))
     holder = add(kueue, {"cpu": 4}, priority=1)
     add(kueue, {"memory": 4})
     kueue.run(0)

@@ -2,14 +2,10 @@
 
 import pytest
 
-from k8slab.domain.kueue.config import ANY, FAIR_STRATEGIES, LOWER_PRIORITY, ClusterQueue
+from k8slab.domain.kueue.config import FAIR_STRATEGIES, ClusterQueue, PreemptionPolicy
 from k8slab.domain.kueue.flavors import (
-    FIT,
-    NO_CANDIDATES,
-    NO_FIT,
-    PREEMPT,
-    RECLAIM,
     Fit,
+    FitMode,
     _fit_resource,
     _stops_search,
     is_better,
@@ -21,8 +17,30 @@ from tests.support.kueue.queues import admit, queue, scheduler, submit
 @pytest.mark.parametrize(
     ("prefers_preemption", "best_first"),
     [
-        (False, [(FIT, 0), (FIT, 1), (RECLAIM, 0), (PREEMPT, 0), (PREEMPT, 1), (NO_CANDIDATES, 0), (NO_CANDIDATES, 1)]),
-        (True, [(FIT, 0), (RECLAIM, 0), (PREEMPT, 0), (FIT, 1), (PREEMPT, 1), (NO_CANDIDATES, 0), (NO_CANDIDATES, 1)]),
+        (
+            False,
+            [
+                (FitMode.FIT, 0),
+                (FitMode.FIT, 1),
+                (FitMode.RECLAIM, 0),
+                (FitMode.PREEMPT, 0),
+                (FitMode.PREEMPT, 1),
+                (FitMode.NO_CANDIDATES, 0),
+                (FitMode.NO_CANDIDATES, 1),
+            ],
+        ),
+        (
+            True,
+            [
+                (FitMode.FIT, 0),
+                (FitMode.RECLAIM, 0),
+                (FitMode.PREEMPT, 0),
+                (FitMode.FIT, 1),
+                (FitMode.PREEMPT, 1),
+                (FitMode.NO_CANDIDATES, 0),
+                (FitMode.NO_CANDIDATES, 1),
+            ],
+        ),
     ],
 )
 def test_order_of_fits(prefers_preemption, best_first):
@@ -35,29 +53,34 @@ def test_order_of_fits(prefers_preemption, best_first):
 @pytest.mark.parametrize(
     ("settings", "accepted"),
     [
-        ({}, [(FIT, 0), (FIT, 1)]),
-        ({"stops_at_borrowing": False}, [(FIT, 0)]),
-        ({"stops_at_preemption": True}, [(FIT, 0), (FIT, 1), (PREEMPT, 0)]),
+        ({}, [(FitMode.FIT, 0), (FitMode.FIT, 1)]),
+        ({"stops_at_borrowing": False}, [(FitMode.FIT, 0)]),
+        ({"stops_at_preemption": True}, [(FitMode.FIT, 0), (FitMode.FIT, 1), (FitMode.PREEMPT, 0)]),
     ],
 )
 def test_fungibility_ends_the_search(settings, accepted):
-    fits = [(FIT, 0), (FIT, 1), (PREEMPT, 0), (NO_CANDIDATES, 0)]
+    fits = [(FitMode.FIT, 0), (FitMode.FIT, 1), (FitMode.PREEMPT, 0), (FitMode.NO_CANDIDATES, 0)]
     assert [fit for fit in fits if _stops_search(Fit(*fit), ClusterQueue("a", **settings))] == accepted
 
 
 @pytest.mark.parametrize(
     ("settings", "strategies", "cpu", "expected"),
     [
-        ({}, (), 1, (FIT, 0)),
-        ({}, (), 4, (NO_CANDIDATES, 1)),
-        ({}, (), 5, (NO_FIT, 0)),
-        ({}, FAIR_STRATEGIES, 5, (NO_FIT, 0)),
-        ({"reclaim": ANY}, (), 3, (RECLAIM, 0)),
-        ({"reclaim": ANY}, (), 5, (NO_FIT, 0)),
-        ({"reclaim": ANY}, FAIR_STRATEGIES, 8, (NO_CANDIDATES, 1)),
-        ({"reclaim": ANY, "within_queue": LOWER_PRIORITY}, (), 4, (PREEMPT, 0)),
-        ({"reclaim": ANY, "borrow_threshold": 0}, (), 7, (RECLAIM, 1)),
-        ({"reclaim": ANY, "borrow_threshold": 0}, (), 9, (NO_FIT, 0)),
+        ({}, (), 1, (FitMode.FIT, 0)),
+        ({}, (), 4, (FitMode.NO_CANDIDATES, 1)),
+        ({}, (), 5, (FitMode.NO_FIT, 0)),
+        ({}, FAIR_STRATEGIES, 5, (FitMode.NO_FIT, 0)),
+        ({"reclaim": PreemptionPolicy.ANY}, (), 3, (FitMode.RECLAIM, 0)),
+        ({"reclaim": PreemptionPolicy.ANY}, (), 5, (FitMode.NO_FIT, 0)),
+        ({"reclaim": PreemptionPolicy.ANY}, FAIR_STRATEGIES, 8, (FitMode.NO_CANDIDATES, 1)),
+        (
+            {"reclaim": PreemptionPolicy.ANY, "within_queue": PreemptionPolicy.LOWER_PRIORITY},
+            (),
+            4,
+            (FitMode.PREEMPT, 0),
+        ),
+        ({"reclaim": PreemptionPolicy.ANY, "borrow_threshold": 0}, (), 7, (FitMode.RECLAIM, 1)),
+        ({"reclaim": PreemptionPolicy.ANY, "borrow_threshold": 0}, (), 9, (FitMode.NO_FIT, 0)),
     ],
 )
 def test_fit_of_one_resource(settings, strategies, cpu, expected):

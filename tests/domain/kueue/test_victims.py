@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from k8slab.domain.kueue.config import ANY, FAIR_STRATEGIES, Cohort, PreemptionPolicy
+from k8slab.domain.kueue.config import FAIR_STRATEGIES, Cohort, PreemptionPolicy
 from k8slab.domain.kueue.preemption import find_victims
 from tests.reference import naive_kueue_victims
 from tests.support.kueue.queues import admit, queue, scheduler, submit
@@ -19,7 +19,7 @@ def full_tree(random, strategies):
             pick(["one", "two", "all"]),
             lending=pick([None, None, 2]),
             within_queue=pick(list(PreemptionPolicy)[:3]),
-            reclaim=pick([*PreemptionPolicy, ANY, ANY]),
+            reclaim=pick([*PreemptionPolicy, PreemptionPolicy.ANY, PreemptionPolicy.ANY]),
             borrow_threshold=pick([None, None, 0, 1]),
         )
         for name in "abcd"

@@ -9,13 +9,12 @@ import random
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 from fractions import Fraction
-from typing import Any, TypeVar
+from typing import Any
 
 from hypothesis import strategies as st
 
 from tests.reference.kube.objects import PREFERRED, REQUIRED
 
-T = TypeVar("T")
 Json = dict[str, Any]
 
 HOSTNAME, ZONE, REGION = "kubernetes.io/hostname", "topology.kubernetes.io/zone", "topology.kubernetes.io/region"
@@ -63,10 +62,10 @@ class ScenarioBuilder:
     def chance(self, percent: int) -> bool:
         return self.number(0, 99) >= 100 - percent
 
-    def pick(self, *options: T) -> T:
+    def pick[T](self, *options: T) -> T:
         return options[self.number(0, len(options) - 1)]
 
-    def sample(self, options: Iterable[T], max_count: int, min_count: int = 0) -> list[T]:
+    def sample[T](self, options: Iterable[T], max_count: int, min_count: int = 0) -> list[T]:
         """Return distinct options in random order."""
         left, taken = list(dict.fromkeys(options)), []
         for _ in range(min(self.number(min_count, max_count), len(left))):

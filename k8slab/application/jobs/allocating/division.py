@@ -12,9 +12,9 @@ from k8slab import kernels
 from k8slab.application.jobs.allocating.reservations import Demand, Profile, Reservation, Room, Staying
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NEVER
+from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
 lazy from k8slab.application.jobs.active_job import ActiveJob
 lazy from k8slab.application.jobs.allocating.allocation_capacity import Capacity
-lazy from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
 
 # The signs with which a room is added to a free capacity.
 _RELEASE: Final = 1

@@ -15,8 +15,8 @@ from k8slab import kernels
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import StateReadPort
+from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds
 lazy from k8slab.application.jobs.allocating.allocation_capacity import Capacity
-lazy from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds
 
 # The end time of a running pod that does not stay. `charge_until` skips the pods with a negative end.
 _PAST_NS: Final = -1

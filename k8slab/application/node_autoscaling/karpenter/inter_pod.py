@@ -32,6 +32,7 @@ from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolic
 from k8slab.domain.node_autoscaling.node_template import template_columns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimPods, RelaxationSteps, TopologyHosts
+from k8slab.kernels.trials.tables import Tables
 from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.plugins import NodeResourcesFit
@@ -43,7 +44,6 @@ lazy from k8slab.kernels.node_autoscaling.node_claims_inter_pod import (
     find_consolidatable_with_constraints,
     schedule_with_constraints,
 )
-lazy from k8slab.kernels.trials.tables import Tables
 
 
 class _Encoding(NamedTuple):

@@ -15,6 +15,8 @@ from k8slab.files.documents import parse_documents
 from k8slab.files.text import decode, read_bytes, source_name, starts_as_json, text_start
 from k8slab.units import counted
 
+type _Frame = pd.DataFrame
+
 _WHAT: Final = "the price history"
 _LAYOUT: Final = Layout(
     "instance type",
@@ -44,7 +46,7 @@ class PriceHistory(NamedTuple):
     notices   : what was skipped or is doubtful
     """
 
-    rows: pd.DataFrame
+    rows: _Frame
     are_dates: bool
     notices: list[Notice]
 
