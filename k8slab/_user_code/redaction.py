@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab._signatures import field_types
 from k8slab._user_code.fingerprint import hash_of, is_library_object, stable_repr
 from k8slab._user_code.source_code import KNOWN_PACKAGES, is_user_module
 from k8slab._user_code.user_values import variables_of
@@ -252,6 +253,7 @@ def _stand_in_class(kind: Any) -> type:
     """Return a class with the name, the fields and the built-in base of a user's class, but none of its code."""
     base = _built_in_settings_class(kind)
     members: dict[str, Any] = {"__module__": kind.__module__, "__qualname__": kind.__qualname__}
+    members["__annotations__"] = field_types(kind)
     if is_dataclass(kind):
         members["__dataclass_fields__"] = kind.__dataclass_fields__
     if kind.__repr__ is not (base or object).__repr__:

@@ -389,7 +389,7 @@ def test_ctrl_c_during_rendering_reports_the_saved_runs(
     def interrupted(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("k8slab.experiments.scheduling.output.report.render", interrupted)
+    monkeypatch.setattr("k8slab.cli.compare.render", interrupted)
     result = run("compare", *inputs, "-p", "best-fit", "-p", "first-fit", "--seeds", "2", "--out", str(tmp_path))
     assert result.exit_code == 2
     assert "all 4 runs are saved in" in result.stderr

@@ -21,7 +21,6 @@ from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels._numba.specialization import sole_compiler
 
 needs_cache_internals = pytest.mark.skipif(versions.is_newer_than_tested(), reason="Numba is newer than the tested one")
-needs_fast_compiler = pytest.mark.skipif(not versions.is_tested(), reason="Numba is not the tested version")
 
 INNER = """
 from k8slab.kernels._numba.jit import kernel
@@ -149,7 +148,7 @@ print(run(20), run(0.5), len(saved_in))
 
 
 @pytest.mark.long
-@needs_fast_compiler
+@needs_cache_internals
 def test_each_specialization_is_compiled_by_only_one_process(package):
     environment = {**os.environ, "PYTHONPATH": str(package.parent), "NUMBA_CACHE_DIR": str(package.parent / "cache")}
     options = {"env": environment, "cwd": package.parent, "stdout": subprocess.PIPE, "text": True}
@@ -354,7 +353,7 @@ def uncached_copy(function):
 
 
 @pytest.mark.long
-@needs_fast_compiler
+@needs_cache_internals
 def test_callee_is_compiled_once_for_literal_and_variable_arguments():
     uncached_copy(_add_often)(np.zeros(1, dtype=np.int64), np.int64(5))
     assert len(_add._callee.overloads) == 1
@@ -449,7 +448,7 @@ def test_returned_by_reference_tuple_is_not_overwritten():
 
 
 @pytest.mark.long
-@needs_fast_compiler
+@needs_cache_internals
 def test_by_reference_tuple_is_one_llvm_argument():
     uncached_copy(_sum_over)(_Whole(True, _Part(np.arange(3), 2), np.zeros((3, 2)), 0.5), None)
     library = next(iter(_of_part._callee.overloads.values())).library
@@ -524,11 +523,8 @@ def test_compile_notice_is_printed_only_on_terminal_without_listener(listens, lo
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", ["0.61.0", "99.0.0rc1"])
-def test_untested_numba_version_uses_standard_dispatcher_with_a_cache(cache_folder, monkeypatch, version):
-    if version == "0.61.0" and versions.is_newer_than_tested():
-        pytest.skip("Numba is newer than the tested one")
-    monkeypatch.setattr("numba.__version__", version)
+def test_untested_numba_version_uses_standard_dispatcher_with_a_cache(cache_folder, monkeypatch):
+    monkeypatch.setattr("numba.__version__", "99.0.0rc1")
     assert [doubled(21), doubled(21), doubled(0.25)] == [(42, False), (42, True), (0.5, False)]
     assert type(kernel(_double).load()).__module__.startswith("numba.")
 

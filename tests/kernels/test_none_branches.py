@@ -19,7 +19,7 @@ def test_editing_the_pass_invalidates_the_kernel_cache():
 @pytest.mark.long
 @pytest.mark.compiled
 def test_branch_is_pruned_only_if_the_types_decide_it():
-    if not versions.is_tested():
+    if versions.is_newer_than_tested():
         pytest.skip("only the tested version of Numba has this pass")
     from k8slab.kernels._numba.dispatcher import Kernel
 

@@ -14,7 +14,9 @@ from k8slab.kernels._numba.argument_types import describe
 from k8slab.kernels._numba.lost_time import add_lost_time
 from tests.support import example_kernels
 
-pytestmark = pytest.mark.skipif(not versions.is_tested(), reason="counts specializations of the tested dispatcher")
+pytestmark = pytest.mark.skipif(
+    versions.is_newer_than_tested(), reason="counts specializations of the tested dispatcher"
+)
 
 
 @pytest.fixture

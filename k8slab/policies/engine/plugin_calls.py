@@ -23,9 +23,11 @@ from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.node_plugins.inputs import PHYSICAL
 from k8slab.policies.node_plugins.views import Nodes, Pods, SomePods
 from k8slab.policies.plugins import Decision
-from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot, SnapshotColumns
 from k8slab.policies.user import UserFilter, UserPlugin, UserScore, check_overflow, checked_scores, read_only
+lazy from k8slab.policies.policy import Policy
+
+type _Policy = Policy
 
 _Callback: Final = CFUNCTYPE(None)
 NO_DECISIONS: Final = np.zeros(0, dtype=np.int64)
@@ -42,8 +44,8 @@ class SplitPolicy(NamedTuple):
     weights  : float64[K]  of the scores
     """
 
-    whole: Policy
-    built_in: Policy
+    whole: _Policy
+    built_in: _Policy
     called: tuple[UserFilter | UserScore, ...]
     weights: Floats
 

@@ -33,7 +33,7 @@ def test_each_task_runs_once(workers):
 @pytest.mark.long
 def test_pool_starts_after_the_delay(monkeypatch):
     monkeypatch.setattr(module, "POOL_START_DELAY_S", 0.2)
-    monkeypatch.setattr("loky.cpu_count", lambda: 2)
+    monkeypatch.setattr(module, "cpu_count", lambda: 2)
     here = os.getpid()
 
     def slow(number):

@@ -103,11 +103,12 @@ def test_every_class_that_a_scenario_builds_is_public():
     by_kind = [getattr(import_module(module), name) for module, name in paths]
     tables = scenario.WORKLOADS, scenario.ARRIVALS, scenario.DISTRIBUTIONS, DETECTORS
     by_kind += [kind for table in tables for kind in table.values()]
-    readers = [vars(import_module(f"{scenario.__name__}{suffix}")) for suffix in ("", "_health", "_usage")]
-    imported = [value for names in readers for value in names.values() if inspect.isclass(value)]
+    readers = [import_module(f"{scenario.__name__}{suffix}") for suffix in ("", "_health", "_usage")]
+    imported = [value for reader in readers for _, value in inspect.getmembers(reader, inspect.isclass)]
     from_tables = [
         kind for kind in imported if kind.__module__.startswith(("k8slab.simulation", "k8slab.domain.health"))
     ]
     public = {*sim.__all__, *k8slab.__all__}
-    # These three hold no setting. The kind of a probe is given as text.
-    assert {kind.__name__ for kind in by_kind + from_tables} - public == {"Adoption", "FaultTargets", "ProbeKind"}
+    # These hold no setting. The kind of a probe is given as text.
+    internal = {"Adoption", "Fault", "FaultTargets", "ProbeKind"}
+    assert {kind.__name__ for kind in by_kind + from_tables} - public == internal

@@ -99,7 +99,7 @@ def test_blocks_are_used_only_for_scores_with_a_declared_bound(kind, monkeypatch
     rule = alone(kind)
     problem = EncodedProblem.from_snapshot(rule, rule.snapshot(*columns(*inputs(0, 3, 2))))
     assert tree._has_range_bounds(problem) == (KERNEL_INDEX[kind] in scores.BOUNDED)
-    monkeypatch.setattr(scores, "BOUNDED", tuple(set(scores.BOUNDED) - {KERNEL_INDEX[kind]}))
+    monkeypatch.setattr(tree, "BOUNDED", tuple(set(scores.BOUNDED) - {KERNEL_INDEX[kind]}))
     assert not tree._has_range_bounds(problem)
 
 
