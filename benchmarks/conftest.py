@@ -12,6 +12,8 @@ import numpy as np
 import pytest
 
 from tests.support.selection import select_named_tests
+lazy from benchmarks.figures import FIGURES
+lazy from benchmarks.sizes import ANSWER
 
 # The hooks import the modules of this package, because those read the size that `pytest_configure` sets.
 
@@ -52,8 +54,6 @@ def benchmark(benchmark: Any, pytestconfig: pytest.Config) -> Any:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """At the small size, fail a benchmark that gives no answer, or another one than the recorded."""
-    from benchmarks.sizes import ANSWER
-
     ANSWER.clear()
     yield
     if not item.config.getoption("small"):
@@ -85,8 +85,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_benchmark_update_json(output_json: dict[str, Any]) -> None:
-    from benchmarks.figures import FIGURES
-
     output_json["figures"] = FIGURES
 
 

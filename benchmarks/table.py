@@ -9,15 +9,16 @@ import argparse
 import json
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from matplotlib import pyplot as plt
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
 
 from benchmarks import figures as published
 from benchmarks import page_updates, pages
 from benchmarks.measuring import PATHS
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
+lazy from k8slab.analysis import style
 
 BEGIN: Final = "<!-- figures -->"
 END: Final = "<!-- end of figures -->"
@@ -118,10 +119,6 @@ def machine(results: dict[str, Any]) -> str:
 
 def picture(results: dict[str, Any]) -> Figure:
     """Plot the throughput of each implementation, with one panel per measured sweep."""
-    from matplotlib import pyplot as plt
-
-    from k8slab.analysis import style
-
     points = {sweep: [info for info in infos(results) if info.get("sweep") == sweep] for sweep in SWEEPS}
     drawn = [sweep for sweep in SWEEPS if points[sweep]]
     if not drawn:
@@ -138,8 +135,6 @@ def picture(results: dict[str, Any]) -> Figure:
 
 
 def _lines(ax: Axes, points: Sequence[Info]) -> None:
-    from k8slab.analysis import style
-
     numbers = all(isinstance(info["x"], int) for info in points)
     points = sorted(points, key=lambda info: info["x"]) if numbers else points
     where = [info["x"] for info in points] if numbers else list(range(len(points)))

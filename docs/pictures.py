@@ -16,6 +16,7 @@ from pathlib import Path
 import matplotlib
 from matplotlib import pyplot as plt
 from PIL import Image
+lazy from playwright.sync_api import sync_playwright
 
 BLOCK_OR_IMAGE = re.compile(
     r"^```(?P<language>\w*)\n(?P<code>.*?)^```$|^!\[[^]]*\]\((?P<image>(?:\.\.|docs)/images/\w+/[^)]+)\)",
@@ -53,8 +54,6 @@ def last_figure(image: Path) -> bytes:
 
 
 def screenshot(image: Path) -> bytes:
-    from playwright.sync_api import sync_playwright
-
     program = shutil.which("chromium")
     if program is None:
         sys.exit(f"{image.name} needs chromium on PATH")

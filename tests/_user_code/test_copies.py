@@ -14,6 +14,7 @@ import k8slab
 from k8slab import Cluster, QueuePolicy, Simulation, Workload
 from k8slab import simulation as sim
 from k8slab._user_code.copies import copy_for_run, thread_count
+lazy from k8slab.envs import AutoscalingEnv, PlacementEnv
 
 CLUSTER, PODS = Cluster.synthetic(5), Workload.synthetic(12)
 MODEL = types.SimpleNamespace()
@@ -135,8 +136,6 @@ def test_each_run_of_a_comparison_equals_a_run_on_its_own(workers):
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["object", "global"])
 def test_agent_that_keeps_its_scores_during_a_call_works_with_two_workers(kind):
-    from k8slab.envs import PlacementEnv
-
     class Agent:
         def __call__(self, observation, mask):
             return choose(self, observation, mask)
@@ -194,8 +193,6 @@ def test_backtest_and_counterfactual_leave_the_users_objects_unchanged():
 
 @pytest.mark.long
 def test_autoscaling_agent_is_copied_for_each_run():
-    from k8slab.envs import AutoscalingEnv
-
     counter, env = Counter(), AutoscalingEnv(until="3m")
     simulation = env.simulation(0, env.as_controller(lambda observation, mask: counter.next()))
     result = k8slab.sweep(lambda case, seed: simulation.run("3m"), {"case": [0]}, 2, workers=1)

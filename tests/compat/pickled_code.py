@@ -5,7 +5,8 @@
 
 The folder's `cell.txt` runs as a notebook's cell does: in `__main__`, and without a file. It runs again before the
 pickles are opened, because `pickle` stores a class by its name. Pickles of `cloudpickle` hold their classes, and are
-opened first, without the cell. Both kinds hold bytecode, which suits only one minor version of Python.
+opened first, without the cell. Both kinds hold bytecode. Under another minor version of Python, each pickle must
+open with its data, and using its code may raise the error that names both versions.
 """
 
 import json
@@ -112,17 +113,27 @@ def record(release):
     (folder / "expected.json").write_text(json.dumps(expected, indent=1) + "\n", encoding="utf-8")
 
 
+def data_of(reader, value):
+    """Return the part of a reader's result that needs no code of the user's, if it has one."""
+    repr(value)
+    if reader == "placement":
+        return value.to_frame()["node"].tolist()
+    return value.frame["nodes_used"].tolist() if reader == "comparison" else None
+
+
 def open_all(release):
-    """Return what each pickle gives, or its error."""
+    """Return the data of each pickle, and what using it gives. Of the errors, only PluginError is a result."""
     folder, found = folder_of(release), {}
     for needs_cell in (False, True):
         run_cell((folder / "cell.txt").read_text("utf-8") if needs_cell else "")
         for name, case in expected_of(release)["cases"].items():
             if case["needs_cell"] == needs_cell:
+                value = pickle.loads((folder / f"{name}.pickle").read_bytes())
+                found[name] = {"data": data_of(case["reader"], value)}
                 try:
-                    found[name] = read(case["reader"], pickle.loads((folder / f"{name}.pickle").read_bytes()))
-                except Exception as error:
-                    found[name] = f"{type(error).__name__}: {error}"
+                    found[name]["value"] = read(case["reader"], value)
+                except k8slab.errors.PluginError as error:
+                    found[name]["error"] = str(error)
     return found
 
 

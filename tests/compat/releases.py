@@ -18,6 +18,7 @@ COMMITS = {
     "v0_14": "647eae29",
     "v0_15": "735889c7",
     "v0_16": "4a69e2f9",
+    "v0_17": "db2f10be",
 }
 # Its files are directly in this folder.
 FIRST = "v0_1"

@@ -3,6 +3,7 @@
 import errno
 import os
 from contextlib import contextmanager
+lazy import _winapi
 
 import pytest
 
@@ -64,8 +65,6 @@ def test_single_open_file_is_kept(folder):
 
 @pytest.mark.skipif(os.name != "nt", reason="needs the sharing modes of Windows")
 def test_file_that_a_spreadsheet_has_locked_is_reported_before_the_run(folder):
-    import _winapi
-
     share_read = 1
     handle = _winapi.CreateFile(str(folder / "a.csv"), _winapi.GENERIC_READ, share_read, 0, _winapi.OPEN_EXISTING, 0, 0)
     try:

@@ -8,6 +8,7 @@ import time
 from itertools import count
 
 import pytest
+lazy from jupyter_client.manager import start_new_kernel
 
 from tests.support.cells import FIRST_CELL
 
@@ -86,8 +87,6 @@ def check_earlier():
 
 class Kernel:
     def __init__(self, folder):
-        from jupyter_client.manager import start_new_kernel
-
         self.manager, self.client = start_new_kernel(cwd=str(folder))
 
     def messages(self, code, on_stream=lambda: None):

@@ -6,6 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+lazy import nbclient
+lazy import nbformat
 
 from tests.support.paths import ROOT
 
@@ -35,8 +37,6 @@ def _read(path: Path) -> Any:
     # nbformat is imported here because it takes a second, which would slow down test collection. Its optional IRI
     # validator takes four more, and no notebook needs it.
     sys.modules.setdefault("rfc3987_syntax", None)
-    import nbformat
-
     return nbformat.read(path, as_version=4)
 
 
@@ -107,8 +107,6 @@ def test_index_lists_every_notebook_once() -> None:
 @pytest.mark.compiled
 @each_notebook_mostly_for_release
 def test_notebook_reproduces_committed_output(path: Path, tmp_path: Path) -> None:
-    import nbclient
-
     notebook = _read(path)
     before = _printed(_code_cells(path))
     if path.stem == "00-tour":
@@ -122,8 +120,6 @@ def test_notebook_reproduces_committed_output(path: Path, tmp_path: Path) -> Non
 
 @pytest.mark.long
 def test_notebook_shows_a_returned_figure_once(tmp_path: Path) -> None:
-    import nbclient
-
     notebook = _read(NOTEBOOKS[0])
     create = "figure = plt.figure(FigureClass=style.ReturnedFigure)\nfigure.subplots()\n"
     imports = "%matplotlib inline\nimport matplotlib.pyplot as plt\nfrom k8slab.analysis import style\n"

@@ -8,6 +8,7 @@ import sys
 from dataclasses import dataclass
 
 import pytest
+lazy import jedi
 
 import k8slab
 from k8slab.errors import InputError, InputWarning
@@ -115,8 +116,6 @@ def test_report_takes_the_recipe_of_its_inputs(undrawn, tmp_path):
 
 @pytest.mark.long
 def test_completion_offers_the_frames_and_no_internal_members():
-    import jedi
-
     run = k8slab.Simulation(CLUSTER, WEB).run("1m")
     offered = {match.name for match in jedi.Interpreter("run.frames.", [{"run": run}]).complete()}
     assert {"utilization", *run.frames} <= offered

@@ -3,6 +3,8 @@
 import threading
 
 import pytest
+lazy from numba import njit
+lazy from numba.core.errors import TypingError
 
 from k8slab import Cluster, Pod, PodPhase
 from k8slab.application import PodScheduler
@@ -14,8 +16,6 @@ pytestmark = pytest.mark.long
 
 
 def compiled(function, module="k8slab.kernels.sample"):
-    from numba import njit
-
     function.__module__ = module
     return njit(function)
 
@@ -35,8 +35,6 @@ def test_missing_kernel_is_compiled_by_a_thread():
 
 
 def test_kernel_that_cannot_be_compiled_raises_its_error():
-    from numba.core.errors import TypingError
-
     with pytest.raises(TypingError):
         call_after_background_compilation(compiled(lambda x: x.absent))
 

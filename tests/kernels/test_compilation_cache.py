@@ -19,6 +19,7 @@ from k8slab.kernels._numba import compile_notice, jit, sources, versions
 from k8slab.kernels._numba.cache_entry import CacheEntry
 from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels._numba.specialization import sole_compiler
+lazy from k8slab.kernels._numba.dispatcher import Kernel
 
 needs_cache_internals = pytest.mark.skipif(versions.is_newer_than_tested(), reason="Numba is newer than the tested one")
 
@@ -176,6 +177,8 @@ def test_thread_with_numbas_compiler_lock_waits_for_no_entry(tmp_path):
         "from k8slab.kernels import (\n    _numba, inner,\n)\ntimes = inner.times",
         "import k8slab.kernels.inner as inner\ntimes = inner.times",
         "from .inner import times",
+        "lazy from k8slab.kernels.inner import times",
+        "lazy import k8slab.kernels.inner",
     ],
 )
 def test_cache_key_includes_only_imported_files(package, importing):
@@ -347,8 +350,6 @@ def test_kernel_gives_same_result_to_python_and_kernel_callers():
 
 def uncached_copy(function):
     """Return a new dispatcher for the kernel, without a disk cache."""
-    from k8slab.kernels._numba.dispatcher import Kernel
-
     return Kernel(function.py_func, {"error_model": "numpy", "nogil": True}, lambda args: None)
 
 

@@ -5,6 +5,7 @@ from typing import NamedTuple
 import pytest
 
 from k8slab.kernels._numba import sources, versions
+lazy from k8slab.kernels._numba.dispatcher import Kernel
 
 
 class Holder(NamedTuple):
@@ -21,7 +22,6 @@ def test_editing_the_pass_invalidates_the_kernel_cache():
 def test_branch_is_pruned_only_if_the_types_decide_it():
     if versions.is_newer_than_tested():
         pytest.skip("only the tested version of Numba has this pass")
-    from k8slab.kernels._numba.dispatcher import Kernel
 
     def field(holder):
         return -1 if holder.value is None else holder.value + 1  # None + 1 would not compile.

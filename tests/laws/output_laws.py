@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 
 import pandas as pd
+from matplotlib import pyplot
 
 import k8slab
 from k8slab.errors import InputError
@@ -72,8 +73,6 @@ def cards(x):
 
 def drawn(result):
     """Every plot is drawn, or refused with an InputError. The report is always written."""
-    from matplotlib import pyplot
-
     for name in dir(result.plot):
         if not name.startswith("_"):
             yield (

@@ -4,6 +4,9 @@ import warnings
 
 import numpy as np
 import pytest
+lazy from sklearn.linear_model import Ridge
+lazy from sklearn.pipeline import make_pipeline
+lazy from sklearn.preprocessing import PolynomialFeatures, StandardScaler
 
 import k8slab
 from k8slab import simulation as sim
@@ -36,10 +39,6 @@ class Predictive:
 
 
 def test_methods_name_a_model_by_its_class_and_a_number_by_its_value():
-    from sklearn.linear_model import Ridge
-    from sklearn.pipeline import make_pipeline
-    from sklearn.preprocessing import PolynomialFeatures, StandardScaler
-
     pipeline = make_pipeline(StandardScaler(), PolynomialFeatures(), Ridge())
     assert "\n" in repr(pipeline)
     cluster, workload = k8slab.Cluster.synthetic(2), k8slab.Workload.synthetic(2)

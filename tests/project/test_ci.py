@@ -41,7 +41,7 @@ def run_ci(tmp_path):
         (tmp_path / "README.md").write_text(readme, encoding="utf-8")
         subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
         # With a Python of its own, the script downloads none.
-        environment = {**os.environ, "K8SLAB_NEWEST_PYTHON": sys.base_prefix}
+        environment = {**os.environ, "K8SLAB_PYTHON": sys.base_prefix}
         command = [".ci/run", *stages]
         return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
 
@@ -86,7 +86,7 @@ def test_help_describes_every_release_stage(run_ci):
     stages = re.search(r"^release_stages=\((.*)\)", script, re.MULTILINE)[1].split()
     described = re.findall(r"^  ([\w-]+)  ", run_ci("--help").stdout.partition("`release` runs")[2], re.MULTILINE)
     assert described == stages
-    assert "stage_models() {\n    install_copy_with " in script, "another stage would see its libraries"
+    assert "stage_models() {\n    install_copy\n" in script, "another stage would see its libraries"
 
 
 @pytest.mark.long

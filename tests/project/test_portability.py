@@ -19,6 +19,6 @@ def test_shared_test_code_imports_no_unix_module_at_the_top():
 
 @pytest.mark.long
 def test_pickle_of_a_cluster_has_no_iterator_of_itertools():
-    """Python 3.14 cannot pickle these."""
+    """Python cannot pickle these."""
     cluster = k8slab.ClusterWhatIf([node("a"), *running("Deployment", "web", "a")], progress=False)
     assert b"itertools" not in pickle.dumps(cluster)

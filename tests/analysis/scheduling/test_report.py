@@ -8,11 +8,13 @@ from pathlib import Path
 
 import matplotlib.pyplot as plt
 import pytest
+from matplotlib.figure import Figure
 
 import k8slab
 from k8slab.errors import OutputError
 from k8slab.experiments.result_report import differences_sections
 from k8slab.experiments.scheduling.comparison import Comparison
+from k8slab.experiments.scheduling.output.comparison_plots import allocation_panels
 from k8slab.experiments.scheduling.output.report import render
 
 _VOID = {"meta", "img", "br", "link", "input", "hr"}
@@ -229,10 +231,6 @@ def test_openb_report_shows_the_loader_and_citation() -> None:
 
 @pytest.mark.long
 def test_allocation_panels_are_sorted_by_final_allocation(comparison: Comparison) -> None:
-    from matplotlib.figure import Figure
-
-    from k8slab.experiments.scheduling.output.comparison_plots import allocation_panels
-
     figure = Figure(layout="constrained")
     allocation_panels(comparison, figure.subplots())
     shown = [ax for ax in figure.axes if ax.get_title(loc="left")]
@@ -245,8 +243,6 @@ def test_allocation_panels_are_sorted_by_final_allocation(comparison: Comparison
 
 
 def test_placements_of_one_workload_have_the_same_legend(comparison: Comparison) -> None:
-    from matplotlib.figure import Figure
-
     legends = []
     for policy in ("best-fit", comparison.ranked()[-1]):
         ax = Figure().subplots()

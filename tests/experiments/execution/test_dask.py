@@ -12,6 +12,7 @@ import numpy as np
 import pandas as pd
 import pytest
 from typer.testing import CliRunner
+lazy import dask
 
 import k8slab
 from k8slab.cli import app
@@ -47,8 +48,6 @@ def place(target, seed):
 @pytest.fixture(scope="module")
 def client(tmp_path_factory):
     """Two worker processes, which a nanny restarts if they die."""
-    import dask
-
     folder = str(tmp_path_factory.mktemp("dask"))
     settings = {"temporary-directory": folder, "distributed.scheduler.allowed-failures": 1}
     with (

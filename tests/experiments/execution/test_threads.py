@@ -21,6 +21,7 @@ from k8slab.experiments.execution.job import Job
 from k8slab.experiments.execution.pools import ThreadPool
 from k8slab.experiments.progress import ProgressBar
 from k8slab.kernels._numba import compile_notice, tiers
+from k8slab.policies.claims.cel import _evaluate
 from k8slab.policies.python_file import load_object
 from tests.support.paths import ROOT
 
@@ -221,7 +222,6 @@ def test_job_is_pickled_while_an_input_gains_a_cached_property():
 @pytest.mark.long
 def test_selectors_of_devices_are_compiled_on_threads():
     pytest.importorskip("celpy")
-    from k8slab.policies.claims.cel import _evaluate
 
     def select():
         driver = f"driver-{threading.get_ident()}"

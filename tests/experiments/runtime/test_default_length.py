@@ -12,6 +12,7 @@ from k8slab import simulation as sim
 from k8slab.cli import app
 from k8slab.errors import InputError
 from k8slab.experiments.runtime.scenario import parse_scenario
+lazy from k8slab.envs import AutoscalingEnv
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
@@ -119,8 +120,6 @@ def test_scenarios_and_commands_need_until(tmp_path):
 
 @pytest.mark.long
 def test_an_episode_does_not_cut_a_recorded_load():
-    from k8slab.envs import AutoscalingEnv
-
     with pytest.raises(InputError, match="but a run lasts 6h by default"):
         AutoscalingEnv(NODES, loaded(DAY_S))
     assert AutoscalingEnv(NODES, loaded(DAY_S), until="6h").until == AutoscalingEnv().until == "6h"

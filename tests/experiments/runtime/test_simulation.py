@@ -7,7 +7,7 @@ import threading
 import numpy as np
 import pytest
 
-from k8slab import Cluster, Simulation, Workload
+from k8slab import Cluster, Simulation, Workload, datasets
 from k8slab.analysis.frames import check_frame
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, InputWarning, Interrupted, UnknownName
@@ -370,8 +370,6 @@ def test_pending_pods_are_scheduled_by_priority_when_capacity_is_freed():
 
 
 def test_swf_jobs_are_read_and_invalid_lines_are_rejected(tmp_path):
-    from k8slab import datasets
-
     log = tmp_path / "log.swf"
     fields = "-1 -1 -1 -1 -1 -1"
     lines = (
@@ -398,8 +396,6 @@ def test_swf_jobs_are_read_and_invalid_lines_are_rejected(tmp_path):
 
 
 def test_swf_job_with_partial_executions_is_read_once(tmp_path):
-    from k8slab import datasets
-
     rest = "4 -1 -1 4 -1 -1 {} 7 -1 -1 -1 -1 -1 -1"
     lines = [("1 100 5 60", 1), ("1 100 5 20", 2), ("1 -1 5 40", 3), ("2 130 0 30", 0), ("3 140 0 10", 2)]
     (tmp_path / "log.swf").write_text("\n".join(f"{times} {rest.format(status)}" for times, status in lines))
@@ -414,8 +410,6 @@ def test_swf_job_with_partial_executions_is_read_once(tmp_path):
 @pytest.mark.skipif(not TRACES.is_dir(), reason="the published logs are not part of the project")
 @pytest.mark.filterwarnings("ignore:.*jobs without run time")
 def test_published_swf_logs_are_read():
-    from k8slab import datasets
-
     gaia = datasets.swf(TRACES / "UniLu-Gaia-2014-2.swf.gz")
     assert len(gaia) > 50_000
     assert (np.diff(gaia.arrival_ns) >= 0).all()

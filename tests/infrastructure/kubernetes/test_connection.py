@@ -225,7 +225,7 @@ def test_loopback_server_is_reached_without_the_proxy_of_the_environment(serve, 
 def test_older_authority_is_accepted_and_chain_and_name_are_verified(serve, connect, tmp_path, monkeypatch):
     def strict_context(**arguments):
         context = default_context(**arguments)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13
+        context.verify_flags |= ssl.VERIFY_X509_STRICT  # Python's default
         return context
 
     default_context, url = ssl.create_default_context, serve(context=authority(tmp_path)).url

@@ -281,7 +281,7 @@ def test_shipped_scores_match_their_formulas():
 
 @pytest.mark.long
 def test_generated_callback_claims_no_line_of_the_shipped_file():
-    """Numba tokenizes these lines when it caches a callback. From Python 3.12, a part of a docstring fails there."""
+    """Numba tokenizes these lines when it caches a callback. A part of a docstring fails there."""
     raw_scores(shipped.tetris)
     generated = [callback._compiled._pyfunc for callback in compiler._CALLBACKS.values()]
     in_file = [function for function in generated if function.__code__.co_filename == shipped.__file__]

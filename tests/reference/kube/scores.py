@@ -120,7 +120,7 @@ def balance(pod: Pod, node: Node, names: list[str]) -> int:
     if len(fractions) == 2:
         deviation = abs((fractions[0] - fractions[1]) / 2)
     elif len(fractions) > 2:
-        total = squares = 0.0  # since Python 3.12, `sum` uses compensated summation, unlike Go
+        total = squares = 0.0  # `sum` uses compensated summation, unlike Go
         for fraction in fractions:
             total += fraction
         mean = total / len(fractions)

@@ -22,6 +22,8 @@ from k8slab.simulation.pod_autoscaling.horizontal import (
     ThresholdAutoscaler,
 )
 from k8slab.simulation.pod_autoscaling.metrics import Series
+from k8slab.simulation.runtime.assembly import build_autoscalers
+from k8slab.simulation.runtime.engine import new_world
 from k8slab.simulation.workloads.arrivals import Poisson
 from k8slab.simulation.workloads.specs import Deployment, PodStream
 from k8slab.simulation.workloads.usage import Load, Usage
@@ -192,9 +194,6 @@ def test_adding_autoscaler_does_not_change_pod_streams():
 
 
 def test_autoscalers_with_equal_flags_share_a_controller():
-    from k8slab.simulation.runtime.assembly import build_autoscalers
-    from k8slab.simulation.runtime.engine import new_world
-
     world = new_world(CLUSTER, [deployment(name) for name in "abc"], k8slab.policy("kube-default"), 0, S)
     slow = AutoscalerFlags(period="1m")
     build_autoscalers(

@@ -12,6 +12,8 @@ import time
 from collections import Counter
 from contextlib import contextmanager, suppress
 
+lazy import redis
+
 from k8slab.domain.object_store import StoreUnavailable
 from k8slab.domain.raft.errors import NotCommitted
 from k8slab.infrastructure import RedisConsensus
@@ -32,8 +34,6 @@ def crash(group):
 
 def crash_with_lagging_replicas(group):
     """Cut the replicas off for a moment, and then kill the primary."""
-    import redis
-
     primary = group.primary()
     replicas = [server.server.process for server in group.servers if server is not primary]
     for process in replicas:
@@ -70,8 +70,6 @@ def appending(consensus):
 
 def count_losses(group, fault, min_replicas=None):
     """Append during a failover. Return the numbers of "acknowledged" and "lost" entries."""
-    import redis
-
     old = group.primary()
     options = {"sentinels": group.sentinel_urls, "min_replicas": min_replicas, "timeout_s": 1}
     with RedisConsensus(group.url, **options) as consensus:

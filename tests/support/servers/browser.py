@@ -7,6 +7,7 @@ import sys
 from contextlib import contextmanager
 
 import pytest
+lazy from playwright.sync_api import sync_playwright
 
 from tests.support.servers.processes import Server, free_port, wait_until
 
@@ -20,8 +21,6 @@ FLAGS = (
 @contextmanager
 def chromium():
     """Start the system's Chromium. If it is missing, skip the test, or fail it under `.ci/servers`."""
-    from playwright.sync_api import sync_playwright
-
     path = next(filter(None, map(shutil.which, PROGRAMS)), None)
     if path is None:
         give_up = pytest.fail if os.environ.get("K8SLAB_SERVERS") else pytest.skip

@@ -12,8 +12,11 @@ import tempfile
 import threading
 from contextlib import ExitStack, suppress
 from pathlib import Path
+lazy import pwd
 
 import pytest
+lazy import psycopg
+lazy import redis
 
 from tests.support.servers.processes import Server, free_port, program, wait_until
 
@@ -32,8 +35,6 @@ class Postgres:
         (self.folder / "password").write_text(PASSWORD)
         options = {"cwd": self.folder}
         if os.geteuid() == 0:
-            import pwd  # Windows lacks it, and conftest.py imports this module.
-
             nobody = pwd.getpwnam("nobody")
             options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
             for path in (self.folder, self.folder / "password"):
@@ -48,8 +49,6 @@ class Postgres:
 
     def execute(self, statement, url=None):
         """Run one statement, and return its rows, if any."""
-        import psycopg
-
         with psycopg.connect(url or self.url(), autocommit=True, connect_timeout=30) as connection:
             cursor = connection.execute(statement)
             return cursor.fetchall() if cursor.description else None
@@ -72,8 +71,6 @@ class Postgres:
             self.server.process = None
 
     def _accepts_connections(self):
-        import psycopg
-
         self.server.check()
         try:
             return self.execute("SELECT 1")
@@ -172,8 +169,6 @@ class Redis:
         self.server.kill()
 
     def _accepts_connections(self):
-        import redis
-
         self.server.check()
         try:
             with redis.Redis.from_url(self.url()) as client:
@@ -225,8 +220,6 @@ class SentinelGroup:
 
     def ask(self, *command, sentinel=0):
         """Send a SENTINEL command. Return None if the Sentinel does not answer yet, or cannot do it yet."""
-        import redis
-
         self.sentinels[sentinel].check()
         with suppress(redis.RedisError), redis.Redis.from_url(self.sentinel_urls[sentinel]) as client:
             return client.execute_command(*command)
@@ -246,8 +239,6 @@ class SentinelGroup:
         return state is not None and (int(state["num-slaves"]), int(state["num-other-sentinels"])) == expected
 
     def __enter__(self):
-        import redis
-
         with ExitStack() as stack:
             primary, *replicas = [stack.enter_context(server) for server in self.servers]
             for replica in replicas:
