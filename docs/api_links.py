@@ -11,6 +11,8 @@ from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
 from sphinx.util.nodes import make_refnode
 
+from k8slab._signatures import annotation_texts
+
 # A dotted name, which may be a decorator or a call.
 NAME = re.compile(r"@?([\w.]+)(\(.*\))?", re.DOTALL)
 CLASS_NAME = re.compile(r"(?<![\w.\"'])([A-Z]\w+)")
@@ -101,7 +103,7 @@ def add_property_type(app: Sphinx, kind: str, name: str, value: Any, options: An
     """Name the class of `plot` and `frames`, whose members have their own page."""
     getter = getattr(value, "fget", None) or getattr(value, "func", None)
     if getter is not None and name.endswith((".plot", ".frames")):
-        lines += ["", f"See `{getter.__annotations__['return']}`."]
+        lines += ["", f"See `{annotation_texts(getter)['return']}`."]
 
 
 def setup(app: Sphinx) -> None:

@@ -7,7 +7,7 @@ user's class contributes text to it.
 
 import re
 from collections import deque
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Container, Mapping, Set
 from copy import copy
 from dataclasses import fields, is_dataclass
 from datetime import date, time, timedelta
@@ -23,17 +23,14 @@ import numpy as np
 from k8slab._signatures import field_types
 from k8slab._user_code.fingerprint import hash_of, is_library_object, stable_repr
 from k8slab._user_code.source_code import KNOWN_PACKAGES, is_user_module
-from k8slab._user_code.user_values import variables_of
 
 _MAX_DEPTH: Final = 12
 _MAX_ITEMS: Final = 1000
-# A shorter text can be part of a message by chance.
-_MIN_QUOTED_LENGTH: Final = 8
 # Enough to tell settings apart, and too few to identify a password.
 _CHECKSUM_DIGITS: Final = 4
 # The empty text, a duration or a quantity with a unit, a main resource, or a checksum.
 _HARMLESS: Final = re.compile(
-    r"|(?:\d{1,6}(?:\.\d{1,6})? ?(?:[nmu]s|[smhdw%]|min|[KMGT]i?) ?){1,4}|cpu|memory|<\w+ [0-9a-f]{4}>\+*"
+    r"|(?:\d{1,6}(?:\.\d{1,6})? ?(?:[nmu]s|[smhdw%]|min|[kKMGT]i?(?:B(?:/s)?)?) ?){1,4}|cpu|memory|<\w+ [0-9a-f]{4}>\+*"
 )
 # The attributes of the controller protocol that hold texts. Frames and errors show them too.
 _CONTROLLER_TEXTS: Final = ("name", "period", "watches", "scaled_workloads")
@@ -62,31 +59,18 @@ def redacted(setting: Any) -> Any:
     return _Redactor().setting(setting)
 
 
-def redacted_value(value: Any) -> Any:
-    """Return the value of a user's variable or attribute, with a checksum in place of each text.
+def redacted_value(value: Any, shown: Container[str] = ()) -> Any:
+    """Return the value of a user's variable or attribute, with a checksum in place of each text but those `shown`.
 
     >>> redacted_value({"cpu": [0.5, "90s", "hunter2"]})
     {'cpu': [0.5, '90s', '<text f52f>']}
     """
-    return _Redactor().value(value)
+    return _Redactor(shown).value(value)
 
 
 def redacted_attributes(owner: object, attributes: Mapping[str, Any]) -> dict[str, Any]:
     """Redact attributes of an object that was passed to k8slab."""
     return _Redactor().attributes(attributes, partial(is_shown_attribute, owner))
-
-
-def redacted_message(message: str, held: list[Any]) -> str:
-    """Return a message without the texts that it quotes from some objects, or from the variables of some functions."""
-    texts: set[str] = set()
-    for variable in variables_of(held):
-        is_listed = isinstance(variable.value, list | tuple) and variable.path and len(variable.value) <= _MAX_ITEMS
-        texts.update(item for item in (variable.value if is_listed else [variable.value]) if type(item) is str)
-    # One text can contain another, as a URL does a password.
-    for text in sorted(texts, key=lambda text: (-len(text), text)):
-        if len(text) >= _MIN_QUOTED_LENGTH:
-            message = message.replace(text, redacted_value(text))
-    return message
 
 
 def is_shown_attribute(owner: object, name: str) -> bool:
@@ -100,7 +84,8 @@ def is_shown_attribute(owner: object, name: str) -> bool:
 class _Redactor:
     """Visits each object once. `setting` and `value` correspond to `redacted` and `redacted_value`."""
 
-    def __init__(self) -> None:
+    def __init__(self, shown: Container[str] = ()) -> None:
+        self._shown = shown
         self._depth = 0
         # The original is kept so that its id is not reused.
         self._copies: dict[tuple[int, str], tuple[Any, Any]] = {}
@@ -111,7 +96,7 @@ class _Redactor:
     def value(self, value: Any) -> Any:
         if isinstance(value, str) and not isinstance(value, Enum):
             text = str.__str__(value)
-            return text if _HARMLESS.fullmatch(text) else f"<text {_checksum(text)}>"
+            return text if text in self._shown or _HARMLESS.fullmatch(text) else f"<text {_checksum(text)}>"
         return value if _has_no_text(value) else self._once(self._copy_value, value)
 
     def attributes(self, attributes: Mapping[str, Any], is_shown: Callable[[str], bool]) -> dict[str, Any]:
@@ -208,7 +193,9 @@ def _has_no_text(value: Any) -> bool:
         return value.dtype.kind in "biufcmM" and not _is_foreign(type(value))
     if isinstance(value, Number | date | time | timedelta | range):
         return not _is_foreign(type(value))
-    return isinstance(value, NoneType | EllipsisType | type) or (isroutine(value) and _is_plain_routine(value))
+    return isinstance(value, NoneType | EllipsisType | type | sentinel) or (
+        isroutine(value) and _is_plain_routine(value)
+    )
 
 
 def _is_plain_routine(routine: Any) -> bool:

@@ -131,7 +131,9 @@ def sweep_command(
     if as_json:
         answer = result.answer()
         manifest = result.manifest()
-        print_json(answer=answer, summary=result.summary(), failures=result.failures, folder=out, manifest=manifest)
+        print_json(
+            answer=answer, summary=result.summary(), failures=result.built_failures, folder=out, manifest=manifest
+        )
     else:
         _print_summary(result, report)
     if len(result.failures):

@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -17,6 +18,7 @@ from k8slab._versions import versions as versions
 from k8slab.datasets.json_values import from_json
 from k8slab.domain.copying import without_keys
 from k8slab.errors import InputError
+from k8slab.experiments.released_policies import released_arguments, under_recorded_names
 from k8slab.files.documents import parse_json
 from k8slab.files.inputs import forget_input
 from k8slab.files.text import read_text
@@ -155,6 +157,7 @@ def policies(
     plugin must be in `custom`. Raises InputError if the policy is missing there, or differs from the manifest.
     """
     entries = {entry["name"]: entry for entry in manifest["policies"]}
+    custom = [under_recorded_names(policy, entries) for policy in custom]
     custom_by_name = {
         policy.name: _at_recorded_release(policy, entries[policy.name]) for policy in custom if policy.name in entries
     }
@@ -204,7 +207,9 @@ def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mappin
             continue
         actual = json_round_trip(policy.arguments())
         recorded = without_keys(entry, ["summary"])
-        if _redacted(recorded) not in (_redacted(actual), _redacted(_with_merged_arguments(actual))):
+        candidates = chain([actual], map(json_round_trip, released_arguments(policy)))
+        forms = (form for candidate in candidates for form in (candidate, _with_merged_arguments(candidate)))
+        if _redacted(recorded) not in map(_redacted, forms):
             changed = _changed_code(_redacted(actual), _redacted(recorded))
             if changed:
                 detail = f"the code of its plugin {changed!r} has changed"

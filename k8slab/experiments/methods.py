@@ -158,7 +158,12 @@ def study_clauses(run: RunRecord) -> list[Clause]:
     if "policy" in manifest and is_built_in(policy) and not any(one.opening == SCHEDULER for one in clauses):
         # A saved run has only sentences, in which no name can be replaced.
         clauses += named.values()
-    sentences = [f"We used {phrase}." for phrase in _phrases([manifest], ("queue", "load_factor", "gpu_model"))]
+    phrases = _phrases([manifest], ("queue", "load_factor", "gpu_model"))
+    # A custom queue has a sentence of its own.
+    described = tuple(one.text.lower() for one in clauses)
+    sentences = [
+        f"We used {phrase}." for phrase in phrases if not any(f"{phrase.lower()} " in text for text in described)
+    ]
     sentences += [_queue_paper(manifest), *run.usage_settings]
     if "start_ready" in manifest:
         sentences.append("The initial replicas were ready from the start.")

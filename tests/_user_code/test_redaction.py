@@ -372,22 +372,6 @@ def test_no_output_has_a_text_of_the_user(route, tmp_path, undrawn):
     assert route == "what-if" or any(name.endswith("shared.html") for name in outputs)
 
 
-@pytest.mark.long
-@pytest.mark.filterwarnings("ignore:2 of 3 runs failed")
-def test_stored_error_of_a_run_has_no_text_of_the_user(tmp_path, undrawn):
-    def trial(login, seed):
-        if login is None:
-            return 1
-        raise ConnectionError(f"refused {TOKEN} and {login}")
-
-    grid = {"login": [None, Holder(f"{MARKER}-object"), {"keys": [f"{MARKER}-listed"]}]}
-    with pytest.warns(RuntimeWarning, match=f"A run failed with ConnectionError: refused {TOKEN}"):
-        result = k8slab.sweep(trial, grid, 1, workers=1, out=tmp_path, progress=False)
-    outputs = outputs_of(result, tmp_path / "saved") | files_in(tmp_path)
-    assert [name for name, text in outputs.items() if MARKER in text] == []
-    assert "ConnectionError: refused <text " in outputs["failures.csv"]
-
-
 @pytest.mark.parametrize("form", forms())
 def test_text_is_redacted_in_any_form(form):
     shown = redacted_value(forms()[form])

@@ -1,7 +1,6 @@
 """Custom controllers in simulations: fresh state, node groups, fast-forwarding, stores and reports."""
 
 import pickle
-import threading
 from dataclasses import replace
 
 import pytest
@@ -203,7 +202,7 @@ def counter(**attributes):
         ([counter(period="0s")], "period"),
         ([counter(watches=["pod_restart"])], "did you mean 'pod_restarted'"),
         ([counter(reconcile=lambda cluster: None)], r"expected \(cluster, actions\)"),
-        ([counter(lock=threading.Lock())], "cannot be copied"),
+        ([counter(numbers=(number for number in range(3)))], "cannot be copied"),
         ([counter(name="workloads")], "built-in controller"),
         ([counter(node_groups=["pool"])], "expected a NodeGroup"),
         ([counter(metric_sources={"queue": 3})], "functions of the time"),

@@ -4,6 +4,9 @@ import inspect
 import re
 import sys
 from importlib import import_module
+from typing import TypeAliasType
+
+from k8slab._signatures import annotation_texts
 
 ENTRY_MODULES = (
     "k8slab",
@@ -26,13 +29,12 @@ NOT_RESULTS = {
 
 
 def returned_classes(function):
-    """Yield the classes that a function's return annotation names, also if only type checkers import them."""
+    """Yield the classes that a function's return annotation names."""
     module = sys.modules[function.__module__]
-    for name in re.findall(r"\b[A-Z]\w+", str(function.__annotations__.get("return"))):
+    for name in re.findall(r"\b[A-Z]\w+", annotation_texts(function).get("return", "")):
         if name in vars(module):
-            yield vars(module)[name]
-        elif found := re.search(rf"from (k8slab\S+) import (?:[^\n]*|\([^)]*)\b{name}\b", inspect.getsource(module)):
-            yield getattr(import_module(found[1]), name)
+            value = getattr(module, name)
+            yield value.__value__ if isinstance(value, TypeAliasType) else value
 
 
 def result_classes():

@@ -65,11 +65,18 @@ class _Merger:
         sentences = []
         for (subject, variants), found in texts.items():
             text = listing(subject, found) if isinstance(subject, str) else f"{found[0]}."
-            is_shared = len(variants) == len(self._variants)
+            is_shared = len(variants) == len(self._variants) or self._names_its_variants(text, variants)
             sentences.append(text if is_shared else f"With {self._which(variants)}, {continued(text)}")
         if count:
             sentences.append(f"We omit {counted(count, 'further setting')} that only some runs had.")
         return sentences
+
+    def _names_its_variants(self, sentence: str, variants: Sequence[Variant]) -> bool:
+        """Return whether a sentence is about the queue whose name is the label of exactly these variants."""
+        named = [
+            one for one in self._variants if any(sentence.startswith(f"The queue policy {label} ") for label in one)
+        ]
+        return set(named) == set(variants)
 
     def _aligned(self, by_variant: Mapping[Variant, Sequence[Clause]]) -> list[dict[Variant, Clause]]:
         """Group the clauses by setting, in the order of the paragraph.

@@ -2,28 +2,23 @@
 
 import math
 import re
-import textwrap
 from collections.abc import Iterable, Mapping, Sequence
-from enum import Enum
+from dataclasses import replace
 from itertools import islice
-from pathlib import PurePath
 from typing import Any, Final
 
-import numpy as np
-
 from k8slab import limits
-from k8slab._user_code.fingerprint import stable_repr
-from k8slab._user_code.redaction import redacted_value
 from k8slab.analysis.trials.labels import Label
 from k8slab.application.jobs.progress import Checkpoints
-from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
+from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy, default_queue_name
 from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.sweeps.labels import distinct_labels, label_among, label_of
+from k8slab.policies.user import ArrayPlugin, default_plugin_name
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.runtime.settings import SETTINGS
 
 ERROR: Final = "error"
 RESERVED: Final = ("seed", ERROR)
-_MAX_LABEL_WIDTH: Final = 60
 
 
 def checked_grid(grid: Mapping[str, Iterable[Any]], seeds: int) -> dict[str, dict[Label, Any]]:
@@ -87,49 +82,30 @@ def _labeled_values(name: str, values: Any) -> dict[Label, Any]:
         remedy = "pass the seeds separately" if name == "seed" else "choose another name"
         raise InputError(f"{name!r} cannot be a parameter of a sweep; {remedy}")
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
-        raise InputError(f"the values of {name!r} must be a list, as in {{{name!r}: [{_label(values)!r}]}}")
+        raise InputError(f"the values of {name!r} must be a list, as in {{{name!r}: [{label_of(values)!r}]}}")
     if isinstance(values, set | frozenset):
         # A set has no stable order. Numbers come before strings, because the two cannot be compared.
-        values = sorted(values, key=lambda value: (isinstance(_label(value), str), _label(value)))
+        values = sorted(values, key=lambda value: (isinstance(label_of(value), str), label_of(value)))
     listed = list(islice(values, limits.RUNS.maximum + 1))
     limits.RUNS.check(len(listed), f"the values of {name!r}")
     if not listed:
         raise InputError(f"the parameter {name!r} has no values; list at least one")
-    labels = _distinct_labels(name, listed)
+    labels = distinct_labels(name, listed)
     if isinstance(values, Mapping):
         # `listed` holds the keys, which label the mapping's values.
-        return dict(zip(labels, values.values(), strict=True))
+        return {label: _under_label(value, label) for label, value in zip(labels, values.values(), strict=True)}
     return dict(zip(labels, listed, strict=True))
 
 
-def _distinct_labels(name: str, values: Sequence[Any]) -> list[Label]:
-    """Label the values. Different objects with the same description are numbered."""
-    labels: dict[Label, Any] = {}
-    for position, value in enumerate(values, 1):
-        label = _label(value)
-        if label in labels:
-            if value is labels[label] or np.isscalar(value):
-                raise InputError(f"the value {label!r} of {name!r} is listed twice; remove one of them")
-            label = f"{label} #{position}"
-        labels[label] = value
-    return list(labels)
-
-
-def _label(value: Any) -> Label:
-    """Return a number or string unchanged, and a name or a short description for any other value."""
-    if isinstance(value, np.generic):
-        value = value.item()
-    if isinstance(value, int | str) and not isinstance(value, Enum):
+def _under_label(value: Any, label: Label) -> Any:
+    """Give a queue or a plugin without a name of its own the name of its label."""
+    if not isinstance(label, str):
         return value
-    if isinstance(value, float) and math.isfinite(value):
-        return float(value)
-    if isinstance(value, PurePath):
-        return str(value)
-    for attribute in ("title", "name", "__name__"):
-        if isinstance(name := getattr(value, attribute, None), str):
-            return name
-    text = stable_repr(redacted_value(value))
-    return textwrap.shorten(text, _MAX_LABEL_WIDTH, placeholder="...")
+    if isinstance(value, QueuePolicy) and value.name == default_queue_name(value) and value not in QUEUES.values():
+        return replace(value, name=label)
+    if isinstance(value, ArrayPlugin) and value.name == default_plugin_name(value.plugin.function):
+        return replace(value, plugin=replace(value.plugin, name=label))
+    return value
 
 
 def value_position(grid: Mapping[str, Sequence[Label]], parameter: str, value: Label) -> int:
@@ -148,9 +124,10 @@ def baseline_values(grid: Mapping[str, Sequence[Label]], baseline: Any) -> dict[
         return None
     values = baseline
     if not isinstance(baseline, Mapping):
-        owners = [name for name, labels in grid.items() if _label(baseline) in labels or len(grid) == 1]
+        owners = [name for name, labels in grid.items() if label_among(baseline, labels) in labels or len(grid) == 1]
         values = {owners[0]: baseline} if len(owners) == 1 else {}
     if not values:
         example = {name: grid[name][0] for name in list(grid)[:1]}
         raise InputError(f"baseline is {baseline!r}; expected parameter values, such as {example}")
-    return {name: grid.get(name, ())[value_position(grid, name, _label(value))] for name, value in values.items()}
+    labels = {name: label_among(value, grid.get(name, ())) for name, value in values.items()}
+    return {name: grid.get(name, ())[value_position(grid, name, label)] for name, label in labels.items()}

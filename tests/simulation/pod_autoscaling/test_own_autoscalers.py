@@ -53,9 +53,8 @@ def test_rewritten_threshold_rule_gives_the_built_in_metrics():
     assert own.manifest()["autoscalers"] == ["Threshold(period='1m', scaled_workloads='web')"]
 
 
-def test_autoscalers_need_the_name_of_a_workload():
-    with pytest.raises(InputError, match="scaled_workloads = "):
-        simulation(Undeclared())
+def test_autoscalers_take_any_controller_and_check_the_names_of_its_workloads():
+    assert [type(item) for item in simulation(Undeclared()).autoscalers] == [Undeclared]
     misspelled = Threshold()
     misspelled.scaled_workloads = [3]
     with pytest.raises(InputError, match=r"Threshold\.scaled_workloads.*names of workloads"):

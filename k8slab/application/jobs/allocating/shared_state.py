@@ -1,12 +1,12 @@
 """Give a run its own copy of an allocation function's state, which the queue's other functions and speeds share."""
 
 from collections.abc import Callable, Mapping, Sequence
-from copy import deepcopy
 from dataclasses import replace
 from functools import partial
 from types import FunctionType, MethodType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
+from k8slab._user_code.closures import copy_around_resources
 from k8slab._user_code.function_copies import with_variables
 from k8slab._user_code.source_code import is_user_module, loaded_values
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy
@@ -32,7 +32,7 @@ def copy_allocator(queue: QueuePolicy, speeds: Sequence[Speed], made: Mapping[in
     made : by the id of the original, the values that the run has already copied for its controllers or its policy
     """
     copies = {**made, **{id(item): item for item in made.values()}}
-    functions: dict[str, Any] = {"allocate": deepcopy(queue.allocate, copies)}
+    functions: dict[str, Any] = {"allocate": copy_around_resources(queue.allocate, copies)}
     for name in FUNCTIONS:
         if name not in functions and (function := getattr(queue, name)) is not None:
             functions[name] = _referring_to(copies, function)
@@ -87,7 +87,7 @@ def _parts(value: Any) -> list[Any]:
         return [value.__self__, *_attributes(value.__self__)]
     if isinstance(value, partial):
         return [value.func, value.args, value.keywords]
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return list(value.values())
     if isinstance(value, list | tuple):
         return list(value)

@@ -1,0 +1,62 @@
+"""Find out whether calling a policy again after its run gives the scores that it gave in the run."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from k8slab._user_code.global_draws import GlobalDraws
+from k8slab._user_code.named_values import named_values
+from k8slab._user_code.random_use import has_own_generator, random_notice, reachable_functions
+from k8slab._user_code.run_code import content_hash
+from k8slab._user_code.start_state import written_names
+from k8slab._user_code.user_values import changeable_values, code_in
+from k8slab.domain.notices import emit_warnings
+from k8slab.units import joined
+
+
+class DecidingState:
+    """The hashes of the values that a policy's code reads, as a run begins.
+
+    has_code  : whether the run calls any code of the user's
+    has_drawn : whether the run has advanced a global generator
+    edited    : the labels of the values that the user has changed between its steps
+    """
+
+    def __init__(self, policy: Any = None, *, has_code: bool = False) -> None:
+        self._has_code = has_code
+        self.has_drawn = False
+        self.edited: set[str] = set()
+        self._hashes = _hashes(policy)
+
+    @contextmanager
+    def observing_draws(self, plugins: Callable[[], Sequence[str]]) -> Iterator[None]:
+        """Enclose a run or a step. Warn once if it advances a global generator, and has plugins with these names."""
+        draws = GlobalDraws() if self._has_code and not self.has_drawn else None
+        yield
+        if draws is not None and draws.has_advanced:
+            self.has_drawn = True
+            if names := plugins():
+                emit_warnings([random_notice(names)])
+
+    def obstacle(self, policy: Any, controllers: Iterable[Any] = ()) -> str:
+        """Return why the policy may now score differently, as a clause that follows "because", or else ""."""
+        if not (code := code_in(policy)):
+            return ""
+        if self.has_drawn or has_own_generator(code):
+            return "the run drew random numbers that its seed does not control"
+        present = _hashes(policy)
+        changed = {label for label, digests in present.items() if self._hashes.get(label, digests) != digests}
+        changed |= self.edited & present.keys()
+        if not changed:  # A value that cycles can end as it began.
+            reached = changeable_values(code).keys()
+            partners = [item for item in controllers if reached & changeable_values(item).keys()]
+            writers = [function for item in (*code, *partners) for function in reachable_functions(item)]
+            changed = {name.lstrip(".") for name in written_names(code, writers)}
+        return f"a plugin reads {joined(sorted(changed))}, of which the run has no earlier values" if changed else ""
+
+
+def _hashes(policy: Any) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for (_, label), value in named_values(policy).items():
+        found.setdefault(label, []).append(content_hash(value.read_part))
+    return found
