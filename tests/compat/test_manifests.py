@@ -1,5 +1,6 @@
 """Manifests that earlier releases wrote for inputs of which later releases read more."""
 
+import runpy
 import warnings
 from pathlib import Path
 
@@ -60,3 +61,14 @@ def test_rerun_rejects_another_workload():
 def test_rerun_accepts_a_result_from_a_faster_path():
     again = k8slab.rerun(FOLDER / "gpus.json", *inputs("gpus"), progress=False)
     assert again.frame["path"].tolist() == ["scan"]
+
+
+@pytest.mark.long
+def test_rerun_accepts_the_names_and_hashes_that_release_0_17_gave_to_objects():
+    cell = runpy.run_path(str(FOLDER / "methods.txt"), run_name="__main__")
+    manifest, tables = FOLDER / "methods.json", (cell["CLUSTER"], cell["PODS"])
+    again = k8slab.rerun(manifest, *tables, policies=cell["POLICIES"], workers=1, progress=False)
+    assert again.frame.set_index("policy")["nodes_used"].to_dict() == {"first-fit+score": 1, "first-fit+Roomy": 3}
+    cell["Roomy"].__call__ = lambda self, free_cpu_milli, score: None
+    with pytest.raises(InputError, match="has changed"):
+        k8slab.rerun(manifest, *tables, policies=cell["POLICIES"], workers=1, progress=False)

@@ -6,6 +6,7 @@ from pathlib import Path, PurePath
 from typing import Final
 
 _PACKAGE: Final = Path(__file__).parents[2]
+_HEADING: Final = "Traceback (most recent call last):"
 _FRAME: Final = re.compile(r'^[ |]*  File "(.*)", line \d+, in [\w<>]+$', re.MULTILINE)
 _TYPE: Final = re.compile(r"(\w+)(?:: (.*))?", re.DOTALL)
 _WORD: Final = re.compile(r"[\w./-]*\w")
@@ -25,10 +26,12 @@ def stored_error(error: str, traceback: str) -> tuple[str, str]:
         return error, ""
     kind, message = parts.groups("")
     frames = list(_FRAME.finditer(traceback))
-    is_raised_here = bool(frames) and _PACKAGE.name in PurePath(frames[-1][1]).parts[:-1]
+    # An error of k8slab may quote the one that caused it.
+    innermost = [files[-1] for part in traceback.split(_HEADING) if (files := _FRAME.findall(part))]
+    is_raised_here = bool(innermost) and all(_PACKAGE.name in PurePath(file).parts[:-1] for file in innermost)
     is_own = is_raised_here and all(_NUMBER.fullmatch(word) or word in _own_words() for word in _WORD.findall(message))
     shown = error if is_own else kind
-    return shown, "\n".join(["Traceback (most recent call last):", *(frame[0] for frame in frames), shown, ""])
+    return shown, "\n".join([_HEADING, *(frame[0] for frame in frames), shown, ""])
 
 
 @cache

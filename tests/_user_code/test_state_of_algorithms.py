@@ -1,0 +1,200 @@
+"""A run copies its controllers, and uses the user's other objects as they are."""
+
+import gc
+import threading
+import weakref
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab import simulation as sim
+from k8slab.errors import StateConflict
+
+CLUSTER = k8slab.Cluster.from_frame({"node": list("abc"), "cpu": 64, "memory": "64Gi"})
+WEB = sim.Deployment("web", {"cpu": 1}, replicas=4)
+
+
+def nodes(run):
+    return "".join(run.frames.pods["node"])
+
+
+class RoundRobin:
+    def __init__(self, table=None):
+        self.turn = 0
+        self.table = table
+
+    def score(self, free_cpu_milli, score):
+        score[:] = np.arange(3) == self.turn % 3
+        self.turn += 1
+
+
+class Monitor:
+    period = "1m"
+
+    def __init__(self, shared):
+        self.shared = shared
+        self.calls = 0
+
+    def reconcile(self, cluster, actions):
+        self.calls += 1
+
+
+def simulation(plugin, *controllers, workload=WEB):
+    return k8slab.Simulation(CLUSTER, workload, policy=k8slab.score_plugin(plugin.score), controllers=controllers)
+
+
+@pytest.mark.parametrize("is_stepped", [False, True])
+@pytest.mark.parametrize("shares_itself", [False, True])
+def test_a_plugin_learns_beside_a_controller(is_stepped, shares_itself):
+    plugin = RoundRobin(np.ones(3))
+    for _ in range(3):
+        monitor = Monitor(plugin if shares_itself else plugin.table)
+        inputs = simulation(plugin, monitor)
+        run = inputs.start("2m", progress=False).finish() if is_stepped else inputs.run("2m", progress=False)
+    assert plugin.turn == 12
+    assert monitor.calls == 0 < run.controllers["Monitor"].calls
+    assert run.controllers["Monitor"].shared is monitor.shared
+
+
+def test_an_ambiguous_repetition_is_refused_and_the_advice_works():
+    plugin = RoundRobin()
+    first = simulation(plugin, Monitor(plugin))
+    run = first.run("2m", progress=False)
+    with pytest.raises(StateConflict, match=r"RoundRobin.turn.*run.simulation.replaced.*new Monitor"):
+        first.run("2m", progress=False)
+    assert plugin.turn == 4
+    assert nodes(run.simulation.replaced(seed=1).run("2m", progress=False)) == nodes(run) == "abca"
+    assert nodes(simulation(plugin, Monitor(plugin)).run("2m", progress=False)) == "bcab"
+
+
+def test_a_repetition_works_once_the_user_has_reset_the_state():
+    plugin = RoundRobin()
+    first = simulation(plugin, Monitor(plugin))
+    first.run("2m", progress=False)
+    plugin.turn = 0
+    assert nodes(first.run("2m", progress=False)) == "abca"
+
+
+def test_the_check_keeps_no_run_alive():
+    plugin = RoundRobin()
+    first = simulation(plugin, Monitor(plugin))
+    run = weakref.ref(first.run("2m", progress=False))
+    gc.collect()
+    assert run() is None
+
+
+def test_each_run_of_a_sweep_starts_from_the_same_state():
+    plugin = RoundRobin()
+    first = simulation(plugin, Monitor(plugin))
+
+    def trial(size, seed):
+        return "abc".index(nodes(first.replaced(seed=seed).run("2m", progress=False))[0])
+
+    result = k8slab.sweep(trial, {"size": [1]}, seeds=3, workers=1, progress=False)
+    assert result.frame["value"].tolist() == [0, 0, 0]
+    assert plugin.turn == 0
+
+
+@pytest.mark.parametrize("has_controller", [False, True])
+def test_a_counterfactual_begins_with_the_state_of_the_start(has_controller):
+    plugin = RoundRobin()
+    run = simulation(plugin, *[Monitor(plugin)][:has_controller]).run("1m", progress=False)
+    for _ in range(2):
+        assert nodes(run.counterfactual(priority_classes={"unused": 1}, progress=False).other) == "abca"
+    assert plugin.turn == 4
+
+
+def test_a_counterfactual_resets_a_closure():
+    turns = [0]
+
+    @k8slab.score_plugin
+    def rotating(free_cpu_milli, score):
+        score[:] = np.arange(3) == turns[0] % 3
+        turns[0] += 1
+
+    run = k8slab.Simulation(CLUSTER, WEB, policy=rotating).run("1m", progress=False)
+    assert nodes(run.counterfactual(priority_classes={"unused": 1}, progress=False).other) == "abca"
+    assert turns == [4]
+
+
+def test_a_fork_has_its_own_plugin():
+    plugin = RoundRobin()
+    run = simulation(plugin, Monitor(plugin)).start("5m", progress=False).advance("1m")
+    fork = run.fork()
+    for side in (fork, run):
+        side.actions.scale("web", 6)
+    assert nodes(fork.finish()) == "abcabc"
+    assert plugin.turn == 4
+    assert nodes(run.finish()) == "abcabc"
+    assert plugin.turn == 6
+
+
+def test_a_run_to_completion_that_starts_again_learns_once():
+    """The jobs take three days in turn, but the first time limit is less than two."""
+    jobs = k8slab.Workload.from_frame({"count": [27], "cpu": 64, "memory": "1Gi", "arrival_s": 0, "duration_s": 28_800})
+    plugin = RoundRobin()
+    inputs = simulation(plugin, workload=jobs).replaced(faults=[sim.NodeFailures(mtbf="100000d", repair="1m")])
+    run = inputs.run("completion", progress=False)
+    assert run.until_ns >= 3 * 86_400 * 10**9
+    assert plugin.turn == 27
+
+
+def test_a_lock_and_an_open_file_are_shared(tmp_path):
+    class Logging:
+        period = "1m"
+
+        def __init__(self, file):
+            self.lock, self.file, self.times = threading.Lock(), file, []
+
+        def reconcile(self, cluster, actions):
+            self.times.append(cluster.time_s)
+            self.file.write("x")
+
+    with (tmp_path / "log").open("w") as file:
+        mine = Logging(file)
+        own = k8slab.Simulation(CLUSTER, WEB, controllers=[mine]).run("2m", progress=False).controllers["Logging"]
+    assert own.lock is mine.lock
+    assert mine.times == []
+    assert (tmp_path / "log").read_text() == "x" * len(own.times) != ""
+
+
+def test_a_change_between_steps_is_recorded_for_every_open_run():
+    bonus = np.zeros(3)
+
+    @k8slab.score_plugin
+    def favorite(free_cpu_milli, score):
+        score[:] = free_cpu_milli + bonus
+
+    inputs = k8slab.Simulation(CLUSTER, sim.Deployment("web", {"cpu": 1}, replicas=3), policy=favorite)
+    runs = [inputs.start("5m", progress=False).advance("1m") for _ in range(2)]
+    bonus[2] = 1e6
+    for run in runs:
+        run.actions.scale("web", 6)
+        result = run.finish()
+        assert nodes(result) == "abcccc"
+        assert "change bonus" in str(result.manifest()["actions"])
+        assert nodes(result.counterfactual(seed=1, progress=False).other) == "abcccc"
+    assert bonus.tolist() == [0, 0, 1e6]
+
+
+def test_explain_gives_no_scores_that_the_run_did_not_have():
+    plugin = RoundRobin()
+    run = simulation(plugin).run("1m", progress=False)
+    assert "not available, because a plugin reads RoundRobin.turn" in run.explain(run.frames.pods["pod"].iloc[0]).text
+    assert plugin.turn == 4
+
+
+def test_explain_scores_with_a_plugin_that_only_logs_and_leaves_its_log():
+    class Logging:
+        def __init__(self):
+            self.log = []
+
+        def score(self, free_cpu_milli, score):
+            score[:] = [19, 0, 0]
+            self.log.append(1)
+
+    plugin = Logging()
+    run = simulation(plugin).run("1m", progress=False)
+    assert "by 19" in run.explain(run.frames.pods["pod"].iloc[0]).text
+    assert plugin.log == [1] * 4

@@ -1,0 +1,78 @@
+"""A sweep stores no message and no source line that can hold a credential."""
+
+import json
+import pickle
+
+import pytest
+
+import k8slab
+
+CLUSTER = k8slab.Cluster.synthetic(2)
+PODS = k8slab.Workload.synthetic(2)
+SECRET = "MARKED"
+
+
+@k8slab.score_plugin
+def failing(free_cpu_milli, score):
+    raise ValueError(123456)
+
+
+def study(case, seed):
+    if case == "message":
+        raise RuntimeError(SECRET.lower().upper() + "-token")
+    if case == "line":
+        return len("MARKED-in-the-source") / 0
+    if case == "quoted by k8slab":
+        k8slab.schedule(CLUSTER, PODS, SECRET + "-policy")
+    if case == "in a plugin":
+        k8slab.schedule(CLUSTER, PODS, failing)
+    if case == "of k8slab":
+        k8slab.Cluster.synthetic(-3)
+    return 1
+
+
+def run(cases, out, **options):
+    with pytest.warns(RuntimeWarning, match="runs failed") as caught:
+        result = k8slab.sweep(study, {"case": ["fine", *cases]}, seeds=1, workers=1, out=out, progress=False, **options)
+    return result, " ".join(str(item.message) for item in caught)
+
+
+def stored(folder):
+    return b"".join(path.read_bytes() for path in folder.rglob("*") if path.is_file())
+
+
+@pytest.mark.parametrize("case", ["message", "line", "quoted by k8slab", "in a plugin"])
+def test_a_credential_reaches_no_file(tmp_path, case):
+    result, _ = run([case], tmp_path / "first")
+    result.save(tmp_path / "second")
+    assert b"MARKED" not in stored(tmp_path)
+    assert b": 123456" not in stored(tmp_path)
+    loaded = k8slab.load(tmp_path / "second").failures
+    assert loaded["error"].item() == result.failures["error"].item().partition(":")[0]
+    assert f'"{__file__}", line' in loaded["traceback"].item()
+
+
+def test_the_full_message_is_in_memory_and_in_the_warning(tmp_path):
+    result, warning = run(["message"], tmp_path)
+    assert result.failures["error"].item() == "RuntimeError: MARKED-token"
+    assert "MARKED-token" in warning
+    assert "MARKED" not in result.text + result.methods() + result.__k8slab_report__()
+    assert pickle.loads(pickle.dumps(result.failures))["error"].item() == "RuntimeError: MARKED-token"
+
+
+def test_a_message_from_the_values_of_k8slab_is_stored(tmp_path):
+    result, _ = run(["of k8slab"], tmp_path)
+    assert k8slab.load(tmp_path).failures["error"].item() == result.failures["error"].item()
+    assert "-3" in result.failures["error"].item()
+
+
+def test_resuming_cleans_the_journal_of_an_earlier_release(tmp_path):
+    run(["message"], tmp_path)
+    journal = tmp_path / "runs.jsonl"
+    entries = [json.loads(line) for line in journal.read_text().splitlines()]
+    (failed,) = (entry["outcome"] for entry in entries if "error" in entry.get("outcome", ()))
+    failed.update(error="RuntimeError: MARKED-token", traceback=failed["traceback"] + '    login("MARKED")\n')
+    journal.write_text("".join(json.dumps(entry) + "\n" for entry in entries))
+    result = k8slab.sweep(study, {"case": ["fine"]}, seeds=1, workers=1, out=tmp_path, resume=True, progress=False)
+    assert result.frame["value"].tolist() == [1]
+    assert b"MARKED" not in stored(tmp_path)
