@@ -84,6 +84,8 @@ class PodProber:
     COMMANDS: Final = ("fall_ill", "get_well", "run_once")
     # Returns whether a pod's container stands for one that had been running for long when it was bound.
     was_running: Callable[[int], bool] | None = None
+    # Whether unhealthy pods hang, so that each probe takes its timeout. A failure that a user reports takes no time.
+    pods_hang = False
 
     def __init__(
         self,
@@ -207,7 +209,12 @@ class PodProber:
         start_ns = int(state.pod_runs_ns[row])
         unhealthy_ns, healthy_ns = self._unhealthy[row]
         history = ContainerHistory(
-            int(state.pod_started[row]), start_ns, start_ns + self._startup(row), unhealthy_ns, healthy_ns
+            worker_ns=int(state.pod_started[row]),
+            started_ns=start_ns,
+            up_ns=start_ns + self._startup(row),
+            unhealthy_ns=unhealthy_ns,
+            recovered_ns=healthy_ns,
+            hangs=self.pods_hang,
         )
         if self.was_running is not None and self.was_running(row):
             history = _started_earlier(history, probes)

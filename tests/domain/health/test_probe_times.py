@@ -1,5 +1,7 @@
 """Closed-form probe outcomes against probe workers that are stepped period by period."""
 
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -20,16 +22,34 @@ def stepped(probes: Probes, life: ContainerHistory) -> ProbeOutcome:
     seen: set[ProbeKind] = set()
     started = probes.startup is None
     ready: list[tuple[int, bool]] = []
+    # The workers whose ticker has fired, and since when a worker has waited for an answer.
+    ticked: set[ProbeKind] = set()
+    waiting_since: dict[ProbeKind, int] = {}
     if started and probes.readiness is None:
         ready.append((life.started_ns, True))
     for second in range(HORIZON):
         now = second * SECOND_NS
         was_started = started
-        for kind in (ProbeKind.STARTUP, ProbeKind.LIVENESS, ProbeKind.READINESS):
+        well = life.up_ns <= now and not life.unhealthy_ns <= now < life.recovered_ns
+        hangs = life.hangs and life.up_ns <= now and not well
+        # In one second, a worker can end a probe, make an overdue one, and make that of the present tick.
+        for kind, turn in product(workers, ("answer", "overdue", "tick")):
             probe = probe_of[kind]
-            if probe is None or now < life.started_ns or (now - life.worker_ns) % (probe.period_seconds * SECOND_NS):
-                continue
-            well = life.up_ns <= now and not life.unhealthy_ns <= now < life.recovered_ns
+            if turn == "answer":
+                if kind not in waiting_since or (hangs and second < waiting_since[kind] + probes.timeout_seconds):
+                    continue
+                del waiting_since[kind]
+            else:
+                if turn == "tick" and now >= life.started_ns:
+                    is_due = (now - life.worker_ns) % (probe.period_seconds * SECOND_NS) == 0
+                    ticked |= {kind} if is_due else set()
+                if kind not in ticked or kind in waiting_since:
+                    continue
+                ticked.remove(kind)
+                is_enabled = now - life.started_ns >= probe.initial_delay_seconds * SECOND_NS
+                if hangs and is_enabled and was_started != (kind is ProbeKind.STARTUP):
+                    waiting_since[kind] = second
+                    continue
             before = workers[kind]
             observation = ProbeObservation(
                 ProbeResult.SUCCESS if well else ProbeResult.FAILURE,
@@ -71,12 +91,16 @@ def container_histories(draw):
     well = None if ill is None else draw(st.none() | st.integers(0, 40))
     ill_ns = NEVER if ill is None else (up + ill) * SECOND_NS
     well_ns = NEVER if well is None else ill_ns + well * SECOND_NS
-    return ContainerHistory(worker * SECOND_NS, started * SECOND_NS, up * SECOND_NS, ill_ns, well_ns)
+    return ContainerHistory(
+        worker * SECOND_NS, started * SECOND_NS, up * SECOND_NS, ill_ns, well_ns, draw(st.booleans())
+    )
 
 
 @pytest.mark.long
 @given(
-    st.builds(Probes, probe(ProbeKind.STARTUP), probe(ProbeKind.LIVENESS), probe(ProbeKind.READINESS)),
+    st.builds(
+        Probes, probe(ProbeKind.STARTUP), probe(ProbeKind.LIVENESS), probe(ProbeKind.READINESS), st.integers(1, 20)
+    ),
     container_histories(),
 )
 def test_predicted_outcome_matches_stepped_workers(probes, life):
@@ -92,6 +116,21 @@ def test_predicted_outcome_matches_worked_example():
     # Up at 12 s and ready at 15 s. Unhealthy from 61 s: readiness fails at 65 and 70, liveness at 70, 80 and 90.
     found = predict_probe_outcome(probes, ContainerHistory(0, 0, 12 * s, 61 * s))
     assert found == ProbeOutcome(((15 * s, True), (70 * s, False)), 90 * s, ProbeKind.LIVENESS)
+
+
+@pytest.mark.parametrize(
+    ("timeout_s", "hang_s", "kill_s"),
+    [(1, 999, 65 + 2 * 5 + 1), (5, 999, 65 + 3 * 5), (30, 999, 65 + 3 * 30), (30, 90, None), (1, 90, 76)],
+)
+def test_probe_of_a_hung_container_takes_its_timeout(timeout_s, hang_s, kill_s):
+    probes = Probes(liveness={"period_seconds": 5}, timeout_seconds=timeout_s)
+    history = ContainerHistory(0, 0, 0, 61 * SECOND_NS, (61 + hang_s) * SECOND_NS, hangs=True)
+    assert predict_probe_outcome(probes, history).kills_ns == (NEVER if kill_s is None else kill_s * SECOND_NS)
+
+
+def test_probe_of_a_starting_container_fails_at_once():
+    probes = Probes(liveness={"period_seconds": 5}, timeout_seconds=30)
+    assert predict_probe_outcome(probes, ContainerHistory(0, 0, 60 * SECOND_NS, hangs=True)).kills_ns == 10 * SECOND_NS
 
 
 def test_liveness_kills_slow_container_without_startup_probe():

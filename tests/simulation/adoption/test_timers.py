@@ -73,6 +73,21 @@ def test_only_new_pods_wait_for_their_startup(probes, startups, ready_s):
     assert ready_steps(frames) == [[0, 1], [60, 0], [ready_s, 1]]
 
 
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(("liveness_s", "readiness_s", "added_s"), [(30, 1, 79), (30, 30, 79), (0, 30, 0), (3, 1, 2)])
+def test_hang_lasts_for_the_timeouts_of_the_liveness_probe(liveness_s, readiness_s, added_s):
+    def first_recovery_s(liveness_s, readiness_s):
+        spec = probed(
+            livenessProbe={"periodSeconds": 5, "timeoutSeconds": liveness_s},
+            readinessProbe={"periodSeconds": 5, "timeoutSeconds": readiness_s},
+        )
+        hangs = [k8slab.simulation.PodHangs(mtbf="3m", duration="1h")]
+        frames = simulate([*NODES, *running("Deployment", "web", "a", spec)], faults=hangs)
+        return frames.recoveries["recovery_s"].iloc[0]
+
+    assert first_recovery_s(liveness_s, readiness_s) - first_recovery_s(1, 1) == added_s
+
+
 def test_probes_of_the_health_settings_replace_those_of_the_dump():
     objects = [*NODES, *running("Deployment", "web", ["a"], probed(readinessProbe={"initialDelaySeconds": 90}))]
     health = Health(drains=[Drain(node="a", at=60)], probes={"default/web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
