@@ -1,6 +1,7 @@
 """Weighted max-min sharing of a node's CPU, which is the long-run result of cgroup weights and quotas.
 
 Each pod gets `min(demand, limit, weight * level)`, where the level is the highest that the node's capacity allows.
+The BestEffort pods of a node count as one pod, as their common cgroup does, and divide its share equally.
 All amounts are float64 in mCPU, and an infinite limit means none.
 """
 
@@ -15,6 +16,8 @@ from k8slab.kernels.arrays import Floats, Ints
 _MIN_SHARES: Final = 2.0
 _MAX_SHARES: Final = 262144.0
 _SHARES_PER_CORE: Final = 1024.0
+# The request that marks a BestEffort pod. A Burstable pod without a CPU request has the request 0.
+BEST_EFFORT: Final = -1.0
 
 # The kinds of events. The first three set an input of a container.
 DEMAND: Final = 0
@@ -41,9 +44,40 @@ def share_cpu(capacity: float, demand: Floats, request: Floats, limit: Floats, u
     used      : float64[>= n]  output
     available : float64[>= n]  output: what a pod would get if it alone had an infinite demand
     """
-    count = demand.shape[0]
     wanted = np.minimum(demand, limit)
     weight = np.minimum(np.maximum(np.floor(request * _SHARES_PER_CORE / 1000.0), _MIN_SHARES), _MAX_SHARES)
+    members = np.flatnonzero(request == BEST_EFFORT)
+    if members.shape[0] < 2:
+        _share_by_weight(capacity, wanted, weight, limit, used, available)
+        return
+
+    # The first member stands for the cgroup, which has the least weight (setCPUCgroupConfig in
+    # pkg/kubelet/cm/qos_container_manager_linux.go). The other members want nothing at this level.
+    first = members[0]
+    wanted_by_member = wanted[members]
+    group_limit = limit.copy()
+    group_limit[first] = np.inf
+    for pod in members:
+        wanted[pod] = 0.0
+    wanted[first] = wanted_by_member.sum()
+    _share_by_weight(capacity, wanted, weight, group_limit, used, available)
+
+    used_by_member = np.empty(members.shape[0])
+    available_by_member = np.empty(members.shape[0])
+    _share_by_weight(
+        available[first], wanted_by_member, weight[members], limit[members], used_by_member, available_by_member
+    )
+    for k in range(members.shape[0]):
+        used[members[k]] = used_by_member[k]
+        available[members[k]] = available_by_member[k]
+
+
+@kernel
+def _share_by_weight(
+    capacity: float, wanted: Floats, weight: Floats, limit: Floats, used: Floats, available: Floats
+) -> None:
+    """Share a capacity among n cgroups of one parent. `wanted` is within `limit`. See `share_cpu` for the outputs."""
+    count = wanted.shape[0]
     order = np.argsort(wanted / weight)
     # In this order, the pods are satisfied one by one as the level rises.
     satisfied_at = wanted[order] / weight[order]

@@ -17,7 +17,7 @@ def share(capacity, *columns):
 
 def random_pods(rng, count):
     demands = rng.choice([0, 100, 500, 1000, 1700, 6000], count).tolist()
-    requests = rng.choice([0, 1, 250, 500, 1000, 300_000], count).tolist()
+    requests = rng.choice([*[int(cpu_shares.BEST_EFFORT)] * 3, 0, 1, 250, 500, 1000, 300_000], count).tolist()
     return demands, requests, [inf if rng.random() < 0.6 else int(rng.integers(1, 3000)) for _ in range(count)]
 
 

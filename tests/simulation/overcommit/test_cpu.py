@@ -27,6 +27,27 @@ def test_cpu_is_shared_by_requests_and_capped_by_limits():
     assert alone.metrics["cpu_used_mean"][0] == alone.node_usage()["cpu_used_percent"].item() == pytest.approx(25)
 
 
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("requests", "limits", "others_shares"),
+    [({}, None, 2), ({"memory": "8Mi"}, None, 20 * 2), ({}, {"memory": "8Mi"}, 20 * 2)],
+)
+def test_best_effort_pods_share_one_weight_and_burstable_pods_have_their_own(requests, limits, others_shares):
+    class Meter:
+        period = 10
+
+        def reconcile(self, cluster, actions):
+            self.milli = cluster.workload("api").cpu_usage_milli
+
+    api = Deployment("api", {"cpu": "100m"}, load=Load(4))
+    others = Deployment("others", requests, replicas=20, load=Load(20), limits=limits, usage=Usage(memory=0.1))
+    run = k8slab.Simulation(nodes(), [api, others], usage="workloads", controllers=[Meter()]).run(30)
+    expected = 4000 * 102 / (102 + others_shares)
+    assert run.controllers["Meter"].milli == round(expected)
+    used = run.pod_usage()["cpu_used_milli"].tolist()
+    assert used == pytest.approx([expected, *[(4000 - expected) / 20] * 20])
+
+
 def test_node_caps_a_load_without_the_argument_usage():
     run = k8slab.Simulation(nodes(), Deployment("web", {"cpu": 1}, load=Load(6))).run(100)
     assert run.node_usage()["cpu_used_percent"].item() == pytest.approx(100)
