@@ -275,6 +275,7 @@ class PodSpec:
     volume_images  : the references of its image volumes
     node_features  : the features that a node must declare
     default_selector : the selector of the default spread in the pod's input, for a cluster that lacks its owner
+    pull_policies  : (image, imagePullPolicy) pairs, where that differs from `default_pull_policy`
 
     >>> PodSpec() == PodSpec(ports=())
     True
@@ -303,6 +304,7 @@ class PodSpec:
     node_features: tuple[str, ...] = field(default=(), repr=False)
     # An orchestrator does not keep it, so the format of Raft logs lacks it.
     default_selector: Selector = field(default=(), repr=False, metadata={"replicated": False})
+    pull_policies: tuple[tuple[str, str], ...] = field(default=(), repr=False, metadata={"replicated": False})
     _hash = 0  # not a field, so that it is never stored
 
     def __post_init__(self) -> None:
@@ -356,6 +358,13 @@ class PodSpec:
 
 
 PLAIN: Final = PodSpec()
+
+
+def default_pull_policy(image: str) -> str:
+    """Return the imagePullPolicy that the API server gives to a container without one."""
+    reference, _, digest = image.partition("@")
+    tag = reference.rpartition("/")[2].partition(":")[2]
+    return "Always" if tag == "latest" or not (tag or digest) else "IfNotPresent"
 
 
 @dataclass(frozen=True)

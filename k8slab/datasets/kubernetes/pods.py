@@ -40,6 +40,7 @@ from k8slab.domain.pod_spec import (
     Requirement,
     Selector,
     SpreadConstraint,
+    default_pull_policy,
 )
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import UnknownName
@@ -129,10 +130,14 @@ class PodReader:
 
     bound : the pods run on nodes, so read the resources that they hold instead of the requests for admission
     keep_node : treat spec.nodeName as a scheduling constraint
+    minor : the minor version of Kubernetes, or 0 if it is unknown. It decides what a pod holds during a resize
     """
 
-    def __init__(self, *, bound: bool = False, keep_node: bool = False) -> None:
+    _minor = 0  # for older pickles
+
+    def __init__(self, *, bound: bool = False, keep_node: bool = False, minor: int = 0) -> None:
         self._bound = bound
+        self._minor = minor
         self._keep_node = keep_node
         # The caches, by fingerprint: of requests with their adjustments, of tolerations, and of whole running pods.
         self._requests: dict[bytes, tuple[Amounts, tuple[Adjustment, ...]]] = {}
@@ -166,8 +171,8 @@ class PodReader:
         return ParsedPod({**request, **gpus} if gpus else request, spec, tolerations)
 
     def _request(self, pod: ApiObject) -> tuple[Amounts, tuple[Adjustment, ...]]:
-        request = pod_request(pod, bound=self._bound)
-        return request, pod_adjustments(pod, request)
+        request = pod_request(pod, bound=self._bound, minor=self._minor)
+        return request, pod_adjustments(pod, request, self._minor)
 
 
 def template_spec(kind: str, metadata: Mapping[str, Any], spec: Mapping[str, Any], requests: Container[str]) -> PodSpec:
@@ -210,8 +215,7 @@ def _request_key(pod: ApiObject, *containers: list[Fields]) -> bytes:
         [[(s.get("name"), s.get("resources"), s.get("allocatedResources")) for s in group] for group in statuses],
         # The fields of the whole pod. The quantities of a pod without a UID are yet to be rounded by the API server.
         (pod.spec.get("resources"), pod.spec.get("overhead"), resize_is_infeasible(pod), pod.has_uid),
-        # The pod-level status matters only to a pod that has pod-level resources.
-        pod.spec.get("resources") and (pod.status.get("resources"), pod.status.get("allocatedResources")),
+        (pod.status.get("resources"), pod.status.get("allocatedResources")),
     )
     return fingerprint(parts)
 
@@ -232,6 +236,7 @@ def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[
         pod.metadata.get("labels") if is_new and "LabelKeys" in repr(pod.spec.get("affinity")) else None,
         _defaults_host_ports(pod),
         _volume_images(pod),
+        _pull_policies(*containers),
         _node_features(pod, *containers),
     )
 
@@ -261,7 +266,14 @@ def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *
         adjustments=adjustments,
         volume_images=_volume_images(pod),
         node_features=_node_features(pod, pod.spec.items("containers"), pod.spec.items("initContainers")),
+        pull_policies=_pull_policies(pod.spec.items("containers"), pod.spec.items("initContainers")),
     )
+
+
+def _pull_policies(*groups: list[Fields]) -> tuple[tuple[str, str], ...]:
+    """Return the image and the imagePullPolicy of each container that does not have the default."""
+    stated = [(item.text("image"), item.text("imagePullPolicy")) for group in groups for item in group]
+    return tuple((image, policy) for image, policy in stated if policy and policy != default_pull_policy(image))
 
 
 def _preferred_nodes(node: Fields) -> Iterator[tuple[int, NodeTerm]]:

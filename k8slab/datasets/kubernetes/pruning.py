@@ -153,7 +153,7 @@ _VOLUME_SOURCES: Final = {"csi": _without("volumeAttributes"), "flexVolume": _wi
 def _pod_spec(also_dropped: str = "", **inner: Rule) -> Rule:
     """Return the rule for a pod spec. Both arguments apply to the spec and to each of its containers."""
     container = _without(
-        "env envFrom command args workingDir lifecycle volumeMounts volumeDevices imagePullPolicy resizePolicy "
+        "env envFrom command args workingDir lifecycle volumeMounts volumeDevices resizePolicy "
         f"terminationMessagePath terminationMessagePolicy stdin stdinOnce tty {also_dropped}",
         livenessProbe=_PROBE,
         readinessProbe=_PROBE,
@@ -170,8 +170,9 @@ def _pod_spec(also_dropped: str = "", **inner: Rule) -> Rule:
 
 
 # The rule for the spec in a pod template.
-_POD_SPEC: Final = _pod_spec("securityContext")
+_POD_SPEC: Final = _pod_spec("securityContext imagePullPolicy")
 # A pod keeps its security contexts, which show whether Pod Security admission accepts its replacement.
+# It also keeps its pull policies. In a template, they would change the digests that earlier snapshots hold.
 _SPEC_OF_POD: Final = _pod_spec(securityContext=_without(windowsOptions=_only("hostProcess")))
 _STATE: Final = _only(terminated=_only("reason"))
 _CONTAINER_STATUS: Final = _only("name resources allocatedResources ready restartCount", state=_STATE, lastState=_STATE)

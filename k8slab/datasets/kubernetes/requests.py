@@ -6,7 +6,7 @@ server rounds each quantity of a new pod up to a thousandth.
 """
 
 import math
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container
 from fractions import Fraction
 from typing import Any, Final
 
@@ -21,17 +21,20 @@ from k8slab.units import amount
 type Amounts = dict[str, int]
 
 _LIMIT: Final = 2**63
+# From this minor version on, a resized pod holds its largest sum, and not the sum of each container's largest request.
+_SEPARATE_SUMS_SINCE: Final = 37
 # kube-scheduler's defaults for a container without a request.
 _DEFAULT_REQUESTS: Final[ExactAmounts] = {CPU: Fraction(100, 1000), MEMORY: Fraction(200 * 2**20)}
 _RUNNING: Final[ResultsByContent[Amounts]] = ResultsByContent()
 
 
-def pod_request(pod: ApiObject, *, bound: bool) -> Amounts:
+def pod_request(pod: ApiObject, *, bound: bool, minor: int = 0) -> Amounts:
     """Return a pod's request by resource, in exact integers.
 
     bound : also count the resources that the kubelet reports, which differ during an in-place resize
+    minor : the minor version of Kubernetes, or 0 if it is unknown
     """
-    return _rounded(pod, pod_total(pod, reported=bound)) | {PODS: 1}
+    return _rounded(pod, pod_total(pod, reported=bound, minor=minor)) | {PODS: 1}
 
 
 def running_labels(pod: ApiObject, reserved: Amounts) -> dict[str, str]:
@@ -64,21 +67,20 @@ def _running_request(pod: ApiObject) -> Amounts:
     return _rounded(pod, total)
 
 
-def pod_adjustments(pod: ApiObject, request: Amounts) -> tuple[Adjustment, ...]:
+def pod_adjustments(pod: ApiObject, request: Amounts, minor: int = 0) -> tuple[Adjustment, ...]:
     """Return, by resource, how kube-scheduler's other request vectors of a pod differ from `request`.
 
     held    : what the pod occupies on its node, including the resources that the kubelet reports
     nonzero : the same with default CPU and memory requests, which is how scores count a bound pod
     scored  : the spec with these defaults, which is how scores count the pod that is being placed
     """
-    held = pod_total(pod, reported=True)
+    held = pod_total(pod, reported=True, minor=minor)
     # A quirk of v1.34: this one vector ignores pod-level resources.
     scored = _rounded(pod, pod_total(pod, defaults=_DEFAULT_REQUESTS, pod_level=False))
     # With pod-level requests, a default applies only to resources that neither the pod nor a container requests.
     unrequested = {resource: default for resource, default in _DEFAULT_REQUESTS.items() if resource not in held}
-    nonzero = _rounded(
-        pod, pod_total(pod, reported=True, defaults=unrequested if _pod_level(pod) else _DEFAULT_REQUESTS)
-    )
+    defaults = unrequested if _pod_level(pod) else _DEFAULT_REQUESTS
+    nonzero = _rounded(pod, pod_total(pod, reported=True, defaults=defaults, minor=minor))
     held_amounts = _rounded(pod, held)
     adjusted = []
     for resource in sorted({*request, *held_amounts, *scored} - {PODS}):
@@ -101,33 +103,27 @@ def default_adjustments(named: Container[str]) -> tuple[Adjustment, ...]:
 
 
 def pod_total(
-    pod: ApiObject, *, reported: bool = False, defaults: ExactAmounts | None = None, pod_level: bool = True
+    pod: ApiObject,
+    *,
+    reported: bool = False,
+    defaults: ExactAmounts | None = None,
+    pod_level: bool = True,
+    minor: int = 0,
 ) -> ExactAmounts:
     """Return a pod's exact request vector.
 
     reported : include the resources that the kubelet reports
     defaults : the request of a container for a resource that it does not specify
     pod_level : let pod-level requests replace those of the containers
+    minor : the minor version of Kubernetes, by whose rule the reported resources count
     """
-    statuses = _reported(pod) if reported else {}
     infeasible = reported and resize_is_infeasible(pod)
-    total: ExactAmounts = {}
-    for container in pod.spec.items("containers"):
-        _add(total, _container_request(container, statuses, infeasible, defaults))
-    sidecars: ExactAmounts = {}
-    peak: ExactAmounts = {}
-    for container in pod.spec.items("initContainers"):
-        if is_sidecar(container):  # keeps running alongside all later containers
-            request = _container_request(container, statuses, infeasible, defaults)
-            _add(total, request)
-            _add(sidecars, request)
-            while_starting = sidecars
-        else:
-            # An ordinary init container runs alongside the sidecars that started before it.
-            while_starting = _container_request(container, {}, False, defaults)
-            _add(while_starting, sidecars)
-        _update_max(peak, while_starting)
-    _update_max(total, peak)
+    if not reported:
+        total = container_total(pod.spec, desired_requests, defaults)
+    elif minor >= _SEPARATE_SUMS_SINCE:
+        total = _largest_sum(pod, infeasible, defaults)
+    else:
+        total = _sum_of_largest(pod, infeasible, defaults)
     if pod_level:
         requests = _pod_level(pod, total)
         # Only API servers that can resize pod-level resources in place store this status.
@@ -137,6 +133,34 @@ def pod_total(
             _update_max(requests, pod.status.quantities("allocatedResources"))
         total |= _for_pod_level(requests)
     _add(total, as_stored(pod, pod.spec.quantities("overhead")))
+    return total
+
+
+def container_total(
+    spec: Fields, amounts_of: Callable[[Fields], ExactAmounts], defaults: ExactAmounts | None = None
+) -> ExactAmounts:
+    """Return the most that the containers of a pod spec have at one time. `defaults` fill in what one lacks."""
+
+    def with_defaults(container: Fields) -> ExactAmounts:
+        return {**(defaults or {}), **amounts_of(container)}
+
+    total: ExactAmounts = {}
+    for container in spec.items("containers"):
+        _add(total, with_defaults(container))
+    sidecars: ExactAmounts = {}
+    peak: ExactAmounts = {}
+    for container in spec.items("initContainers"):
+        amounts = with_defaults(container)
+        if is_sidecar(container):  # keeps running alongside all later containers
+            _add(total, amounts)
+            _add(sidecars, amounts)
+            while_starting = sidecars
+        else:
+            # An ordinary init container runs alongside the sidecars that started before it.
+            while_starting = amounts
+            _add(while_starting, sidecars)
+        _update_max(peak, while_starting)
+    _update_max(total, peak)
     return total
 
 
@@ -184,25 +208,61 @@ def resize_is_infeasible(pod: ApiObject) -> bool:
     return pending is not None and pending.text("reason") == "Infeasible"
 
 
-def _container_request(
-    container: Fields, statuses: Mapping[str, Fields], infeasible: bool, defaults: ExactAmounts | None
-) -> ExactAmounts:
-    """Return a container's request: the maximum of its spec and its status, or only the status if `infeasible`."""
-    requests = effective_requests(container.inside("resources"))
-    status = statuses.get(container.text("name"))
-    if status is not None:
-        if infeasible:
-            requests = {}
-        _update_max(requests, status.inside("resources").quantities("requests"))
-        _update_max(requests, status.quantities("allocatedResources"))
-    return {**defaults, **requests} if defaults else requests
+def desired_requests(container: Fields) -> ExactAmounts:
+    """Return the requests in the spec of a container."""
+    return effective_requests(container.inside("resources"))
 
 
-def _reported(pod: ApiObject) -> dict[str, Fields]:
-    """Return the container statuses that report resources, by container name."""
+def _sum_of_largest(pod: ApiObject, infeasible: bool, defaults: ExactAmounts | None) -> ExactAmounts:
+    """Add up the largest of each container's desired, allocated and running requests, as up to Kubernetes 1.36."""
+    statuses = _statuses(pod)
+    for container in pod.spec.items("initContainers"):
+        if not is_sidecar(container):
+            statuses.pop(container.text("name"), None)
+
+    def largest(container: Fields) -> ExactAmounts:
+        requests = desired_requests(container)
+        status = statuses.get(container.text("name"))
+        if status is not None and status.get("resources") is not None:
+            requests = {} if infeasible else requests
+            _update_max(requests, status.inside("resources").quantities("requests"))
+            _update_max(requests, status.quantities("allocatedResources"))
+        return requests
+
+    return container_total(pod.spec, largest, defaults)
+
+
+def _largest_sum(pod: ApiObject, infeasible: bool, defaults: ExactAmounts | None) -> ExactAmounts:
+    """Return the largest of the sums of desired, allocated and running requests, as from Kubernetes 1.37.
+
+    The source is AggregateContainerRequests in k8s.io/component-helpers/resource/helpers.go.
+    """
+    statuses = _statuses(pod)
+
+    def allocated(container: Fields) -> ExactAmounts:
+        status = statuses.get(container.text("name"))
+        if status is not None and status.get("allocatedResources"):
+            return status.quantities("allocatedResources")
+        return {} if infeasible else desired_requests(container)
+
+    def running(container: Fields) -> ExactAmounts:
+        status = statuses.get(container.text("name"))
+        requests = {} if status is None else status.inside("resources").quantities("requests")
+        return requests or allocated(container)
+
+    sums = [pod.status.quantities("allocatedResources"), pod.status.inside("resources").quantities("requests")]
+    if not all(sums):  # Only a kubelet that can resize pod-level resources reports these sums itself.
+        sums = [container_total(pod.spec, amounts_of, defaults) for amounts_of in (allocated, running)]
+    largest = {} if infeasible else container_total(pod.spec, desired_requests, defaults)
+    for amounts in sums:
+        _update_max(largest, amounts)
+    return largest
+
+
+def _statuses(pod: ApiObject) -> dict[str, Fields]:
+    """Return the status of each container, by name."""
     statuses = pod.status.items("containerStatuses") + pod.status.items("initContainerStatuses")
-    by_name = {status.text("name"): status for status in statuses}
-    return {name: status for name, status in by_name.items() if status.get("resources") is not None}
+    return {status.text("name"): status for status in statuses}
 
 
 def effective_requests(resources: Fields, excluded: Container[str] = ()) -> ExactAmounts:

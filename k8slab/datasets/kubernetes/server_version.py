@@ -33,6 +33,17 @@ def server_version(dump: Dump) -> ServerVersion:
     return ServerVersion()
 
 
+def minor_version(dump: Dump) -> int:
+    """Return 37 for a dump of Kubernetes 1.37, or 0 if its version is unknown."""
+    return minor_of(server_version(dump).version)
+
+
+def minor_of(version: str) -> int:
+    """Return 37 for a version such as "v1.37.0-eks", or 0 for any other text."""
+    match = _VERSION.match(version)
+    return int(match[1]) if match else 0
+
+
 def _image_tags(dump: Dump, component: str) -> Iterator[str]:
     """Yield the image tags of a control plane component. A second scheduler, which is a Deployment, does not count."""
     for pod in dump.of("Pod"):

@@ -7,6 +7,8 @@ import numpy as np
 
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.columns import Codes
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.pod_spec import default_pull_policy
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.plugins import ImageLocality
@@ -20,6 +22,7 @@ from k8slab.simulation.start_delays.image_lists import ImageLists
 from k8slab.simulation.start_delays.needs import ContainerNeeds, FileNeeds, ImageNeeds, Needs
 from k8slab.simulation.start_delays.pods import ListedPod
 from k8slab.simulation.start_delays.settings import ColdStarts, FileTransfers, ImagePulls, SizedItems, StartDelay
+from k8slab.units import counted
 
 
 def build_start_delays(world: World, inputs: RunInputs) -> None:
@@ -58,6 +61,7 @@ def _stage(world: World, setting: StartDelay, templates: Sequence[ListedPod]) ->
     needs: Needs
     if isinstance(setting, ImagePulls):
         needs = ImageNeeds(setting, (image for images in world.cluster.images.values for image in images))
+        _report_pull_policies(templates)
     elif isinstance(setting, FileTransfers):
         needs = FileNeeds(setting, templates)
     else:
@@ -69,6 +73,23 @@ def _stage(world: World, setting: StartDelay, templates: Sequence[ListedPod]) ->
         raise InputError(f"{type(setting).__name__}: no pod needs any {setting.kind}. {remedy}")
     rng = world.streams.generator(f"start delays/{setting.kind}")
     return needs, NodeCaches(setting, world.kubelets.is_reachable, rng)
+
+
+def _report_pull_policies(templates: Sequence[ListedPod]) -> None:
+    """Report the images of manifests for which the kubelet asks the registry at each start of a container."""
+    images = {
+        image: None
+        for spec in dict.fromkeys(pod.spec for pod in templates)
+        for image in spec.images
+        if dict(spec.pull_policies).get(image, default_pull_policy(image)) == "Always"
+    }
+    if images:
+        message = (
+            f"ImagePulls: imagePullPolicy is Always for {counted(len(images), 'image')}, such as "
+            f"{next(iter(images))!r}, as it is by default without a tag or with the tag latest. The run treats it as "
+            "IfNotPresent, so it leaves out the request to the registry at each start."
+        )
+        emit_warnings([Notice("pull-policy", message, len(images))])
 
 
 def _image_lists(world: World, stages: Sequence[Stage]) -> ImageLists | None:

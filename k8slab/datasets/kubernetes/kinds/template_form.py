@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
 
+from k8slab.domain.pod_spec import default_pull_policy
 from k8slab.errors import InputError
 from k8slab.units import parse_quantity
 
@@ -70,7 +71,9 @@ def canonical(value: Any, field: str = "spec") -> Any:
         elif key in _SELECTOR_FIELDS and form == {}:
             is_set = True  # An empty selector selects everything, but a missing selector selects nothing.
         else:
-            default = _pull_policy(value) if key == "imagePullPolicy" else _DEFAULTS_BY_PARENT.get((field, key))
+            default = _DEFAULTS_BY_PARENT.get((field, key))
+            if key == "imagePullPolicy":
+                default = default_pull_policy(str(value.get("image")))
             is_set = form not in (*_EMPTY, default, _DEFAULTS.get(key))
         if is_set:
             fields[str(key)] = form
@@ -83,13 +86,6 @@ def canonical(value: Any, field: str = "spec") -> Any:
 def digest(form: Any) -> str:
     """Return a short hash of a canonical form."""
     return hashlib.sha256(json.dumps(form, sort_keys=True, default=str).encode()).hexdigest()[:10]
-
-
-def _pull_policy(container: Mapping[str, Any]) -> str:
-    """Return the imagePullPolicy that the API server gives to a container without one."""
-    reference, _, image_digest = str(container.get("image")).partition("@")
-    tag = reference.rpartition("/")[2].partition(":")[2]
-    return "Always" if tag == "latest" or not (tag or image_digest) else "IfNotPresent"
 
 
 def _milli(quantity: Any) -> Any:
