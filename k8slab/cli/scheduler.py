@@ -18,6 +18,7 @@ from k8slab.errors import InputError
 lazy from k8slab.application.cluster_scheduler.scheduler import ClusterScheduler, SchedulerSettings
 lazy from k8slab.application.scheduling.observer import SchedulerObserver
 lazy from k8slab.datasets.kubernetes.pruning import ObjectShrinker
+lazy from k8slab.datasets.kubernetes.server_version import minor_of
 lazy from k8slab.datasets.live.cache import ClusterCache
 lazy from k8slab.infrastructure.addresses import LOOPBACK
 lazy from k8slab.infrastructure.clocks import WallClock
@@ -104,7 +105,7 @@ def scheduler_command(
         )
         if not bind:
             print_message("This is a dry run: nothing is written. Add --bind to bind the pods.")
-        new_cache = partial(ClusterCache, scheduler_name, dry_run=not bind, clock=WallClock())
+        new_cache = partial(ClusterCache, scheduler_name, dry_run=not bind, clock=WallClock(), minor=minor_of(version))
         scheduler = ClusterScheduler(api, new_cache, settings, WallClock(), observer=observer)
         with _logging_to_terminal(), _stop_on_signal() as stop:
             scheduler.run(stop, once=once)

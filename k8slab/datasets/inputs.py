@@ -26,6 +26,7 @@ from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, PodReader, is_finished, node_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.separate_pods import with_default_selectors
+from k8slab.datasets.kubernetes.server_version import minor_version
 from k8slab.datasets.kubernetes.sources import (
     STREAM_BYTES,
     Source,
@@ -300,7 +301,7 @@ class _Inputs:
     def _running_workload(self, pods: list[ApiObject]) -> Workload:
         source = f"{self.dump.origin}: {counted(len(pods), 'running pod')}, placed again"
         current = Codes.of(node if self._nodes.names.row(node) >= 0 else None for node in map(node_of, pods))
-        columns = pod_columns(pods, PodReader(bound=True), source)
+        columns = pod_columns(pods, PodReader(bound=True, minor=minor_version(self.dump)), source)
         return Workload.of(**columns, current_nodes=current if current.values else None)
 
     def _cluster_with(self, pods: list[ApiObject], listed: set[str]) -> Cluster:

@@ -39,6 +39,7 @@ from k8slab.datasets.kubernetes.pods import (
 )
 from k8slab.datasets.kubernetes.selection import in_arrival_order, is_scheduled_by, pending_pods, report_unmodeled
 from k8slab.datasets.kubernetes.separate_pods import left_out_notices, with_default_selectors
+from k8slab.datasets.kubernetes.server_version import minor_version
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.notices import Notice
@@ -94,7 +95,7 @@ def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns
     found = f"{counted(len(names), 'node')}, {counted(count_pods(bound), 'bound pod')}"
     if nominated:
         found += f", {counted(len(nominated), 'nominated pod')}"
-    assigned = dump.reused(AssignedPods, nodes.schema, bound, nominated)
+    assigned = dump.reused(AssignedPods, nodes.schema, bound, nominated, minor_version(dump))
     columns = assigned.columns_on(nodes)
     for key in ("bound", "nominated"):
         if columns[key]:  # These hold workload columns, or None if there are no such pods.
@@ -167,7 +168,7 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
         (count_pods(all_pods) - count_pods(candidates), "other pod", ""),
     )
     description = f"{dump.origin}: {counted(count_pods(pods), noun)}{skipped}"
-    columns = pod_columns(pods, PodReader(keep_node=which == "given"), description)
+    columns = pod_columns(pods, PodReader(keep_node=which == "given", minor=minor_version(dump)), description)
     report_unmodeled(pods, nodes, dump.report)
     notices = []
     try:

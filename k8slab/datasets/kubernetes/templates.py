@@ -115,6 +115,13 @@ def same_template(new: ApiObject, old: ApiObject) -> bool:
     return _as_written(new) == _as_written(old) or _identity(new) == _identity(old)
 
 
+def same_pod_spec(new: ApiObject, old: ApiObject) -> bool:
+    """Return whether two template pods have equal specs, whatever their labels and annotations."""
+    _, new_spec, _, new_digests = _identity(new)
+    _, old_spec, _, old_digests = _identity(old)
+    return bool(new_spec == old_spec and new_digests.partition("-")[0] == old_digests.partition("-")[0])
+
+
 def same_pruned_annotations(new: ApiObject, old: ApiObject) -> bool:
     """Return whether two template pods agree in the annotations that a snapshot keeps only as a digest."""
     # The last entry of an identity is a text of digests. The digest of the annotations follows its first "-".

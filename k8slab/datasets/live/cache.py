@@ -82,6 +82,8 @@ class ClusterCache:
         Whether no binding is sent, so that an assumption must outlast new versions of its pod.
     clock : TimePort, optional
         Real time. Without it, the start times of pods are lost, by which preemption and plugins tell their age.
+    minor : int, default 0
+        The server's minor version, or 0 if it is unknown. It decides what a pod holds during a resize.
 
     Attributes
     ----------
@@ -94,8 +96,11 @@ class ClusterCache:
     kinds: Sequence[str] = CACHED_KINDS
     optional_kinds: Sequence[str] = OPTIONAL_KINDS
 
-    def __init__(self, scheduler_name: str, *, dry_run: bool = False, clock: TimePort | None = None) -> None:
+    def __init__(
+        self, scheduler_name: str, *, dry_run: bool = False, clock: TimePort | None = None, minor: int = 0
+    ) -> None:
         self._clock = clock
+        self._minor = minor
         self.state = self._new_state(None)
         self.revision = 0
         self._scheduler_name = scheduler_name
@@ -112,7 +117,11 @@ class ClusterCache:
         # The server's form of each patched object, and the patch.
         self._patches: dict[ObjectKey, tuple[StoredObject, Body]] = {}
         self._nodes = NodeRows(self.state, self._objects["Node"], self._require)
-        self._readers = {False: PodReader(), True: PodReader(bound=True)}
+        self._readers = self._new_readers()
+
+    def _new_readers(self) -> dict[bool, PodReader]:
+        """Return readers for pending and for bound pods, by the rules of the server's minor version."""
+        return {False: PodReader(), True: PodReader(bound=True, minor=self._minor)}
 
     # -- Collecting changes ------------------------------------------------------------
 
@@ -366,7 +375,7 @@ class ClusterCache:
             state.compact()
             for pod in self._pods.values():
                 pod.row = new_rows[pod.row]
-            self._readers = {False: PodReader(), True: PodReader(bound=True)}
+            self._readers = self._new_readers()
             self.revision += 1
 
     # -- Pods to schedule --------------------------------------------------------------

@@ -28,6 +28,7 @@ from k8slab.kernels.pod_autoscaling.horizontal_columns import (
     MAX_INT32,
     MAX_INT64,
     MISSING,
+    NO_CONDITION,
     NO_METRICS,
     READY,
     REQUESTED,
@@ -153,9 +154,9 @@ def decide_all(now_ns, rules, metrics, counts, memory, verdict):
         if not memory.seen[h]:
             memory.seen[h] = True
             _record_recommendation(h, spec, now_ns, memory)
-        if spec == 0 and rules.min_replicas[h] != 0:
+        if spec == 0 and not _leaves_zero(h, rules):
             verdict.outcome[h] = DISABLED
-        elif spec < rules.min_replicas[h] or spec > rules.max_replicas[h]:
+        elif 0 < spec < rules.min_replicas[h] or spec > rules.max_replicas[h]:
             verdict.outcome[h] = BOUND
             verdict.desired[h] = min(max(spec, rules.min_replicas[h]), rules.max_replicas[h])
             verdict.steady[h] = False
@@ -164,6 +165,14 @@ def decide_all(now_ns, rules, metrics, counts, memory, verdict):
         else:
             _decide_from_metrics(h, now_ns, rules, metrics, counts, memory, verdict)
         _set_reasons(h, rules, metrics, verdict)
+
+
+@inlined_kernel
+def _leaves_zero(h, rules):
+    """Return whether an autoscaler acts on a target without replicas."""
+    if h < rules.scaled_to_zero.shape[0] and rules.scaled_to_zero[h] != NO_CONDITION:
+        return rules.scaled_to_zero[h] == 1
+    return rules.min_replicas[h] == 0
 
 
 @inlined_kernel
@@ -447,6 +456,8 @@ def _limit(h, now_ns, rules, memory, verdict):
         floor, reason = (allowed, DOWN_LIMIT) if min_replicas < allowed else (min_replicas, TOO_FEW)
         if replicas < floor:
             replicas, verdict.limit[h] = floor, reason
+    if spec == 0:  # The minimum may have been raised since the autoscaler scaled to zero.
+        replicas = max(replicas, min_replicas)
     verdict.desired[h] = replicas
     if replicas != spec or verdict.limit[h] == UP_LIMIT or verdict.limit[h] == DOWN_LIMIT:
         verdict.steady[h] = False

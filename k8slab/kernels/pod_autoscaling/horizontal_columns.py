@@ -26,6 +26,8 @@ GOT_SCALE, READY, DOWN_STABILIZED, UP_STABILIZED, RESCALED, WRITE_FAILED = 0, 1,
 UNKNOWN_REASON, VALID, SCALING_DISABLED, AMBIGUOUS_SELECTOR, FIRST_FAILURE = 0, 1, 2, 3, 4
 LIMIT_REASON = 1
 UP, DOWN = 0, 1
+# In HpaRules.scaled_to_zero: the controller does not keep this condition.
+NO_CONDITION = -1
 # Columns of HpaCounts.sums.
 COUNTED, UNREADY, MISSING, USED, REQUESTED, REQUESTED_UNREADY, REQUESTED_MISSING, ASSUMED_MISSING = range(8)
 MAX_INT32 = 2**31 - 1
@@ -173,6 +175,7 @@ class HpaRules(NamedTuple):
     periods_ns : int64[3]  CPU initialization period, initial readiness delay, sample window
     stateful   : bool[H]   the target is a StatefulSet, whose status.replicas includes terminating pods. Empty in older
                  pickles
+    scaled_to_zero : int8[H]  the condition ScaledToZero: 1 if true, 0 if not, or NO_CONDITION. Empty in older pickles
     """
 
     min_replicas: Ints
@@ -189,6 +192,7 @@ class HpaRules(NamedTuple):
     minimum: float
     periods_ns: Ints
     stateful: Mask = np.zeros(0, dtype=np.bool_)
+    scaled_to_zero: Bytes = np.zeros(0, dtype=np.int8)
 
 
 class HpaHistory(NamedTuple):

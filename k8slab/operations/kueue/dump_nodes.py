@@ -10,6 +10,7 @@ from k8slab.datasets.kubernetes.columns import node_table
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import PodReader, is_finished, node_of
+from k8slab.datasets.kubernetes.server_version import minor_version
 from k8slab.datasets.kueue.topology import assigned_domains
 from k8slab.domain.kueue.config import KueueConfig
 from k8slab.domain.kueue.nodes import Assigned, Nodes, NodeUsage, Placement
@@ -30,7 +31,7 @@ def read_nodes(dump: Dump, config: KueueConfig) -> NodeUsage:
     assigned = [obj for obj in dump.kueue_objects("Workload") if holds_quota(obj) and _assignments(obj, config)]
     owned = set(owned_objects(assigned, dump))
     names = {(obj.namespace, obj.name) for obj in assigned}
-    reader = PodReader(bound=True)
+    reader = PodReader(bound=True, minor=minor_version(dump))
     for pod in dump.of("Pod"):
         row = table.names.row(node_of(pod))
         is_assigned = pod in owned or (pod.namespace, pod.metadata.inside("annotations").text(_WORKLOAD)) in names

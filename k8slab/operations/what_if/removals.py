@@ -13,6 +13,7 @@ from k8slab.datasets.kubernetes.requests import (
     effective_requests,
     pod_request,
 )
+from k8slab.datasets.kubernetes.server_version import minor_version
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.admission.resource_lists import exceeded
 from k8slab.domain.notices import Notice
@@ -34,6 +35,7 @@ def unevaluated_moves(
     workloads = {pod.full_name: item for item in adoption.workloads for pod in item.pods}
     checks = AffectedPodChecks(dump, adoption, schedulers)
     quotas = dump.of("ResourceQuota")
+    minor = minor_version(dump)
     moved = []
     differences = {}
     for name in moves["pod"]:
@@ -44,7 +46,7 @@ def unevaluated_moves(
         pod = dump.get("Pod", name)
         if item is None or pod is None:
             continue
-        if difference := _difference(pod, item) or _quota_refusal(pod, quotas):
+        if difference := _difference(pod, item, minor) or _quota_refusal(pod, quotas):
             differences[item.controller.title] = difference
     report_gated_pods(moved, dump, checks.report)
     for title, difference in differences.items():
@@ -52,7 +54,7 @@ def unevaluated_moves(
     return tuple(verdict.unevaluated(checks.report.notices()))
 
 
-def _difference(pod: ApiObject, item: AdoptedWorkload) -> str:
+def _difference(pod: ApiObject, item: AdoptedWorkload, minor: int) -> str:
     """Return why the replacement of a pod may not run where the pod itself fits, or ""."""
     if item.part.rejection:
         return item.part.rejection
@@ -62,7 +64,7 @@ def _difference(pod: ApiObject, item: AdoptedWorkload) -> str:
     affinity = canonical(template.inside("affinity", "nodeAffinity").content)
     if affinity and affinity != canonical(pod.spec.inside("affinity", "nodeAffinity").content):
         return "its template has another node affinity"
-    held = pod_request(pod, bound=True)
+    held = pod_request(pod, bound=True, minor=minor)
     wanted = {resource: amount(resource, parse_quantity(value)) for resource, value in item.part.requests.items()}
     larger = [resource for resource in wanted if wanted[resource] > held.get(resource, 0)]
     if not larger:

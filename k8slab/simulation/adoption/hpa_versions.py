@@ -23,10 +23,12 @@ _AMOUNTS: Final = {"AverageUtilization": "Utilization", "AverageValue": "Average
 
 
 def as_version_2(hpa: ApiObject) -> ApiObject:
-    """Return the object, and the one that it is applied over, with the metrics and behavior of autoscaling/v2."""
+    """Return the object, and the one that it is applied over, with the further fields of autoscaling/v2."""
     spec = {**hpa.spec.content, "metrics": _metrics(hpa.spec, "metrics", "metrics", "target")}
     current = _metrics(hpa.status, "currentMetrics", "current-metrics", "current")
     status = {**hpa.status.content, "currentMetrics": current}
+    if status.get("conditions") is None:
+        status["conditions"] = _annotation(hpa, "conditions").get("conditions")
     spec.pop("targetCPUUtilizationPercentage", None)
     status.pop("currentCPUUtilizationPercentage", None)
     if spec.get("behavior") is None:

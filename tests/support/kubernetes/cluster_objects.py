@@ -11,6 +11,13 @@ def node(name, zone="a", cpu="4", labels=None, **spec):
     return {"kind": "Node", "metadata": {"name": name, "labels": labels}, "spec": spec, "status": status}
 
 
+def node_of_version(minor, name="a", **fields):
+    """Return a node whose kubelet shows the minor version of the cluster. The version 0 is unknown."""
+    made = node(name, **fields)
+    made["status"]["nodeInfo"] = {"kubeletVersion": f"v1.{minor}.0" if minor else ""}
+    return made
+
+
 def pod_spec(cpu="1", limits=None, **spec):
     resources = {"requests": {"cpu": cpu, "memory": "1Gi"}, **({"limits": limits} if limits else {})}
     return {"containers": [{"name": "main", "image": "app:1", "resources": resources}], **spec}

@@ -21,11 +21,11 @@ class Use(Enum):
 
 
 class Field(NamedTuple):
-    """A field's use, the fields of its value or list items if they are classified, and a value that has no effect."""
+    """A field's use, the fields of its value or list items if they are classified, and the values without effect."""
 
     use: Use
     fields: Schema | None = None
-    default: Any = None
+    defaults: tuple[Any, ...] = ()
 
 
 type Schema = dict[str, Field]
@@ -42,7 +42,8 @@ def classify(
 ) -> Schema:
     """Return the schema of an object. Each string lists field names, separated by spaces.
 
-    not_modeled : may instead map each name to its default, a value that needs no notice
+    not_modeled : may instead map each name to its default, a value that needs no notice, or to a tuple of the
+                  defaults of several versions
     nested      : the modeled fields that are objects or lists of objects, each with its schema, or None to leave its
                   content unchecked
     """
@@ -51,9 +52,13 @@ def classify(
         **dict.fromkeys(modeled.split(), Field(Use.MODELED)),
         **dict.fromkeys(irrelevant.split(), Field(Use.IRRELEVANT)),
         **dict.fromkeys(reported.split(), Field(Use.REPORTED)),
-        **{name: Field(Use.NOT_MODELED, default=default) for name, default in defaults.items()},
+        **{name: Field(Use.NOT_MODELED, defaults=_as_tuple(default)) for name, default in defaults.items()},
         **{name: Field(Use.MODELED, fields) for name, fields in nested.items()},
     }
+
+
+def _as_tuple(value: Any) -> tuple[Any, ...]:
+    return value if isinstance(value, tuple) else (value,)
 
 
 def _object(spec: Schema, status: Schema | None = None) -> Schema:
@@ -411,8 +416,9 @@ SCHEMAS: Final = {
         classify(
             "minMember schedulingPolicy schedulingConstraints",
             irrelevant="podGroupTemplateRef workloadRef scheduleTimeoutSeconds",
-            not_modeled={"queue": "default", "disruptionMode": "Pod"}
-            | dict.fromkeys(("priority", "priorityClassName", "resourceClaims")),
+            not_modeled={"queue": "default", "disruptionMode": ("Pod", {"single": {}})}
+            | {"preemptionPolicy": "PreemptLowerPriority"}
+            | dict.fromkeys(("priority", "priorityClassName", "resourceClaims", "parentCompositePodGroupName")),
             reported="minResources minTaskMember networkTopology subGroupPolicy",
         )
     ),
@@ -431,6 +437,7 @@ SCHEMAS: Final = {
             "attachRequired storageCapacity",
             irrelevant="fsGroupPolicy nodeAllocatableUpdatePeriodSeconds podInfoOnMount "
             "requiresRepublish seLinuxMount serviceAccountTokenInSecrets tokenRequests volumeLifecycleModes",
+            not_modeled="preventPodSchedulingIfMissing",
         )
     ),
     "CSINode": _object(

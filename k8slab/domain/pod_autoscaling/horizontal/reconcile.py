@@ -70,13 +70,14 @@ class ScaleTarget:
     """The scale subresource and the pods that its selector matches.
 
     `selector_fault` is InvalidSelector or AmbiguousSelector if the selector prevents reading metrics, and otherwise
-    empty.
+    empty. `scaled_to_zero` is the autoscaler's condition ScaledToZero, or None before Kubernetes 1.36, which lacks it.
     """
 
     spec_replicas: int
     status_replicas: int
     pods: Sequence[ScaledPod] = ()
     selector_fault: str = ""
+    scaled_to_zero: bool | None = None
 
 
 @dataclass(frozen=True)
@@ -114,9 +115,10 @@ def decide(
         # This initial recommendation prevents a restarted controller from scaling down immediately.
         memory = replace(memory, recommendations=(Recommendation(spec, now_ns),))
     decision = HpaDecision(spec, False, {"AbleToScale": Condition("True", "SucceededGetScale")}, memory)
-    if spec == 0 and hpa.min_replicas != 0:
+    leaves_zero = hpa.min_replicas == 0 if target.scaled_to_zero is None else target.scaled_to_zero
+    if spec == 0 and not leaves_zero:
         return _inactive(decision, "ScalingDisabled")
-    if not hpa.min_replicas <= spec <= hpa.max_replicas:
+    if spec != 0 and not hpa.min_replicas <= spec <= hpa.max_replicas:
         bound = min(max(spec, hpa.min_replicas), hpa.max_replicas)
         return replace(decision, desired_replicas=bound, rescale=True)
     if target.selector_fault:
@@ -232,10 +234,12 @@ def _normalize(
         "ScalingActive": Condition("True", "ValidMetricFound"),
         "ScalingLimited": Condition(str(limited.replicas != stabilized.replicas), limited.reason),
     }
+    # The minimum may have been raised since the autoscaler scaled to zero.
+    replicas = max(limited.replicas, hpa.min_replicas) if spec == 0 else limited.replicas
     return replace(
         decision,
-        desired_replicas=limited.replicas,
-        rescale=limited.replicas != spec,
+        desired_replicas=replicas,
+        rescale=replicas != spec,
         conditions=conditions,
         memory=replace(decision.memory, recommendations=stabilized.log),
     )

@@ -10,6 +10,7 @@ from k8slab.datasets.kubernetes.kinds.custom import WORKLOAD_KINDS, kueue_integr
 from k8slab.datasets.kubernetes.kinds.merging import RESTARTED_AT, as_manifest, merged
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import is_finished
+from k8slab.datasets.kubernetes.server_version import minor_version
 from k8slab.datasets.kubernetes.sources import Item
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.kueue.config import QUEUE_LABEL
@@ -135,12 +136,14 @@ def _accepted_pods(applied: list[ApiObject], before: Dump, dump: Dump) -> list[A
     """Undo the manifests that the API server refuses. Return the new pods and the template pods of the others."""
     pods = []
     refused = set()
+    minor = minor_version(before)
+    autoscalers = before.of("HorizontalPodAutoscaler")
     for obj in applied:
         old = before.get(obj.kind, obj.full_name)
         if obj.kind in _RESTARTABLE and obj.previous is None and old is not None:
             obj = replace(obj, previous=old)  # A dump that was written by hand has no uids.
             dump.put(obj)
-        if reason := refusal(obj):
+        if reason := refusal(obj, minor, autoscalers):
             dump.report.add("refused-manifest", f"{obj.title} ({reason})")
             dump.restore(obj, before)
             refused.add(source_title(obj))

@@ -6,7 +6,8 @@ code is listed there as evaluated. So a new kind, field or notice is unevaluated
 | Module | Checks |
 |---|---|
 | `applied_objects` | API versions, the fields of custom kinds, and updates of existing objects |
-| `workloads` | Controllers that the API server refuses, and references to what the dump lacks |
+| `workloads` | Controllers and autoscalers that the API server refuses, and references to what the dump lacks |
+| `resources`, `job_templates` | Its rules for requests and limits, and for the updates of Jobs |
 | `components` | Autoscalers, schedulers and other controllers that a change installs or instructs |
 | `containers` | Mounts without a volume, and amounts of memory without a unit |
 | `resized_claims` | New sizes of existing claims |

@@ -66,6 +66,7 @@ _DEFAULTS: Final[Mapping[str, object]] = {
     "globalDefault": False,
     "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": {"averageUtilization": 80}}}],
     "preemptionPolicy": "PreemptLowerPriority",
+    "preventPodSchedulingIfMissing": False,
     "volumeBindingMode": "Immediate",
 }
 # What follows from an object of these kinds, for messages.

@@ -1,6 +1,6 @@
 """Find the applied manifests that the API server refuses, or whose pods need something that the dump lacks."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from k8slab.datasets.kubernetes.admission import Admission
@@ -9,22 +9,25 @@ from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.claims.pods import pod_claims
 from k8slab.datasets.kubernetes.columns import node_table
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, node_of
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.datasets.kubernetes.requests import all_containers
 from k8slab.datasets.kubernetes.selection import report_unmodeled
-from k8slab.datasets.kubernetes.templates import same_template, template_pod, with_metadata
+from k8slab.datasets.kubernetes.server_version import minor_version
+from k8slab.datasets.kubernetes.templates import template_pod, with_metadata
 from k8slab.datasets.kubernetes.tiny_amounts import report_tiny_limits, report_tiny_requests
-from k8slab.domain.admission.resource_lists import exceeded
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.selectors import selects
 from k8slab.operations.what_if.checks.containers import missing_volume
+from k8slab.operations.what_if.checks.job_templates import is_allowed_update
 from k8slab.operations.what_if.checks.pod_security import unsafe_sysctls
+from k8slab.operations.what_if.checks.resources import invalid_resources
+from k8slab.simulation.adoption.horizontal import metric_entries
+from k8slab.simulation.adoption.hpa_versions import as_version_2
 from k8slab.units import joined
 
 # The fields of a spec that the API server does not allow to change, besides the selector, with their defaults.
@@ -32,6 +35,8 @@ _IMMUTABLE: Final = {
     "StatefulSet": {"serviceName": "", "podManagementPolicy": "OrderedReady"},
     "Job": {"completionMode": "NonIndexed"},
 }
+# From this minor version on, the feature gate HPAScaleToZero is on by default.
+_SCALE_TO_ZERO_SINCE: Final = 37
 
 
 class _Reference(NamedTuple):
@@ -53,12 +58,13 @@ def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers:
         _check_reference(reference, pods, before, after)
     _check_sysctls(pods, before, report)
     admission = Admission(after)
+    minor = minor_version(before) if pods else 0
     for pod in pods:
         if conflict := admission.preset_conflict(pod):
             report.add("preset-field", f"{(pod.controller or pod).title} ({conflict})")
         report_tiny_limits(pod, report)
         report_tiny_requests(pod, report)
-        if pod.controller is None and (reason := _invalid_resources(pod.spec) or missing_volume(pod.spec)):
+        if pod.controller is None and (reason := invalid_resources(pod.spec, minor) or missing_volume(pod.spec)):
             report.add("refused-manifest", f"{pod.title} ({reason})")
         if pod.controller is None and node_of(pod):  # The kubelet may reject it.
             report.add("unmodeled-field", f"spec.nodeName in {pod.title}")
@@ -115,8 +121,14 @@ def _missing_volume(obj: ApiObject) -> str:
     return missing_volume(obj.spec.inside("template", "spec"), claims)
 
 
-def refusal(obj: ApiObject) -> str:
-    """Return why the API server would not store an applied controller, or ""."""
+def refusal(obj: ApiObject, minor: int = 0, autoscalers: Iterable[ApiObject] = ()) -> str:
+    """Return why the API server would not store an applied controller or autoscaler, or "".
+
+    minor       : its minor version, or 0 if that is unknown. Only what every recent version refuses then counts
+    autoscalers : the HorizontalPodAutoscalers that it has stored
+    """
+    if obj.kind == "HorizontalPodAutoscaler":
+        return _invalid_minimum(as_version_2(obj), minor, autoscalers)
     if obj.kind not in CONTROLLER_KINDS or obj.kind == "ReplicationController":
         return ""
     if not obj.spec.inside("template", "spec").items("containers"):
@@ -127,26 +139,22 @@ def refusal(obj: ApiObject) -> str:
     is_policy_allowed = restart_policy != "Always" if obj.kind == "Job" else restart_policy == "Always"
     if restart_policy and not is_policy_allowed and not _is_ray_group(obj):
         return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
-    if reason := _invalid_resources(obj.spec.inside("template", "spec")) or _missing_volume(obj):
+    if reason := invalid_resources(obj.spec.inside("template", "spec"), minor) or _missing_volume(obj):
         return reason
-    changed = [] if obj.previous is None else list(_changed_immutable_fields(obj.previous, obj))
+    changed = [] if obj.previous is None else list(_changed_immutable_fields(obj.previous, obj, minor))
     return f"{joined(changed)} cannot be changed" if changed else ""
 
 
-def _invalid_resources(pod: Fields) -> str:
-    """Return why the API server refuses the requests and limits in a pod spec, or ""."""
-    for container in all_containers(pod):
-        name = container.text("name")
-        requests = container.inside("resources").quantities("requests")
-        limits = container.inside("resources").quantities("limits")
-        if too_large := list(exceeded(requests, limits)):
-            return f"the {too_large[0]} request of container {name} exceeds its limit"
-        for resource, amount in {**limits, **requests}.items():
-            is_extended = "/" in resource and "kubernetes.io/" not in resource
-            if is_extended and amount.denominator != 1:
-                return f"the {resource} of container {name} must be an integer"
-            if (is_extended or resource.startswith("hugepages-")) and limits.get(resource) != amount:
-                return f"the {resource} request of container {name} needs an equal limit"
+def _invalid_minimum(hpa: ApiObject, minor: int, stored: Iterable[ApiObject]) -> str:
+    """Return why an autoscaler cannot have the minimum 0, or ""."""
+    if hpa.spec.get("minReplicas") != 0:
+        return ""
+    if not any(entry.text("type") in ("Object", "External") for entry in metric_entries(hpa)):
+        return "minReplicas 0 needs an Object or External metric"
+    # A stored autoscaler with that minimum shows that the feature gate is on.
+    is_in_use = any(other.spec.get("minReplicas") == 0 for other in stored)
+    if 0 < minor < _SCALE_TO_ZERO_SINCE and not is_in_use:
+        return f"minReplicas 0 needs Kubernetes 1.{_SCALE_TO_ZERO_SINCE} or the feature gate HPAScaleToZero"
     return ""
 
 
@@ -154,7 +162,7 @@ def _selector(obj: ApiObject) -> Selector:
     return parse_selector(obj.spec.get("selector"), obj.spec.where("selector")) or ()
 
 
-def _changed_immutable_fields(old: ApiObject, new: ApiObject) -> Iterator[str]:
+def _changed_immutable_fields(old: ApiObject, new: ApiObject, minor: int) -> Iterator[str]:
     for key, default in _IMMUTABLE.get(new.kind, {}).items():
         if (old.spec.get(key) or default) != (new.spec.get(key) or default):
             yield f"spec.{key}"
@@ -165,11 +173,8 @@ def _changed_immutable_fields(old: ApiObject, new: ApiObject) -> Iterator[str]:
     is_fixed_job = new.kind == "Job" and new.spec.text("completionMode") != "Indexed"  # An indexed Job is elastic.
     if is_fixed_job and new.spec.get("completions") not in (None, old.spec.get("completions") or 1):
         yield "spec.completions"
-    if new.kind == "Job" and not old.spec.flag("suspend"):
-        # The API server adds labels to the template of a Job.
-        stored = template_pod(old)
-        if not same_template(with_metadata(template_pod(new), stored.labels), stored):
-            yield "spec.template"
+    if new.kind == "Job" and not is_allowed_update(old, new, minor):
+        yield "spec.template"
 
 
 def _claim_sizes(stateful_set: ApiObject) -> list[object]:
