@@ -39,7 +39,7 @@ from k8slab.simulation.workloads.usage_input import usage_summary, with_usage
 from k8slab.units import counted, format_duration, joined
 lazy from k8slab.analysis.runtime.record import RunRecord
 lazy from k8slab.datasets import Cluster
-lazy from k8slab.domain.health.probe_times import Probes
+lazy from k8slab.domain.health.probe_times import Probes, timeout_ns_of
 lazy from k8slab.domain.notices import Notice
 lazy from k8slab.policies import Policy
 lazy from k8slab.simulation.runtime.settings import RunInputs
@@ -221,7 +221,7 @@ def _probes_sentence(adopted: Mapping[str, Probes]) -> str:
     for name, probes in islice(adopted.items(), _MAX_NAMED):
         phrases = [
             f"a {probe.kind.value} probe every {probe.period_seconds} s with a failure threshold of "
-            f"{probe.failure_threshold}"
+            f"{probe.failure_threshold} and a timeout of {timeout_ns_of(probes, probe.kind) / 1e9:g} s"
             for probe in (probes.liveness, probes.readiness)
             if probe is not None
         ]

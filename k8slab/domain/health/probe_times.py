@@ -163,7 +163,7 @@ def _transitions(
 ) -> Iterator[tuple[int, ProbeResult]]:
     """Yield (time, result) for each change in the state of one of the probes, which begins at `from_ns`."""
     from_ns = max(from_ns, history.started_ns + probe.initial_delay_seconds * SECOND_NS, history.worker_ns)
-    timeout_ns = _timeout_ns(probes, probe.kind) if history.hangs else 0
+    timeout_ns = timeout_ns_of(probes, probe.kind) if history.hangs else 0
     thresholds = {_SUCCESS: probe.success_threshold, _FAILURE: probe.failure_threshold}
     state, run_result, run_length = INITIAL_RESULT[probe.kind], None, 0
     for result, first_ns, step_ns, end_ns in _results(history, from_ns, probe.period_seconds * SECOND_NS, timeout_ns):
@@ -178,7 +178,8 @@ def _transitions(
         run_length += -(-(end_ns - first_ns) // step_ns)
 
 
-def _timeout_ns(probes: Probes, kind: ProbeKind) -> int:
+def timeout_ns_of(probes: Probes, kind: ProbeKind) -> int:
+    """Return the timeout of one of the probes."""
     seconds = probes.timeouts_s[kind] if isinstance(probes, ProbesWithOwnTimeouts) else probes.timeout_seconds
     return round(min(seconds * SECOND_NS, NEVER))
 

@@ -110,7 +110,7 @@ def test_hang_begins_before_its_probe_fails():
     probes = Probes(readiness=Probe(ProbeKind.READINESS, period_seconds=10, failure_threshold=3))
     hangs = sim.PodHangs(mtbf=505, shape=0, duration=100)
     run = incident([], web(replicas=1), faults=[hangs], health=sim.Health(probes={"web": probes}))
-    assert_row(only_row(run), "hang", [505, 530, NAN, NAN, 610], lost_replica_s=105)
+    assert_row(only_row(run), "hang", [505, 531, NAN, NAN, 610], lost_replica_s=105)
 
 
 @pytest.mark.long

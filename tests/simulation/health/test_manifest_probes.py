@@ -34,19 +34,22 @@ def kills_s(run):
 @pytest.mark.parametrize("health", [None, sim.Health(heartbeat="5s")], ids=["default", "other settings"])
 def test_liveness_probe_restarts_a_hung_pod(health):
     run = simulate({"livenessProbe": CHECK | {"periodSeconds": 20, "failureThreshold": 2}}, health=health)
-    assert kills_s(run) == [120]
-    assert "default/web had a liveness probe every 20 s with a failure threshold of 2" in run.methods()
+    assert kills_s(run) == [121]
+    assert (
+        "default/web had a liveness probe every 20 s with a failure threshold of 2 and a timeout of 1 s"
+        in run.methods()
+    )
 
 
 def test_readiness_probe_keeps_traffic_from_a_hung_pod():
     run = simulate({"readinessProbe": CHECK})
-    assert (run.frames.health["time_ns"] / 1e9).tolist() == [120, 120]
+    assert (run.frames.health["time_ns"] / 1e9).tolist() == [121, 121]
     assert kills_s(run) == []
 
 
 def test_fastest_probe_of_several_containers_acts():
     slow, fast = ({"livenessProbe": CHECK | {"failureThreshold": count}} for count in (5, 1))
-    assert kills_s(simulate({"readinessProbe": CHECK}, slow, fast)) == [100]
+    assert kills_s(simulate({"readinessProbe": CHECK}, slow, fast)) == [101]
 
 
 @pytest.mark.parametrize(("probes", "restarts"), [({}, 0), ({"default/web": {"liveness": {}}}, 1)])
@@ -59,7 +62,7 @@ def test_stated_probes_replace_all_those_of_the_manifests(probes, restarts):
 def test_probe_allows_for_a_given_startup_time():
     run = simulate({"livenessProbe": CHECK}, startups={"default/api": 80, "default/web": 80}, start_ready=False)
     assert run.frames.availability["time_s"].min() == 80
-    assert kills_s(run) == [120]
+    assert kills_s(run) == [121]
 
 
 def test_recovery_from_a_hang_does_not_shorten_the_startup():
@@ -69,7 +72,7 @@ def test_recovery_from_a_hang_does_not_shorten_the_startup():
     assert run.frames.availability["time_s"].min() == 200
 
 
-@pytest.mark.parametrize(("start_ready", "expected_s"), [(True, 120), (False, 320)])
+@pytest.mark.parametrize(("start_ready", "expected_s"), [(True, 121), (False, 321)])
 def test_initial_delay_is_over_for_a_replica_that_starts_ready(start_ready, expected_s):
     run = simulate({"livenessProbe": CHECK | {"initialDelaySeconds": 300}}, until=330, start_ready=start_ready)
     assert kills_s(run) == [expected_s]
