@@ -14,6 +14,7 @@ from k8slab.datasets.kubernetes.requests import effective_requests, running_cont
 from k8slab.limits import MAX_INT32
 from k8slab.operations.what_if.applying.manifest_files import Manifest
 from k8slab.operations.what_if.checks.components import changed_metadata_keys, scales
+from k8slab.simulation.adoption.horizontal import has_scaled_to_zero
 from k8slab.simulation.adoption.hpa_versions import SOURCES, as_version_2
 
 SCALABLE_KINDS: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
@@ -121,7 +122,8 @@ def enforce_autoscalers(dump: Dump, before: Dump, objects: Collection[ApiObject]
             minimum = autoscaler.spec.integer("minReplicas", 0, MAX_INT32, 1)
             wanted = _wanted_now(before.get(_HPA, autoscaler.full_name), autoscaler, (before, dump))
             bounded = min(max(replicas, minimum, wanted), maximum_of(autoscaler))
-            if replicas and bounded != replicas:  # An autoscaler leaves a target with 0 replicas alone.
+            # An autoscaler leaves a target with 0 replicas alone, unless it has scaled it to zero itself.
+            if bounded != replicas and (replicas or has_scaled_to_zero(autoscaler)):
                 dump.patch(target, {"replicas": bounded})
                 dump.report.add("autoscaled", f"{target.title} ({replicas:,} to {bounded:,})")
 

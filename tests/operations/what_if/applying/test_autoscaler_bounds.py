@@ -11,6 +11,8 @@ from tests.support.kubernetes.parsed import dump_of, reported
 
 ROLLOUT = manifest("Rollout", "web", replicas=1) | {"apiVersion": "argoproj.io/v1alpha1"}
 
+SCALED_TO_ZERO = {"conditions": [{"type": "ScaledToZero", "status": "True"}]}
+
 
 def web(replicas=4):
     return manifest("Deployment", "web", replicas=replicas)
@@ -32,7 +34,9 @@ def targeting(kind):
     ("existing", "applied", "expected", "change"),
     [
         ([web()], autoscaler(minimum=5), 5, "4 to 5"),
-        ([web()], autoscaler(minimum=0, maximum=1), 1, "4 to 1"),
+        ([web()], autoscaler(minimum=1, maximum=1), 1, "4 to 1"),
+        ([web()], autoscaler(minimum=0, maximum=1), 4, ""),  # The API server refuses it.
+        ([web(0), autoscaler(minimum=0) | {"status": SCALED_TO_ZERO}], autoscaler(), 2, "0 to 2"),
         ([web(1)], autoscaler(minimum=None), 1, ""),
         ([web(0)], autoscaler(), 0, ""),
         ([web(), autoscaler()], web(11), 10, "11 to 10"),
