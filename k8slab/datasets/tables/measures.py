@@ -4,7 +4,6 @@ import hashlib
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from os import PathLike
 from typing import Any, Final
 
 import numpy as np
@@ -18,9 +17,10 @@ from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
+from k8slab.files.text import TextSource
 from k8slab.units import counted
 
-type TableSource = str | PathLike[str] | pd.DataFrame | Mapping[str, Any] | Sequence[Mapping[str, Any]]
+type TableSource = TextSource | pd.DataFrame | Mapping[str, Any] | Sequence[Mapping[str, Any]]
 
 _WATTS: Final = "(?:power(?:watts|w)?|watts|w)"
 # The column for each CPU utilization in percent.
@@ -155,7 +155,7 @@ def read_traffic(source: TableSource) -> CheckedTable:
             frame[end] = pd.Series(_names(table, f"{end}_namespace")) + "/" + frame[end]
     table.cells("destination").reject(frame.duplicated().to_numpy(), "one row for each source and destination")
     expected = "a rate of 0 or more, such as 5000, 5 kB/s or 40 kbit/s"
-    frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, _bytes_per_second)
+    frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, parse_rate)
     table.cells("bytes_per_second").reject(frame["bytes_per_second"].isna().to_numpy(), expected)
     return _finished(table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second.")
 
@@ -189,7 +189,8 @@ def _watts(text: str, numbers: NumberFormat) -> float:
     return float(numbers.number(text.removesuffix("W")))
 
 
-def _bytes_per_second(text: str, numbers: NumberFormat) -> float:
+def parse_rate(text: str, numbers: NumberFormat) -> float:
+    """Return the bytes per second of a text such as "5 kB/s" or "40 Mbps". Raises ValueError."""
     parts = _RATE.fullmatch(text)
     assert parts is not None, "any text matches, with all of it as the number"
     amount = float(numbers.number(parts["number"]))
