@@ -16,13 +16,14 @@ lazy import pandas as pd
 
 from k8slab.datasets.tables.advice import TableAdvice
 from k8slab.datasets.tables.cells import NumberFormat
-from k8slab.datasets.tables.column import Cells, Numbers, has_percent_sign, skipped_rows, unused_columns
+from k8slab.datasets.tables.column import Cells, Numbers, has_percent_sign, is_above_zero, skipped_rows, unused_columns
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, find_column, holds_data, selected_rows
 from k8slab.datasets.tables.column_units import (
     PERCENT,
     heading_unit,
     resource_units,
     split_legend,
+    stated_time_unit,
     stated_unit,
     states_rate,
     unit_size,
@@ -374,8 +375,9 @@ class SeriesTable:
             times.reject(differs, f"a new time, because {rows.name!r} has different values at the same time. {remedy}")
         if is_log:
             problem = f"the rows of {rows.name!r} repeat times or are unevenly spaced, as in a log of requests"
-            total = rows[rows.index // 1 == series.index[0] // 1].sum()
-            merging = f"repeats='merge' if they are samples, for {series.iloc[0]:g}"
+            shown = int(np.argmax(series > 0))
+            total = rows[rows.index // 1 == series.index[shown] // 1].sum()
+            merging = f"repeats='merge' if they are samples, for {series.iloc[shown]:g}"
             raise InputError(f"{self.name}: {problem}. Pass {adding}, for {total:g} at first, or {merging}.")
         if repeated and self.repeats is None:
             merged = f"merged {counted(repeated, 'row')} of {rows.name!r} with an equal row of the same time"
@@ -453,7 +455,7 @@ class SeriesTable:
         unit = self.time_unit or heading_unit(times.heading, TIME_UNITS)
         # Dates and clock times need no unit.
         if not unit and not times.values.head().astype(str).str.contains(r"\d[-/:]\d").any():
-            unit = stated_unit(self.name, times.heading, TIME_UNITS, times.unit_call)
+            unit = stated_time_unit(self.name, times.heading, times.values, times.unit_call)
         series = np.zeros(len(times.values), dtype=np.int64)
         if names := [heading for heading in self.values.columns if squash(heading) in _LABEL_HEADINGS]:
             rows = self.values.loc[times.values.index]
@@ -480,8 +482,13 @@ class SeriesTable:
 
 
 def _refuse_percentages(cells: Cells) -> None:
-    remedy = f"Pass {cells.unit_call(PERCENT)} for shares of one core, or the CPU of 100 % as cpu_per_unit"
-    replace(cells, advice="").reject(has_percent_sign(cells.values), f"a share of a known size. {remedy}")
+    remedy = (
+        f"Pass {cells.unit_call(PERCENT)} for shares of one core. For shares of a request or a machine, pass the CPU "
+        "of 100 % as cpu_per_unit"
+    )
+    is_share = has_percent_sign(cells.values)
+    if is_share.any():
+        replace(cells, advice="").reject(is_share & is_above_zero(cells.values), f"a share of a known size. {remedy}")
 
 
 def _time_columns(

@@ -11,7 +11,13 @@ lazy import pandas as pd
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers, unused_columns
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
-from k8slab.datasets.tables.column_units import PERCENT, percent_amount, split_legend, unit_size
+from k8slab.datasets.tables.column_units import (
+    PERCENT,
+    percent_amount,
+    percent_size,
+    share_of_request_advice,
+    split_legend,
+)
 from k8slab.datasets.time_series import SeriesTable, read_each_series, read_labeled_samples
 from k8slab.domain.notices import READ_AS, SKIPPED_TEXT, Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
@@ -79,7 +85,7 @@ def read_export(
     expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
     table = SeriesTable(content, name, None, mapping, repeats="merge", resource=resource, label_fields=_NAME_LABELS)
     unit = mapping.units.get("value", PERCENT if resource == GPU or table.scale == 0.01 else "")
-    percent = unit_size(resource, unit) if unit else None
+    percent = percent_size(resource, unit)
     parse = partial(_amount, resource=resource, percent=percent)
     rows = read_labeled_samples(table, _NAME_LABELS, parse, expected)
     has_unit = table.states_unit(table.values)
@@ -131,7 +137,8 @@ def _amount(text: str, numbers: NumberFormat, resource: str, percent: Fraction |
     """Return the cores, bytes or GPUs of a cell with a unit. `percent` is what 1 % stands for, if that is known."""
     match = _FORMATTED.fullmatch(text)
     if match and match[2] == "%":
-        return float(percent_amount(f"{match[1]}%", numbers, resource, percent, "units={'cpu': 'percent'}"))
+        advice = share_of_request_advice(resource)
+        return float(percent_amount(f"{match[1]}%", numbers, resource, percent, "units={'cpu': 'percent'}", advice))
     if match is None or match[2] not in _UNITS[resource]:
         raise ValueError(text)
     return float(numbers.number(match[1])) * _UNITS[resource][match[2]]

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable
 from decimal import Decimal
-from typing import Any
+from typing import Any, TypeIs
 
 import numpy as np
 lazy import pandas as pd
@@ -32,7 +32,7 @@ def as_pandas(value: Any, is_text: Callable[[str], bool] = lambda heading: False
     return frame
 
 
-def is_frame(value: object) -> bool:
+def is_frame(value: object) -> TypeIs[pd.DataFrame]:
     """Return whether a value is a table of pandas, Polars or Arrow."""
     classes = "DataFrame", "LazyFrame", "Table", "RecordBatch"
     return any(_is_instance(value, package, *classes) for package in ("pandas", "polars", "pyarrow"))

@@ -184,8 +184,7 @@ def starts_as_json(content: bytes) -> bool:
 def _open_source(source: TextSource, name: str) -> AbstractContextManager[IO[Any]]:
     if not isinstance(source, str | PathLike):
         if not hasattr(source, "read"):
-            hint = ". Use from_frame for a data frame, or a Series for a load" if hasattr(source, "columns") else ""
-            raise InputError(f"the input has type {type(source).__name__}; expected a path or an open file{hint}")
+            raise InputError(f"the input has type {type(source).__name__}; expected a path or an open file")
         return nullcontext(source)
     if str(source) == STDIN:
         if sys.stdin is None or sys.stdin.isatty():

@@ -129,5 +129,5 @@ def test_binary_content_and_huge_numbers_are_input_errors():
 
 
 def test_object_that_is_not_a_file_is_an_input_error():
-    with pytest.raises(InputError, match=r"has type DataFrame.*Use from_frame"):
-        k8slab.Cluster.load(pd.DataFrame({"node": ["n"], "cpu": [1]}))
+    with pytest.raises(InputError, match="has type Series; expected a path or an open file"):
+        k8slab.Cluster.load(pd.Series(["n"]))

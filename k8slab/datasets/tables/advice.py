@@ -2,14 +2,17 @@
 
 import re
 import shlex
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
-from k8slab.datasets.tables.column import show_cell
+lazy import pandas as pd
+
+from k8slab.datasets.tables.column import first_above_zero, show_cell
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping, holds_data
 from k8slab.datasets.tables.headings import squash
 from k8slab.domain.job_columns import WORKFLOW_FIELD
+from k8slab.units import joined
 
 _WORKFLOW_HEADING: Final = re.compile("(?:workflow|wf|dag|pipeline)(?:run)?(?:name|u?id)?")
 _OVERCOMMIT_HEADING: Final = re.compile("overcommit|oversubscri|allocationratio")
@@ -57,10 +60,10 @@ class TableAdvice:
         ]
         return f"{call} ({' '.join(options)})" if self.flag and options else call
 
-    def choices(self, name: str, columns: Mapping[str, Iterable[object]]) -> str:
-        """Return the call that reads a field from each of some columns, and the first cell of that column."""
+    def choices(self, name: str, columns: Mapping[str, pd.Series[Any]]) -> str:
+        """Return the call that reads a field from each of some columns, and that column's first cell above 0."""
         return ", or ".join(
-            f"{self.call({name: heading})} for {show_cell(next(iter(cells), None))}"
+            f"{self.call({name: heading})} for {show_cell(first_above_zero(cells))}"
             for heading, cells in columns.items()
         )
 
@@ -79,6 +82,8 @@ class TableAdvice:
     def for_missing(self, fields: Sequence[str]) -> str:
         """Return the advice for fields that have no column."""
         found = self.found
+        if self.given is None:
+            return f"{found}. Rename the columns, or add a header row, so that the table has {joined(fields)}"
         if holds_data(self.headings):
             option = f" or {self.flag} {','.join(fields)}" if self.flag else ""
             listed = f"columns={list(fields)}{option}, with '' for a column to skip"

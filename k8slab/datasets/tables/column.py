@@ -174,6 +174,16 @@ def without_infinity(cells: pd.Series[Any]) -> pd.Series[Any]:
     return without_placeholders(cells.mask(cells.isin([np.inf])) if cells.dtype.kind in "fO" else cells, _INFINITY)
 
 
+def is_above_zero(cells: pd.Series[Any]) -> Mask:
+    """Return which cells have a digit other than 0."""
+    return np.asarray(cells.astype(str).str.contains("[1-9]", na=False), dtype=np.bool_)
+
+
+def first_above_zero(cells: pd.Series[Any]) -> Any:
+    """Return the cell on which an error shows its choices, because all of them give the same for 0."""
+    return cells.iloc[int(np.argmax(is_above_zero(cells)))] if len(cells) else None
+
+
 def show_cell(value: object) -> str:
     """Format a cell for an error message."""
     if not isinstance(value, np.ndarray) and cell_text(value) is None:

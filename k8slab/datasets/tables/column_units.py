@@ -3,13 +3,14 @@
 import re
 from collections.abc import Callable, Collection
 from fractions import Fraction
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
+lazy import pandas as pd
 
 from k8slab.datasets.tables.cells import AmbiguousCell, NumberFormat, units_of
-from k8slab.datasets.tables.column import Cells, Mask
-from k8slab.datasets.tables.times import TIME_HEADINGS, same_time_unit
+from k8slab.datasets.tables.column import Cells, Mask, first_above_zero
+from k8slab.datasets.tables.times import TIME_HEADINGS, TIME_UNITS, same_time_unit
 from k8slab.domain.resources import CPU, MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import format_bytes, parse_quantity
@@ -49,6 +50,14 @@ _INNER_UNIT: Final = re.compile(r"[kKMG]Hz|(?i:(?<![a-z])(?:[kmg]hz|mips)(?![a-z
 _INNER_WORD: Final = re.compile(
     r"(?i)(?<![a-z])(?:ms|milliseconds|mins|minutes|hrs|hours|days|weeks|^hour|^minute|^day|pages)(?![a-z])"
 )
+# A unit of time other than seconds, among the words of a heading. Long names also count inside a word, and most single
+# letters only at the end.
+_TIME_WORD: Final = re.compile(
+    r"(?:hour|minute|day|week|month|year)s?|(?:milli|micro|nano)(?:seconds?)?|[mun]sec|(?:hrs?|mins)\b"
+    r"|\b(?:h|min|mn|[muµμn]s|wks?|mo|yrs?)\b|(?<= )[mdwy]$"
+)
+# A cell that needs the unit of its column, unlike "09:30", "2026-03-13" and "90 min".
+_PLAIN_NUMBER: Final = r"\s*[-+]?[\d,' ]*\.?\d+(?:[eE][-+]?\d+)?\s*"
 # The end of a heading or a cell with the unit of CPU or of another rate, or a query of a rate.
 _RATE_UNIT: Final = re.compile(
     r"(?i)(?<![a-z])(?:(?:(?:milli|v)?cores?|v?cpus|vcpu|[rqt]p[sm]|percent|per[ _](?:s|sec|second|min|minute))[)\]]?$"
@@ -70,7 +79,21 @@ def unit_size(resource: str, unit: str) -> Fraction:
     unit = "1n" if (resource, unit) == (CPU, "n") else known_unit(unit.lower(), units) or unit
     if unit[:1].isdigit() and (size := parse_quantity(unit, f"the unit of {resource}")):
         return size
-    return units[checked_unit(resource, unit, units, "Or give the quantity that 1 stands for, such as '64'.")]
+    hint = "Or give the quantity that 1 stands for, such as '64'."
+    if unit.lower() in (PERCENT, "%") and resource == MEMORY:
+        hint = f"Give the quantity that 1 % stands for, such as '160Mi'. {share_of_request_advice(resource)}"
+    return units[checked_unit(resource, unit, units, hint)]
+
+
+def share_of_request_advice(resource: str) -> str:
+    """Return the sentence on how to give usage as a share of the request."""
+    return f"For usage as a share of the request, use a table with a row per sample and the column {resource}_fraction."
+
+
+def percent_size(resource: str, unit: str) -> Fraction | None:
+    """Return what 1 % stands for under a stated unit. A name such as "bytes" or "MiB" does not say that."""
+    is_name_of_bytes = unit_of(resource) == "bytes" and not unit[:1].isdigit()
+    return unit_size(resource, unit) if unit and not is_name_of_bytes else None
 
 
 def checked_unit(field: str, unit: str, known: Collection[str], hint: str = "") -> str:
@@ -154,17 +177,59 @@ def stated_unit(where: str, heading: str, known: Collection[str], unit_call: Cal
     return unit
 
 
-def percent_amount(text: str, numbers: NumberFormat, resource: str, scale: Fraction | None, call: str) -> Fraction:
+def time_word(heading: str) -> str:
+    """Return a unit of time other than seconds that a heading has anywhere, or "".
+
+    >>> [time_word(heading) for heading in ("ready_hour", "hrsSinceStart", "t (m)", "admin_start", "m")]
+    ['hour', 'hrs', 'm', '', '']
+    """
+    match = _TIME_WORD.search(" ".join(heading_words(heading)))
+    return match[0] if match and len(heading) > 1 else ""
+
+
+def heading_words(heading: str) -> list[str]:
+    """Return the words of a heading in lowercase. Digits and capitals separate words too."""
+    return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z]{2})(?=[A-Z])", " ", heading).lower())
+
+
+def stated_time_unit(where: str, heading: str, cells: pd.Series[Any], unit_call: Callable[[str], str]) -> str:
+    """Like `stated_unit`, for times. Plain numbers under a heading with another unit of time are never seconds."""
+    if unit := heading_unit(heading, TIME_UNITS):
+        return unit
+    if not (word := time_word(heading)):
+        return stated_unit(where, heading, TIME_UNITS, unit_call)
+    if choices := time_unit_choices(word, cells, unit_call):
+        raise InputError(f"{where}: {heading!r} has the unit {word!r}, which may be that of its numbers. {choices}")
+    return ""
+
+
+def time_unit_choices(word: str, cells: pd.Series[Any], unit_call: Callable[[str], str]) -> str:
+    """Return the calls for a `time_word` and for seconds, with their results, or "" if no cell needs a unit."""
+    texts = cells.dropna().drop_duplicates().astype(str)
+    numbers = texts[texts.str.fullmatch(_PLAIN_NUMBER)]
+    if numbers.empty:
+        return ""
+    number = str(first_above_zero(numbers)).strip()
+    unit = same_time_unit(word, TIME_UNITS) or known_unit(f"{word.removesuffix('s')}seconds", TIME_UNITS)
+    if unit := unit or known_unit(word, TIME_UNITS):
+        return f"Pass {unit_call(unit)} for {number} {unit}, or {unit_call('s')} for {number} s."
+    return f"Convert them to days and pass {unit_call('d')}, or pass {unit_call('s')} for {number} s."
+
+
+def percent_amount(
+    text: str, numbers: NumberFormat, resource: str, scale: Fraction | None, call: str, advice: str = ""
+) -> Fraction:
     """Return the cores, bytes or GPUs of a cell such as "62.5%".
 
     `scale` is what 1 % stands for. Without it, a percentage is of one core or GPU, but only if the user has named
-    its column. Otherwise `call` names it, and this raises AmbiguousCell.
+    its column. Otherwise `call` names it, and this raises AmbiguousCell, which ends in `advice`.
     """
     percent = parse_quantity(numbers.number(text.removesuffix("%")))
-    if scale is None and (call or resource == MEMORY):
-        of_one = "" if resource == MEMORY else f"{call} for {format_quantity(resource, float(percent) / 100)}, or "
-        remedy = f"Pass {of_one}what 1 % stands for as units=."
-        raise AmbiguousCell(f"{text!r} is a share of an unknown size. {remedy}")
+    is_bytes = unit_of(resource) == "bytes"
+    if percent and scale is None and (call or is_bytes):
+        of_one = f"{call} for {format_quantity(resource, float(percent) / 100)}, as a share of one, or "
+        remedy = f"Pass {'' if is_bytes else of_one}what 1 % stands for as units=."
+        raise AmbiguousCell(f"{text!r} is a share of an unknown size. {remedy} {advice}".rstrip())
     return percent * (scale or Fraction(1, 100))
 
 
@@ -183,9 +248,15 @@ def unit_choices(resource: str, number: float, unit_call: Callable[[str], str]) 
     return ", or ".join(f"{unit_call(unit)} for {format_quantity(resource, amounts[unit])}" for unit in plausible)
 
 
-def require_unit(cells: Cells, resource: str, is_doubtful: Mask, problem: str) -> None:
-    """Raise InputError for the first doubtful cell that is a plain number, with the call for each likely unit."""
+def require_unit(
+    cells: Cells, resource: str, is_doubtful: Mask, problem: str, shares: Callable[[float], str] | None = None
+) -> None:
+    """Raise InputError for the first doubtful cell that is a plain number, with the call for each likely unit.
+
+    shares : returns the further calls that read a number as a share of something
+    """
     for row in np.flatnonzero(is_doubtful).tolist():
         if re.search(r"[\d.]$", text := str(cells.values.iloc[row]).strip()):
-            choices = unit_choices(resource, float(cells.number_format.number(text, whole=True)), cells.unit_call)
+            number = float(cells.number_format.number(text, whole=True))
+            choices = unit_choices(resource, number, cells.unit_call) + (f", or {shares(number)}" if shares else "")
             raise InputError(f"{cells.describe(row)}, which is {problem}. Pass {choices}")

@@ -27,7 +27,7 @@ from k8slab.files.csv_reader import Header, read_rows, strip_cells
 from k8slab.files.csv_writer import csv_bytes, unescape_cell
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.json_records import holds_records, records_frame
-from k8slab.files.kubectl_text import DUMP_COMMAND, TOP_USAGE, is_top_output, reject_kubectl_text
+from k8slab.files.kubectl_text import reject_kubectl_text
 from k8slab.files.output import output_file
 from k8slab.files.text import TextSource, read_bytes, source_name
 from k8slab.limits import PODS
@@ -61,7 +61,7 @@ def read_table(source: TextSource, layout: Layout, what: str, mapping: ColumnMap
         text, origin, skipped = table_text(
             content, name, lambda cell: mapping.names(cell) or layout.knows(cell), titles, mapping.names
         )
-        reject_kubectl_text(text, origin, allow_usage=layout.what == "pod")
+        reject_kubectl_text(text, origin, allow_usage=layout.what in ("node", "pod"))
         # The output of kubectl top is saved under any name.
         if isinstance(source, str | PathLike) and not (_TABLE_NAME.fullmatch(name) or layout.holds_usage or mapping):
             raise InputError(f"{name!r}: expected a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt, .xlsx)")
@@ -113,10 +113,6 @@ def parse_table(text: str, layout: Layout, name: str, mapping: ColumnMapping = U
     # In a saved file every name is meant as written, even " a", "#1" or "Total".
     saved = _is_as_saved(text, header, layout)
     headings = header.cells if saved else [cell.strip() for cell in header.cells]
-    if layout.what != "pod" and is_top_output(headings):
-        raise InputError(
-            f"{name}: {TOP_USAGE}, not node sizes. Rename the columns if they are sizes, or run: {DUMP_COMMAND}"
-        )
     # The stamps among the headings, by the position of their column.
     stamps = {position: stamp for position, heading in enumerate(headings) if (stamp := Stamp.parse(heading))}
 

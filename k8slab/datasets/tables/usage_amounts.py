@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -22,6 +23,8 @@ _USAGE_AND_LIMIT: Final = re.compile(r"(\d[\d.,]* ?[A-Za-z]+(?= ?/ ?\d)|-(?=-(?:
 # Less memory probably lacks its unit. The second limit is for a cell with a unit, as of a container that sleeps.
 _MIN_MEMORY_BYTES: Final = 2**20
 _MIN_WORKING_SET_BYTES: Final = 2**15
+# Larger numbers are hardly multiples of the request.
+_MAX_PLAUSIBLE_FRACTION: Final = 5
 # The units of the columns cpu_milli, memory_bytes and gpu_milli.
 _SUFFIXES: Final = {column_of(CPU): "m", column_of(MEMORY): "", column_of(GPU): "m"}
 
@@ -84,4 +87,18 @@ def _check_amounts(table: Table, column: str, amounts: Numbers) -> None:
         # All plain numbers have the same unit. If one of them reaches 1Mi, that unit is bytes.
         is_doubtful &= not (has_unit or (amounts[is_plain] >= _MIN_MEMORY_BYTES).any())
     problem = "less than 1Mi" if resource == MEMORY else f"over {MAX_PLAUSIBLE_POD_CORES} cores"
-    require_unit(cells, resource, is_doubtful, problem)
+    require_unit(cells, resource, is_doubtful, problem, partial(share_choices, table, column, amounts))
+
+
+def share_choices(table: Table, column: str, numbers: Numbers, shown: float) -> str:
+    """Return the calls that read the plain numbers of a column as shares, each with its result for one number."""
+    resource = field_of(column)
+    heading = table.headings[column]
+    as_share = {f"{resource}_fraction": heading}
+    choices = [f"{table.advice.call(as_share, {resource: PERCENT})} for {shown:g} % of the request"]
+    if resource == CPU:
+        call = table.advice.call({CPU: heading}, {CPU: PERCENT})
+        choices.insert(0, f"{call} for {shown:g} % of one core")
+    if np.nanmax(numbers) <= _MAX_PLAUSIBLE_FRACTION:
+        choices.append(f"{table.advice.call(as_share)} for {100 * shown:g} % of the request")
+    return ", or ".join(choices)

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.datasets.tables.column import Numbers, has_percent_sign, shares
+from k8slab.datasets.tables.column import Numbers, has_percent_sign, is_above_zero, shares
 from k8slab.datasets.tables.column_units import PERCENT, format_quantity
 from k8slab.datasets.tables.headings import field_of, squash
 from k8slab.datasets.tables.table import Table
@@ -78,7 +78,7 @@ def _first_sample(table: Table, column: str) -> str:
     if not column:
         return ""
     amounts = read_amounts(table, column)
-    first = amounts[np.argmin(np.isnan(amounts))]
+    first = amounts[np.argmax(amounts > 0) if (amounts > 0).any() else np.argmin(np.isnan(amounts))]
     return f"{100 * first:g} % of the request" if column.endswith("_fraction") else format_quantity(column, first)
 
 
@@ -100,7 +100,10 @@ class _Choice:
         self._found = self._measures()
         self._sizes = [heading for heading in self._found if self._is_size(heading, has_sizes=has_sizes)]
         self.doubt = ""
-        self.readings = self._mapped_readings() if resource in table.stated else self._readings()
+        mapped = _Reading(self._column, table.headings.get(self._column, ""))
+        self.readings = [mapped] if resource in table.stated else self._readings()
+        if resource == MEMORY and not self.doubt:
+            self._doubt_percentage(self.readings[0])
         self.is_share = not self.doubt and self._is_percent(self.readings[0].heading) and bool(self._size())
 
     def _measures(self) -> dict[str, Measure]:
@@ -163,12 +166,11 @@ class _Choice:
     def _is_percent(self, heading: str) -> bool:
         return (self._unit.lower() or (heading in self._found and self._found[heading].unit)) == PERCENT
 
-    def _mapped_readings(self) -> list[_Reading]:
-        reading = _Reading(self._column, self._table.headings.get(self._column, ""))
-        if reading.column == MEMORY and self._is_percent(reading.heading) and not self._size():
+    def _doubt_percentage(self, reading: _Reading) -> None:
+        """Refuse a percentage of memory without a size, which would be a share of one byte."""
+        if reading.column == MEMORY and reading.heading and self._is_percent(reading.heading) and not self._size():
             self.doubt = f"{reading.heading!r} is a percentage of a size that the table lacks"
-            return self._percent_readings(reading.heading)
-        return [reading]
+            self.readings = self._percent_readings(reading.heading)
 
     def _readings(self) -> list[_Reading]:
         found = {text: measure for text, measure in self._found.items() if text not in self._sizes}
@@ -266,7 +268,7 @@ class _Choice:
         """Return the readings that work, each with its first sample. They are tried as if the user had given them."""
         results = {}
         for reading in self.readings:
-            trial = self._table.head(_COMPARED_ROWS)
+            trial = self._table.head(self._rows_until_sample(reading.heading) + _COMPARED_ROWS)
             trial.stated.add(self.resource)
             trial.stated_units = trial.stated_units | ({self.resource: reading.unit} if reading.unit else {})
             with suppress(InputError):
@@ -275,6 +277,10 @@ class _Choice:
                 if not choice.doubt:
                     results[reading] = _first_sample(trial, choice.apply(trial, reading)) or f"no {self.resource}"
         return results or {_Reading(self.resource, ""): f"no {self.resource}"}
+
+    def _rows_until_sample(self, heading: str) -> int:
+        """Return the number of rows before the first cell above 0."""
+        return int(np.argmax(is_above_zero(self._table.written_cells(heading).values))) if heading else 0
 
     def _unit_of(self, heading: str) -> str:
         unit = self._found[heading].unit if heading in self._found else ""

@@ -10,13 +10,13 @@ lazy import pandas as pd
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.column_mapping import UNMAPPED, ColumnMapping
-from k8slab.datasets.tables.column_units import PERCENT, known_unit
+from k8slab.datasets.tables.column_units import known_unit, unit_choices
 from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import field_of, squash
 from k8slab.datasets.tables.series_labels import refuse_several_series, separating
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import MIN_UNIX_SECONDS, TIME_UNITS
-from k8slab.datasets.tables.usage_amounts import read_amounts, states_unit
+from k8slab.datasets.tables.usage_amounts import read_amounts, share_choices, states_unit
 from k8slab.datasets.tables.usage_columns import choose_columns, is_stats_log
 from k8slab.datasets.tables.usage_logs import COUNTER, ELAPSED, USAGE, name_fields
 from k8slab.domain.arrays import Ints
@@ -154,15 +154,20 @@ def read_usage_table(
     if CPU in columns and CPU not in fractions:
         samples = replace(samples, cpu_unit="stated" if states_unit(table, columns[CPU]) else "missing")
     if is_log and samples.cpu_unit == "missing":  # Most logs of containers and machines are in percent.
-        cpu, row = table.cells(columns[CPU]), int(np.argmax(amounts[CPU] > 0))
-        cores, percent = cpu.unit_call("cores"), table.advice.call({CPU: cpu.heading}, {CPU: PERCENT})
-        choices = f"{cores} for {amounts[CPU][row]:g} cores, or {percent} for {amounts[CPU][row]:g} %"
-        replace(cpu, advice=f"Pass {choices}").reject(
-            amounts[CPU] > 0, "a unit, because CPU in a log can be in percent"
-        )
+        _refuse_plain_cpu(table, columns[CPU], amounts[CPU])
     # docker stats lists containers under the heading NAME.
     names_workloads = is_log or (key == "name" and is_stats_log(table, key))
     return replace(samples, cells=cells, containers=tuple(containers), names_workloads=names_workloads)
+
+
+def _refuse_plain_cpu(table: Table, column: str, numbers: Numbers) -> None:
+    """Raise InputError for the first number above 0, with each of its meanings."""
+    if not (numbers > 0).any():
+        return
+    cells = table.cells(column)
+    shown = float(numbers[np.argmax(numbers > 0)])
+    choices = f"{unit_choices(CPU, shown, cells.unit_call)}, or {share_choices(table, column, numbers, shown)}"
+    replace(cells, advice=f"Pass {choices}").reject(numbers > 0, "a unit, because CPU in a log can be in percent")
 
 
 def _sample_times(table: Table, column: str, key: str, series: Ints) -> tuple[Numbers, Clock]:

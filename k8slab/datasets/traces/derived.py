@@ -136,7 +136,7 @@ def pai_tasks(table: TraceTable) -> Derived:
 
 
 def batch_tasks(table: TraceTable) -> Derived:
-    """Make each task a job whose instances start independently. A name such as "R3_1_2" lists its dependencies."""
+    """Give each task its name and its times. A name such as "R3_1_2" lists its dependencies."""
     rows = table.rows
     start, end = table.seconds("start_time", "end_time")
     # The negated comparisons also match missing values, which are NaN.
@@ -149,7 +149,7 @@ def batch_tasks(table: TraceTable) -> Derived:
     job = groups + "/" + names
     parents = _batch_parents(names, groups, job)
     times = {"submit": start, "start": start, "duration": end - start}
-    return {"job": job, **times, "min_count": np.ones(len(rows)), "depends_on": parents}
+    return {"job": job, **times, "depends_on": parents}
 
 
 def _batch_parents(names: Any, groups: Any, jobs: Any) -> Any:

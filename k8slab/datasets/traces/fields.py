@@ -11,9 +11,9 @@ import numpy as np
 from k8slab.datasets.tables.amounts import read_floats
 from k8slab.datasets.tables.column import Cells, Numbers, without_infinity
 from k8slab.datasets.tables.column_mapping import ColumnMapping
-from k8slab.datasets.tables.column_units import PERCENT, resource_units, unit_size
+from k8slab.datasets.tables.column_units import PERCENT, percent_size, resource_units
 from k8slab.datasets.tables.headings import TIME_UNIT, WORKFLOW_COLUMN, Layout, squash
-from k8slab.datasets.traces.table import TraceTable
+from k8slab.datasets.traces.table import TraceTable, as_texts
 from k8slab.domain.job_columns import WORKFLOW, WORKFLOW_FIELD
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import UnknownName
@@ -100,6 +100,8 @@ class TraceFormat:
         Whether such a file is split at each separator, so that a quotation mark is an ordinary character.
     submits_at_start : bool
         Whether the submit time of a workflow's task is its recorded start, which includes its wait.
+    has_instances : bool
+        Whether `pods` counts instances, each of which is a job of its own.
     """
 
     title: str
@@ -118,6 +120,7 @@ class TraceFormat:
     file_name: str = ""
     is_unquoted: bool = False
     submits_at_start: bool = False
+    has_instances: bool = False
 
     def matches(self, headings: list[str]) -> bool:
         """Whether a table with these headings has this format."""
@@ -180,7 +183,7 @@ class Fields:
         without_column = dict.fromkeys(self.derived.keys() & FIELDS, "")
         positions = self._positions(format, ColumnMapping(without_column | given, units))
         for name in positions.keys() & {"estimate", "max_per_node", "deadline", "due_in"}:
-            limits = table.column(table.written[positions[name]], keep=True)
+            limits = table.written_cells(table.written[positions[name]])
             table.empty_cells(limits.heading, without_infinity(limits.values).isna().to_numpy())
         # The format's unit describes the format's column, and not one that the user has chosen.
         implied_units = {name: unit for name, unit in format.units.items() if name not in given}
@@ -203,7 +206,7 @@ class Fields:
             stated["duration"] = realtime
         positions = table.match_columns(_JOBS, replace(mapping, columns=stated), by_heading=format.usual_headings)
         usual = {name: table.written[position] for name, position in positions.items() if name not in stated}
-        if realtime and "duration" in usual and table.strings(realtime, keep=True).str.match(r"\d.").any():
+        if realtime and "duration" in usual and as_texts(table.written_cells(realtime)).str.match(r"\d.").any():
             raise table.tie_error("duration", [usual["duration"], table.column(realtime).heading])
         if squash(usual.get("submit", "")).startswith("timestamp") and "start" in {*positions, *stated}:
             del positions["submit"]  # The timestamp may be the time at which the row was logged.
@@ -231,7 +234,7 @@ class Fields:
         """Return cores, bytes or GPUs. A cell's own unit takes precedence over the unit of its column."""
         cells = self.cells(resource)
         unit = "" if resource in self.derived else self.units[resource]
-        percent = unit_size(resource, unit) if resource in self.table.stated_units or unit == PERCENT else None
+        percent = percent_size(resource, unit) if resource in self.table.stated_units or unit == PERCENT else None
         call = "" if resource in self.mapped else self.table.advice.call({resource: cells.heading})
         # Dropped rows were not checked, so their values are replaced with 0.
         return np.where(self.table.rows.kept, read_floats(cells, resource, unit, percent, call), 0)

@@ -32,6 +32,8 @@ class TraceTable(Table):
         The position of each row, and the notices so far.
     default_names : array
         The names of the jobs if no column has them: the index of the frame if it holds names, else the positions.
+    kept : set of str
+        The headings that have been read, but stay among the `other_columns`.
     """
 
     def __init__(self, frame: pd.DataFrame, rows: JobRows, separator: str = "", header_line: int = 0) -> None:
@@ -40,6 +42,7 @@ class TraceTable(Table):
         self.rows = rows
         self.checked = rows.kept
         self.default_names = frame.index.to_numpy() if holds_names(frame.index) else rows.lines
+        self.kept: set[str] = set()
         self._columns: dict[str, Cells] = {}
         layout = Layout("job", "job", {}, flag="--column")
         super().__init__(frame.reset_index(drop=True), layout, rows.file, separator, header_line=header_line)
@@ -75,8 +78,7 @@ class TraceTable(Table):
         """Return a column by its heading. Unless `keep` is set, it is no longer one of the `other_columns`."""
         if heading not in self._columns:  # Cached, so that a column finds its distinct cells only once.
             self._columns[heading] = self.written_cells(heading)
-        if not keep:
-            self.used.add(self._columns[heading].heading)
+        (self.kept if keep else self.used).add(self._columns[heading].heading)
         return self._columns[heading]
 
     def empty_cells(self, heading: str, is_empty: Mask) -> None:

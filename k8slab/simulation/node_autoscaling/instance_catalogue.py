@@ -7,14 +7,14 @@ from functools import cache
 from importlib import resources
 from os import PathLike
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeIs
 
 lazy import pandas as pd
 
 from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsKeys
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.tables.files import parse_table, read_table, save_table
+from k8slab.datasets.tables.files import open_table, parse_table, save_table
 from k8slab.datasets.tables.headings import INSTANCE_TYPES, SPOT_PRICE
 from k8slab.datasets.tables.prices.catalogue import read_catalogue_rows
 from k8slab.datasets.tables.prices.price_lists import BURSTABLE, ZONES, Row, is_price_list
@@ -25,8 +25,9 @@ from k8slab.domain.overcommit import RATIO_NAMES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import PODS, column_of
 from k8slab.errors import InputError, UnknownName
+from k8slab.files.data_frames import is_frame
 from k8slab.files.documents import parse_toml
-from k8slab.files.text import read_text
+from k8slab.files.text import TextSource, read_text, source_name
 from k8slab.simulation.distributions import LogNormal
 from k8slab.simulation.node_autoscaling.instance_types import InstanceType, format_resources, type_ratios
 from k8slab.simulation.node_autoscaling.node_labels import REGION
@@ -91,7 +92,7 @@ class InstanceCatalogue(SuggestsKeys[InstanceType]):
         return cls(_from_rows(_example_rows()), "the example catalogue")
 
     @classmethod
-    def load(cls, path: str | PathLike[str], region: str | None = None) -> InstanceCatalogue:
+    def load(cls, path: TextSource | pd.DataFrame, region: str | None = None) -> InstanceCatalogue:
         """Read a catalog from a CSV or TOML file.
 
         A CSV file has one row per type, with the columns `instance_type` and `price_per_hour` and one column per
@@ -114,8 +115,8 @@ class InstanceCatalogue(SuggestsKeys[InstanceType]):
 
         Parameters
         ----------
-        path : str or path-like
-            A .csv or .toml file.
+        path : str, path-like, open file or DataFrame
+            A .csv or .toml file, or a table.
         region : str, optional
             The region whose rows are read, if the file has several. A question about a dump takes that of its nodes.
 
@@ -153,7 +154,9 @@ class InstanceCatalogue(SuggestsKeys[InstanceType]):
         OutputError
             If the file cannot be written.
         """
-        file = _as_path(path, "write")
+        if not isinstance(path, str | PathLike):
+            raise InputError(f"cannot write the catalogue {path!r}: expected a file path")
+        file = Path(path)
         if file.suffix.lower() != ".csv":
             raise InputError(f"cannot write the catalogue {str(file)!r}: expected a .csv file")
         resources = list(dict.fromkeys(name for entry in self.values() for name in entry.resources))
@@ -236,7 +239,7 @@ def as_catalogue(
     """Return a catalog as is, load it from a path for the region of `dump`, or return the example for None."""
     if value is None:
         return InstanceCatalogue.example()
-    if isinstance(value, str | PathLike):
+    if _is_source(value):
         value = InstanceCatalogue(*_read(value, None if dump is None else _region_of(dump), has_nodes=dump is not None))
     if not isinstance(value, InstanceCatalogue):
         raise InputError(f"{where}: catalogue={value!r}; expected an InstanceCatalogue or a file path")
@@ -245,12 +248,18 @@ def as_catalogue(
     return value
 
 
-def _read(path: str | PathLike[str], region: str | None, *, has_nodes: bool) -> tuple[list[InstanceType], str]:
+def _is_source(value: object) -> TypeIs[TextSource | pd.DataFrame]:
+    return isinstance(value, str | PathLike) or hasattr(value, "read") or is_frame(value)
+
+
+def _read(path: TextSource | pd.DataFrame, region: str | None, *, has_nodes: bool) -> tuple[list[InstanceType], str]:
     """Return the types of a file and its name. `has_nodes` says whether a dump will show what nodes reserve."""
-    file = _as_path(path, "read")
-    if file.suffix.lower() == ".toml":
-        return list(_from_toml(read_text(file, "the catalogue"), str(file))), str(file)
-    table = read_table(file, INSTANCE_TYPES, "the catalogue")
+    if not _is_source(path):
+        raise InputError(f"cannot read the catalogue {path!r}: expected a file path, an open file or a frame")
+    name = "a frame" if is_frame(path) else str(Path(path)) if isinstance(path, str | PathLike) else source_name(path)
+    if not is_frame(path) and name.lower().endswith(".toml"):
+        return list(_from_toml(read_text(path, "the catalogue"), name)), name
+    table = open_table(path, INSTANCE_TYPES, "the catalogue")
     types = [with_named_hardware(item) for item in _from_rows(read_catalogue_rows(table, region))]
     if is_price_list(table) and PODS not in table.headings and not has_nodes:
         message = (
@@ -259,7 +268,7 @@ def _read(path: str | PathLike[str], region: str | None, *, has_nodes: bool) -> 
         )
         table.notices.append(Notice("machine-sizes", message))
     emit_warnings(table.notices)
-    return types, str(file)
+    return types, name
 
 
 def region_of_zone(zone: str) -> str:
@@ -274,12 +283,6 @@ def _region_of(dump: Dump) -> str | None:
     regions = {item[REGION] for item in labels if REGION in item}
     regions = regions or {region_of_zone(item.get(ZONE, "")) for item in labels} - {""}
     return regions.pop() if len(regions) == 1 else None
-
-
-def _as_path(path: str | PathLike[str], action: str) -> Path:
-    if not isinstance(path, str | PathLike):
-        raise InputError(f"cannot {action} the catalogue {path!r}: expected a file path")
-    return Path(path)
 
 
 @cache

@@ -37,10 +37,8 @@ def as_cores(series: pd.Series[Any], times_ns: Ints, values: Floats, given_cores
     if given_cores == 1:
         unit = other_unit(name, is_large=float(np.nanmax(values)) > MAX_PLAUSIBLE_POD_CORES)
         if unit and not (is_given or series.attrs.get(STATES_UNIT)):
-            first = values[np.argmin(np.isnan(values))]
-            percent = f"cpu_per_unit='10m' for {first / 100:g} cores, " if unit == "percentages" else ""
-            remedy = f"Pass {percent}cpu_per_unit='1' for {first:g} cores, or another CPU that 1 stands for."
-            raise InputError(f"load: {name!r} seems to hold {unit}. {remedy}")
+            first = values[np.argmax(values > 0)] if (values > 0).any() else 0.0
+            raise InputError(f"load: {name!r} seems to hold {unit}. Pass {_unit_choices(unit, first)}.")
         cores = values * named_cores
     else:
         if named_cores not in (1, given_cores):
@@ -52,6 +50,16 @@ def as_cores(series: pd.Series[Any], times_ns: Ints, values: Floats, given_cores
         remedy = "If it is a counter, query its rate(...), or end its name in _seconds_total."
         _warn(f"{subject} keeps rising, to {np.nanmax(cores):,.6g} cores. {remedy}")
     return cores
+
+
+def _unit_choices(unit: str, value: float) -> str:
+    as_cores = f"cpu_per_unit='1' for {value:g} cores"
+    if unit != "percentages":
+        return f"{as_cores}, or another CPU that 1 stands for"
+    return (
+        f"cpu_per_unit='10m' for {value / 100:g} cores, if 100 % is one core, or {as_cores}. For {value:g} % of a "
+        "request or a machine, pass a hundredth of its CPU"
+    )
 
 
 def other_unit(heading: str, *, is_large: bool = False) -> str:

@@ -10,7 +10,7 @@ from k8slab import Cluster
 from k8slab import simulation as sim
 from k8slab.datasets.tables.column_mapping import ColumnMapping
 from k8slab.datasets.tables.usage_samples import read_usage_table
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 
 
 def table(columns):
@@ -143,8 +143,7 @@ def test_kubectl_top_is_refused_as_nodes_in_any_case(case, separator):
 
 
 def test_sizes_that_a_person_may_have_written_are_still_read():
-    with pytest.warns(InputWarning, match="kubectl top"):
-        assert len(Cluster.load(io.StringIO("Node,CPU(cores),Memory(bytes)\na,8,32Gi\n"))) == 1
+    assert len(Cluster.load(io.StringIO("Node,CPU(cores),Memory(bytes)\na,8,32Gi\n"))) == 1
     assert len(Cluster.load(io.StringIO("Node,CPU (cores),Memory (bytes)\na,8,32Gi\n"))) == 1
 
 

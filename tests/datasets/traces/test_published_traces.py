@@ -72,6 +72,8 @@ def test_sample_is_recognized_by_its_content_and_runs_for_its_times(name, expect
     assert trace.jobs[TIMES].values.tolist() == expected
     jobs = replayed(trace, NODES)
     ends = np.sum(expected, axis=1)
+    if name.startswith("alibaba2018"):  # Each instance is a job.
+        ends = np.repeat(ends, trace.jobs["pods"])
     np.testing.assert_array_equal(jobs["end_s"], np.where(np.isinf(ends), np.nan, ends))
 
 

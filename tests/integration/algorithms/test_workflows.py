@@ -135,7 +135,9 @@ def test_alibaba_jobs_stay_whole_in_a_warmup_a_window_and_samples():
     assert result.summary["workflow_jct_mean"].item() == pytest.approx(times[first >= 1000].mean())
     window = k8slab.replay(trace.window(1000, 2000, warmup=500), LARGE, ["fcfs"])
     assert window.summary["workflow_jct_mean"].item() == pytest.approx(times[(first >= 1000) & (first < 2000)].mean())
-    assert (window.runs["fcfs"].frames.workflows["jobs"] == 3).all()
+    instances = trace.jobs.groupby("job_name")["pods"].sum()
+    workflows = window.runs["fcfs"].frames.workflows
+    assert workflows["jobs"].tolist() == instances[workflows["workflow"]].tolist()
 
     samples = k8slab.replay(trace, LARGE, ["fcfs", "sjf"], resample=2, block=300, workers=1)
     drawn = samples.runs["fcfs"].frames.workflows

@@ -288,7 +288,7 @@ POD_TABLES = BOTH | {
     "requests": (REQUESTS, {}, [1000, 2 * GI], ""),
     "pods": ({**SIZES, "pods": [8, 1]}, {}, [3000, 2 * GI], "columns={'count': 'pods'}"),
     "pods as count": ({**SIZES, "pods": [8, 1]}, {"columns": {"count": "pods"}}, [17_000, 9 * GI], ""),
-    "usage": ({**NAMED, "CPU(cores)": "5m", "MEMORY(bytes)": "1Gi"}, {}, [10, 2 * GI], "kubectl top"),
+    "usage": ({**NAMED, "CPU(cores)": "5m", "MEMORY(bytes)": "1Gi"}, {}, None, "kubectl top"),
 }
 
 

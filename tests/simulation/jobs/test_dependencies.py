@@ -97,7 +97,10 @@ def test_alibaba_task_names_list_parents_of_the_same_job():
         trace = load_trace(io.StringIO(text), repair_dependencies=True)
     assert "1 job will not wait for a parent that is not in the file" in str(trace.card)
     cluster = Cluster.synthetic(4)
-    assert run_jobs(cluster, trace.workload(cluster))["start_s"].tolist() == [0, 0, 100, 110]
+    assert (
+        run_jobs(cluster, trace.workload(cluster))["start_s"].tolist()
+        == np.repeat([0, 0, 100, 110], trace.jobs["pods"]).tolist()
+    )
 
 
 @pytest.mark.long

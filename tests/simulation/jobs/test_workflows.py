@@ -200,8 +200,7 @@ def test_pods_of_a_job_object_form_no_workflows():
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 @pytest.mark.parametrize(("instances", "codes"), [(4, []), (5, ["unordered-tasks"])])
 def test_stage_that_is_a_gang_is_reported_if_its_further_pods_wait(instances, codes):
-    text = f"M1,{instances},j_1,1,Terminated,1,11,50,1"
-    trace = load_trace(io.StringIO(text), "alibaba-2018", columns={"workflow": "job_name"})
+    trace = load_trace(io.StringIO(f"workflow,submit,duration,pods,min_count,cpu\nw,0,10,{instances},1,0.5"))
     run = Simulation(NODE, trace.workload(NODE), queue="fcfs").run("completion")
     assert [notice.code for notice in run.__k8slab_end_notices__] == codes
 

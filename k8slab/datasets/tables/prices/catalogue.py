@@ -13,9 +13,9 @@ from k8slab.datasets.tables.prices.spot_column import read_spot_prices
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.domain.plausible_amounts import MAX_PLAUSIBLE_NODE_CORES, from_manifest, with_unit
-from k8slab.domain.resources import MEMORY, unit_of
+from k8slab.domain.resources import CPU, MEMORY, unit_of
 from k8slab.errors import InputError, UnknownName
-from k8slab.units import parse_quantity
+from k8slab.units import joined, parse_quantity
 
 
 def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
@@ -88,6 +88,8 @@ def _check_columns(table: Table) -> None:
         if difflib.get_close_matches(heading.lower(), absent, cutoff=0.8):  # a misspelling, not an extra column
             raise InputError(f"{table.origin}: {UnknownName('column', heading, absent)}")
     table.require(table.layout.key, PRICE)
+    if missing := [resource for resource in (CPU, MEMORY) if resource not in present]:
+        raise InputError(f"{table.origin}: no column of {joined(missing)}. {table.advice.for_missing(missing)}")
 
 
 def _hourly_prices(table: Table, prices: list[str]) -> list[str]:

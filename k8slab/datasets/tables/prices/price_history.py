@@ -12,7 +12,7 @@ from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
-from k8slab.files.text import decode, read_bytes, source_name, starts_as_json, text_start
+from k8slab.files.text import TextSource, decode, named_stream, read_bytes, source_name, starts_as_json, text_start
 from k8slab.units import counted
 
 type _Frame = pd.DataFrame
@@ -51,7 +51,7 @@ class PriceHistory(NamedTuple):
     notices: list[Notice]
 
 
-def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHistory:
+def read_price_history(source: TextSource | pd.DataFrame) -> PriceHistory:
     """Read a table, or the AWS CLI's JSON, YAML or text. Raises InputError for a missing column or an invalid cell."""
     table = Table(source, _LAYOUT, _WHAT) if isinstance(source, pd.DataFrame) else _file_table(source)
     table.require("time", "instance_type", PRICE)
@@ -79,7 +79,7 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
     return PriceHistory(rows, times.are_dates, table.notices)
 
 
-def _file_table(source: str | PathLike[str]) -> Table:
+def _file_table(source: TextSource) -> Table:
     """Read a file as the AWS CLI's text output, as an ordinary table, or as JSON or YAML, whichever its start shows."""
     name = source_name(source)
     content = read_bytes(source, _WHAT)
@@ -87,7 +87,8 @@ def _file_table(source: str | PathLike[str]) -> Table:
     if f"{_AWS_KEY.upper()}\t" in start:
         return _aws_text_table(decode(content, name), name)
     if _AWS_KEY not in start and not starts_as_json(content):
-        return read_table(source, _LAYOUT, _WHAT)
+        # An open file cannot be read twice.
+        return read_table(source if isinstance(source, str | PathLike) else named_stream(content, name), _LAYOUT, _WHAT)
     records: list[Any] = []
     for document in parse_documents(decode(content, name), name):
         listed = document.get(_AWS_KEY, [document]) if isinstance(document, dict) else document
