@@ -25,6 +25,8 @@ _TOTAL: Final = re.compile(
 )
 _TOTAL_STEMS: Final = "tota|sum|somme|gesamt"
 _POSSIBLE_TOTALS: Final = ("", "all", "all nodes", "all pods", "overall", "cluster", "σ", "合计", "合計", "итого")
+# Such as #N/A, #DIV/0! and #NAME?. It is a cell of a row, and starts no comment.
+_SPREADSHEET_ERROR: Final = r"#(?:N/A|[A-Z/0]+[!?])"
 _KUBERNETES_NAME: Final = re.compile(r"[a-z0-9.-]+")
 
 
@@ -38,6 +40,7 @@ def _text_rows(frame: pd.DataFrame, headings: list[str], typed: pd.Index[int]) -
     if first.dtype.kind != "O":
         return {}
     comments = first[first.str.startswith("#", na=False)]
+    comments = comments[~comments.str.fullmatch(_SPREADSHEET_ERROR, na=False)]
     starts = first.fillna(frame[0]) if at and frame[0].dtype.kind == "O" else first  # A grid starts with a bar.
     rules = starts[starts.str.startswith(("--", ":-", "==", "```", "__", "+-", "+="), na=False)]
     comments, rules = comments.loc[comments.index.intersection(typed)], rules.loc[rules.index.intersection(typed)]

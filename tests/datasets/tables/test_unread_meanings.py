@@ -176,6 +176,12 @@ def test_rows_without_names_are_numbered_unless_a_column_may_hold_the_names():
         Workload.from_frame(sizes | {"box": ["web", "db"]})
 
 
+def test_row_that_starts_with_a_spreadsheet_error_is_no_comment():
+    assert len(Cluster.load(io.StringIO("cpu,memory\n4,8Gi\n#4,8Gi\n"))) == 1
+    with pytest.raises(InputError, match=r"line 3.*#DIV/0!"):
+        Cluster.load(io.StringIO("cpu,memory\n4,8Gi\n#DIV/0!,8Gi\n"))
+
+
 @pytest.mark.filterwarnings("ignore:.*(skipped|assumed 1 core)")
 def test_trace_does_not_assume_a_request_that_a_skipped_column_may_hold():
     table = pd.DataFrame(JOBS | {"cpu_demand": [0, 4], "ram_demand": "8Gi"})
