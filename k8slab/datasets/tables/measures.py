@@ -1,7 +1,6 @@
 """Read the tables of the reporters `Energy` and `Traffic`: power curves, carbon intensities and traffic."""
 
 import hashlib
-import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -15,6 +14,7 @@ from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import TIME_FIELD, Layout
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.rates import parse_rate
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
 from k8slab.files.text import TextSource
@@ -65,11 +65,6 @@ _TRAFFIC: Final = Layout(
         "bytes_per_second": "bytes(?:per)?s(?:ec|econd)?",
     },
 )
-# A rate such as "5 kB/s" or "40 Mibit/s". Every part after the number is optional.
-_RATE: Final = re.compile(
-    r"(?P<number>.*?) ?(?:(?P<prefix>[kKMGT])(?P<binary>i)?)?(?P<unit>B|bit|b)?(?:/s|ps)?", re.DOTALL
-)
-_RATE_POWERS: Final = {None: 0, "k": 1, "K": 1, "M": 2, "G": 3, "T": 4}
 # Only the direct emissions of a grid without fossil fuels stay below this many grams per kWh. All do in kilograms.
 _MIN_PLAUSIBLE_GRAMS: Final = 2
 
@@ -155,7 +150,7 @@ def read_traffic(source: TableSource) -> CheckedTable:
             frame[end] = pd.Series(_names(table, f"{end}_namespace")) + "/" + frame[end]
     table.cells("destination").reject(frame.duplicated().to_numpy(), "one row for each source and destination")
     expected = "a rate of 0 or more, such as 5000, 5 kB/s or 40 kbit/s"
-    frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, parse_rate)
+    frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, _bytes_per_second)
     table.cells("bytes_per_second").reject(frame["bytes_per_second"].isna().to_numpy(), expected)
     return _finished(table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second.")
 
@@ -189,11 +184,5 @@ def _watts(text: str, numbers: NumberFormat) -> float:
     return float(numbers.number(text.removesuffix("W")))
 
 
-def parse_rate(text: str, numbers: NumberFormat) -> float:
-    """Return the bytes per second of a text such as "5 kB/s" or "40 Mbps". Raises ValueError."""
-    parts = _RATE.fullmatch(text)
-    assert parts is not None, "any text matches, with all of it as the number"
-    amount = float(numbers.number(parts["number"]))
-    base = 1024 if parts["binary"] else 1000
-    units_per_byte = 8 if parts["unit"] in ("b", "bit") else 1
-    return float(amount * base ** _RATE_POWERS[parts["prefix"]] / units_per_byte)
+def _bytes_per_second(text: str, numbers: NumberFormat) -> float:
+    return parse_rate(text, numbers.number)
