@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
 
 _VERSION: Final = re.compile(r"v?1\.(\d{1,3})\.(\d{1,3})(?!\d)", re.ASCII)
 # Most distributions name the image after the component. RKE2 has hardened-kubernetes for all of them.
@@ -23,11 +24,20 @@ def server_version(dump: Dump) -> ServerVersion:
     """Return the version from the most direct evidence in a dump."""
     if version := _newest([dump.server_version]):
         return ServerVersion(version, "the server version in the snapshot")
+    of_images = dump.summary("Pod", _version_of_images)
+    return of_images if of_images.version else dump.summary("Node", _version_of_kubelets)
+
+
+def _version_of_images(pods: list[ApiObject]) -> ServerVersion:
     for component in _COMPONENTS:
-        if version := _newest(_image_tags(dump, component)):
+        if version := _newest(_image_tags(pods, component)):
             return ServerVersion(version, f"the version of the {component} image")
+    return ServerVersion()
+
+
+def _version_of_kubelets(nodes: list[ApiObject]) -> ServerVersion:
     # Managed clusters hide their control plane. A kubelet may be older than the API server, but never newer.
-    infos = (node.status.get("nodeInfo") for node in dump.of("Node"))
+    infos = (node.status.get("nodeInfo") for node in nodes)
     if version := _newest(info.get("kubeletVersion") for info in infos if isinstance(info, Mapping)):
         return ServerVersion(version, "the version of the newest kubelet; the control plane may be newer")
     return ServerVersion()
@@ -44,9 +54,9 @@ def minor_of(version: str) -> int:
     return int(match[1]) if match else 0
 
 
-def _image_tags(dump: Dump, component: str) -> Iterator[str]:
+def _image_tags(pods: list[ApiObject], component: str) -> Iterator[str]:
     """Yield the image tags of a control plane component. A second scheduler, which is a Deployment, does not count."""
-    for pod in dump.of("Pod"):
+    for pod in pods:
         if pod.namespace != "kube-system" or not pod.name.startswith(component):
             continue
         if all(owner.get("kind") == "Node" for owner in pod.metadata.items("ownerReferences")):
