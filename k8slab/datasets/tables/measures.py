@@ -1,10 +1,8 @@
 """Read the tables of the reporters `Energy` and `Traffic`: power curves, carbon intensities and traffic."""
 
 import hashlib
-import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from os import PathLike
 from typing import Any, Final
 
 import numpy as np
@@ -16,11 +14,13 @@ from k8slab.datasets.tables.files import open_table
 from k8slab.datasets.tables.headings import TIME_FIELD, Layout
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.rates import parse_rate
 from k8slab.errors import InputError
 from k8slab.files.data_frames import as_pandas
+from k8slab.files.text import TextSource
 from k8slab.units import counted
 
-type TableSource = str | PathLike[str] | pd.DataFrame | Mapping[str, Any] | Sequence[Mapping[str, Any]]
+type TableSource = TextSource | pd.DataFrame | Mapping[str, Any] | Sequence[Mapping[str, Any]]
 
 _WATTS: Final = "(?:power(?:watts|w)?|watts|w)"
 # The column for each CPU utilization in percent.
@@ -65,11 +65,6 @@ _TRAFFIC: Final = Layout(
         "bytes_per_second": "bytes(?:per)?s(?:ec|econd)?",
     },
 )
-# A rate such as "5 kB/s" or "40 Mibit/s". Every part after the number is optional.
-_RATE: Final = re.compile(
-    r"(?P<number>.*?) ?(?:(?P<prefix>[kKMGT])(?P<binary>i)?)?(?P<unit>B|bit|b)?(?:/s|ps)?", re.DOTALL
-)
-_RATE_POWERS: Final = {None: 0, "k": 1, "K": 1, "M": 2, "G": 3, "T": 4}
 # Only the direct emissions of a grid without fossil fuels stay below this many grams per kWh. All do in kilograms.
 _MIN_PLAUSIBLE_GRAMS: Final = 2
 
@@ -190,9 +185,4 @@ def _watts(text: str, numbers: NumberFormat) -> float:
 
 
 def _bytes_per_second(text: str, numbers: NumberFormat) -> float:
-    parts = _RATE.fullmatch(text)
-    assert parts is not None, "any text matches, with all of it as the number"
-    amount = float(numbers.number(parts["number"]))
-    base = 1024 if parts["binary"] else 1000
-    units_per_byte = 8 if parts["unit"] in ("b", "bit") else 1
-    return float(amount * base ** _RATE_POWERS[parts["prefix"]] / units_per_byte)
+    return parse_rate(text, numbers.number)
