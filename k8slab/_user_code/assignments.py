@@ -1,6 +1,5 @@
 """Set the user's values: to undo what a run has changed, or to repeat what the user changed between its steps."""
 
-import random
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ import numpy as np
 from k8slab._user_code.algorithm import Algorithm
 from k8slab._user_code.closures import copy_or_share
 from k8slab._user_code.fingerprint import SCALARS, wrapped_function
+from k8slab._user_code.global_draws import PythonGenerator
 from k8slab._user_code.run_code import content_hash
 from k8slab._user_code.source_code import assigned_names, loaded_values
 from k8slab._user_code.user_values import Variable, is_users, variables_of
@@ -39,7 +39,7 @@ def overwrite(target: Any, source: Any, originals: Mapping[int, Any] = frozendic
             target[...] = source
         case np.random.Generator():
             target.bit_generator.state = source.bit_generator.state
-        case random.Random():
+        case PythonGenerator():
             target.setstate(source.getstate())
         case list() | deque():
             target.clear()
