@@ -35,14 +35,14 @@ def request_votes(raft: Raft, campaign: Campaign) -> None:
             raft.messages.append(Message(kind, self_id, voter, term, log.last_index, log.last_term, context=context))
 
 
-def ignores_candidate(raft: Raft, message: Message) -> bool:
+def ignores_candidate(raft: Raft, message: Message, lease_ticks: int) -> bool:
     """Return whether a vote request is ignored because the leader was heard recently (thesis §4.2.3)."""
     config = raft.config
     return (
         config.check_quorum
         and config.leader_stickiness
         and raft.leader != NO_MEMBER
-        and raft.election_elapsed < config.election_ticks
+        and raft.election_elapsed < lease_ticks
         and message.context != TRANSFER
     )
 
@@ -57,10 +57,10 @@ def may_grant_vote(raft: Raft, message: Message) -> bool:
     return can_vote and raft.log.is_up_to_date(message.index, message.log_term)
 
 
-def handle_vote_request(raft: Raft, message: Message) -> None:
+def handle_vote_request(raft: Raft, message: Message, *, is_granted: bool) -> None:
     """Grant or refuse a vote. A pre-vote is not recorded and is not binding."""
     kind: VoteKind = "pre_vote" if message.kind == "pre_vote" else "vote"
-    if raft.grants_vote(message):
+    if is_granted:
         # Respond with the term of the request, which for a pre-vote is ahead of the local term.
         raft.reply(Message(RESPONSE_OF[kind], raft.member_id, message.source, message.term))
         if kind == "vote":

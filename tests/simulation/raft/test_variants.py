@@ -6,7 +6,7 @@ from typer.testing import CliRunner
 import k8slab
 from k8slab import raft
 from k8slab.cli import app
-from k8slab.errors import InputError, InputWarning, StateConflict
+from k8slab.errors import InputError, InputWarning, PluginError, StateConflict
 
 
 class Rewritten(raft.Raft):
@@ -73,7 +73,7 @@ def test_mistakes_in_a_variant_are_reported():
     with pytest.raises(InputError, match="expected a subclass"):
         raft.RaftLab(protocol=raft.Raft("a"))
     for method, hint in ("election_timeout", "Did you mean draw_election_timeout"), ("on_message", "lists the methods"):
-        with pytest.warns(InputWarning, match=hint):
+        with pytest.raises(InputError, match=hint):
             raft.RaftLab(protocol=type("Mine", (raft.Raft,), {method: lambda self: 1}))
     with pytest.raises(InputError, match=r"low < high\nIn Mine, at .* seed 4"):
         raft.RaftLab(seed=4, protocol=type("Mine", (raft.Raft,), {"tick": lambda self: self.draw_ticks(3, 3)})).run()
@@ -173,3 +173,81 @@ def test_negative_election_timeout_warns():
 
     with pytest.warns(InputWarning, match=r"WrongSign\.draw_election_timeout returned a negative"):
         raft.RaftLab(3, protocol=WrongSign).run(until="10ms")
+
+
+@pytest.mark.parametrize(
+    ("method", "meant"),
+    [("setp", "step"), ("on_tick", "tick"), ("campain", "campaign"), ("_grant_vote", "grants_vote")],
+)
+def test_misspelled_override_is_refused_beside_a_correct_one(method, meant):
+    with pytest.raises(InputError, match=f"never calls Mine.{method}. Did you mean {meant}"):
+        raft.RaftLab(protocol=type("Mine", (prefers("n1"),), {method: lambda self, *arguments: None}))
+
+
+def test_helper_with_a_similar_name_is_no_misspelled_override():
+    class Helped(raft.Raft):
+        def ticks(self):
+            return 10 if self.member_id == "n2" else 50
+
+        def draw_election_timeout(self):
+            return self.ticks()
+
+    assert raft.RaftLab(protocol=Helped).run(until="200ms").elections()["leader"].tolist() == ["n2"]
+
+
+class Watching(raft.Raft):
+    def step(self, message):
+        super().step(message)
+
+
+def test_step_without_return_keeps_the_answers_to_requests():
+    member = Watching("a", ["a"], config=raft.RaftConfig(pre_vote=False))
+    assert (member.propose("x"), member.read(1), member.transfer_leadership("b")) == (False, False, False)
+    member.campaign()
+    member.advance(member.ready())
+    assert member.propose("x") is True
+
+
+@pytest.mark.long
+def test_step_without_return_gives_the_built_in_run():
+    own, plain = (next(raft.RaftLab(protocol=kind).search(range(1))) for kind in (Watching, raft.Raft))
+    assert own.violation is None
+    assert (own.record, own.history) == (plain.record, plain.history)
+
+
+@pytest.mark.parametrize("method", ["grants_vote", "is_quorum", "draw_election_timeout"])
+def test_decision_without_return_names_the_missing_value(method):
+    with pytest.raises(PluginError, match=f"Mine.{method} returned None"):
+        raft.RaftLab(protocol=type("Mine", (raft.Raft,), {method: lambda self, *arguments: None})).run(until="1s")
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(("drawn", "configured"), [(5, "400ms"), (20, "100ms")])
+def test_drawn_timeouts_give_the_run_of_the_same_configured_ones(drawn, configured):
+    class Drawn(raft.Raft):
+        def draw_election_timeout(self):
+            return self.draw_ticks(drawn, 2 * drawn)
+
+    def roles(**settings):
+        actions = raft.Crash("900ms", raft.LEADER), raft.Crash("1700ms", raft.LEADER)
+        lab = raft.RaftLab(5, heartbeat="20ms", **settings)
+        return lab.run(*actions, until="2500ms").record.roles
+
+    assert roles(election_timeout=configured, protocol=Drawn) == roles(election_timeout=f"{20 * drawn}ms")
+
+
+@pytest.mark.long
+def test_lease_follows_the_short_timeout_that_one_member_assigns():
+    class Deputy(raft.Raft):
+        def tick(self):
+            if self.member_id == "n3" and self.leader not in ("", "n3"):
+                self.election_timeout = 8
+            super().tick()
+
+        def draw_election_timeout(self):
+            return 50 if self.member_id == "n1" else 200
+
+    config = raft.RaftConfig(pre_vote=True)
+    lab = raft.RaftLab(3, heartbeat="20ms", election_timeout="1s", config=config, protocol=Deputy)
+    roles = lab.run(raft.Crash("1500ms", "n1", down="1s"), until="1900ms").roles()
+    assert roles.loc[roles["role"] == "leader", "member"].tolist() == ["n1", "n3"]
