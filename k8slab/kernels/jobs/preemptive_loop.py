@@ -88,6 +88,8 @@ class Work(NamedTuple):
     cost_ns: Ints
     overhead_ns: Ints
     lost_ns: Ints
+    unsaved_ns: Ints
+    wasted_ns: Ints
     requeues: Ints
     preemptions: Ints
     speed: Floats
@@ -198,9 +200,12 @@ def _stop(work: Work, job: int, now_ns: int) -> None:
     begin_ns = max(since_ns, resume_ns)
     if now_ns > begin_ns:
         checkpoint_ns = now_ns - (now_ns - resume_ns) % max(work.interval_ns + work.write_ns, 1)
-        if work.interval_ns >= 0 and checkpoint_ns > begin_ns:
-            work.saved_ns[job] = work.done_ns[job] + _work_in(work, job, _worked_ns(work, job, begin_ns, checkpoint_ns))
         worked_ns = _worked_ns(work, job, begin_ns, now_ns)
+        work.unsaved_ns[job] += worked_ns
+        if work.interval_ns >= 0 and checkpoint_ns > begin_ns:
+            until_checkpoint_ns = _worked_ns(work, job, begin_ns, checkpoint_ns)
+            work.saved_ns[job] = work.done_ns[job] + _work_in(work, job, until_checkpoint_ns)
+            work.unsaved_ns[job] = worked_ns - until_checkpoint_ns
         work.overhead_ns[job] += now_ns - begin_ns - worked_ns
         work.done_ns[job] += _work_in(work, job, worked_ns)
     work.speed[job] = 0.0
@@ -217,7 +222,10 @@ def _preempt(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) ->
     _stop(work, job, now_ns)
     if work.saves:
         work.saved_ns[job] = work.done_ns[job]
-    work.lost_ns[job] += work.done_ns[job] - work.saved_ns[job]
+    if work.done_ns[job] > work.saved_ns[job]:
+        work.lost_ns[job] += work.done_ns[job] - work.saved_ns[job]
+        work.wasted_ns[job] += work.unsaved_ns[job]
+    work.unsaved_ns[job] = 0
     work.done_ns[job] = work.saved_ns[job]
     work.preemptions[job] += 1
     work.requeues[job] += 1

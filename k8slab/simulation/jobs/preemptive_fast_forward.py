@@ -199,6 +199,8 @@ class PreemptiveFastForwarder:
             cost_ns=progress.cost_ns,
             overhead_ns=progress.overhead_ns,
             lost_ns=progress.lost_ns,
+            unsaved_ns=progress.unsaved_ns,
+            wasted_ns=progress.wasted_ns,
             requeues=progress.requeues,
             preemptions=progress.preemptions,
             speed=progress.speed,

@@ -106,6 +106,14 @@ def test_useful_work_is_weighted_by_size_and_needs_no_checkpoints():
     assert useful(result, warmup=1) == 100
 
 
+@pytest.mark.parametrize(("interval", "useful_s", "held_s"), [(None, 200, 270), (20, 160, 190)])
+def test_useful_work_counts_time_if_the_speed_changes(interval, useful_s, held_s):
+    """The job runs for 50 s at speed 1 until its node fails, and from 70 s on at half the speed."""
+    settings = {"speed": lambda job: 0.5 if job.attained_s else 1.0, "checkpoints": Checkpoints(interval)}
+    result = run(nodes(1), trace(job("a", 0, 100)), queue="fcfs", faults=outages(50), **settings)
+    assert useful(result) == pytest.approx(100 * useful_s / held_s)
+
+
 def test_useful_work_of_a_running_job_counts_until_the_end_of_the_run():
     result = k8slab.Simulation(nodes(4), trace(job("a", 0, 300)), checkpoints=WRITES).run(215)
     assert useful(result) == pytest.approx(100 * 200 / 215)
