@@ -41,13 +41,18 @@ def load_suite(suite: SuiteLike) -> Suite:
     >>> load_suite("gpu:tune")
     <Suite gpu-v1:tune: 25 inputs for compare(), by gpu_allocated_percent>
     """
+    return find_suite(suite)
+
+
+def find_suite(suite: SuiteLike, *, warms_up: bool = True) -> Suite:
+    """Do what `load_suite` does. `warms_up` is as for `read_suite`."""
     if isinstance(suite, Suite):
         return suite
     if not isinstance(suite, str | os.PathLike):
         raise InputError(f"suite has type {type(suite).__name__}; expected a name such as 'gpu', or a .toml file")
     text = os.fspath(suite)
     if found := _FILE.fullmatch(text):
-        return read_suite(found["file"], found["selection"] or REPORT)
+        return read_suite(found["file"], found["selection"] or REPORT, warms_up=warms_up)
     name, _, selection = text.partition(":")
     modules = (gpu_v1, packing_v1, queues_v1, queues_v2, services_v1, autoscaling_v1)
     built_in = {module.SUITE.name: module.SUITE for module in modules}

@@ -1,5 +1,6 @@
 """Cut job logs into windows at one load: early windows for tuning, and later ones for reporting."""
 
+import math
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -35,6 +36,10 @@ Log = Trace | str | os.PathLike[str]
 SEPARATOR: Final = "/"
 # A log ends with a submission, so it never covers all of its last window.
 _COMPLETE_SHARE: Final = 0.9
+# The default warm-up lasts this many times the run time that the jobs with this share of the work do not exceed. It
+# takes one such time to fill the machine, and the queue builds up only then.
+_WARMUP_RUN_TIMES: Final = 2
+_WARMUP_SHARE: Final = 0.9
 _MAX_WINDOWS: Final = 10_000
 _MAX_LOAD: Final = 10
 _MAX_NAMED: Final = 8
@@ -70,8 +75,9 @@ def window_suite(
         "report", "tune", "all", or the name of one log or window.
     warmup : str or float, optional
         The jobs of this period before each window fill the machine, and are left out of the metrics. They count
-        toward `load`. By default it is as long as a window, and with 0, a window starts on an empty machine. `replay`
-        warns if a log's windows reach less than 80 % of their load, and proposes a longer warm-up.
+        toward `load`. With 0, a window starts on an empty machine. By default it is one window, or as many as cover
+        twice the run time of the long jobs, which have the last tenth of the work. `replay` warns if a log's windows
+        reach less than 80 % of their load.
     cluster : Cluster, optional
         The nodes for all logs. By default, all windows of a log run on that log's pool; see `Trace.pool`.
     processors, gpus : int, optional
@@ -85,7 +91,7 @@ def window_suite(
     Raises
     ------
     InputError
-        If a log has fewer than two windows, or an argument is invalid.
+        If a log has fewer than two windows after the warm-up, or an argument is invalid.
 
     Warns
     -----
@@ -102,13 +108,13 @@ def window_suite(
     if cluster is not None and not isinstance(cluster, Cluster):
         raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
     windowing = Windowing.of(window, load)
-    warmup = window if warmup is None else warmup
-    sizes = {name: size for name, size in (("processors", processors), ("gpus", gpus)) if size is not None}
+    given = {"processors": processors, "gpus": gpus, "warmup": warmup}
+    options = {name: value for name, value in given.items() if value is not None}
     named = _named_logs(logs)
     inputs: dict[str, SuiteInput] = {}
     for name, log in named.items():
         trace = log if isinstance(log, Trace) else load_trace(log)
-        inputs |= windowing.cut(SourceLog(name, trace, cluster, {**sizes, "warmup": warmup}))
+        inputs |= windowing.cut(SourceLog(name, trace, cluster, options))
     suite = Suite(
         "+".join(named),
         "replay",
@@ -157,7 +163,7 @@ class SourceLog:
     name    : the name of the log, with which the names of its windows start
     trace   : the jobs
     cluster : the nodes, or None to use the pool of the log
-    options : further arguments of `replay`. The warm-up applies to each window
+    options : further arguments of `replay`. The warm-up, by default `Windowing`'s, applies to each window
     part    : the part to which all windows belong, or None to divide them between tuning and reporting
     notices : the warnings from reading the files of the log
     """
@@ -193,6 +199,8 @@ class Windowing:
                 capacity = _capacity(log)
                 if self.load is not None:
                     log = _without_oversized_jobs(log, capacity)
+            if "warmup" not in log.options:
+                log = self._with_default_warmup(log, capacity)
             windows, left_out = self._windows(log, capacity)
 
         warned = [Notice("machine-size", message) for message in messages]
@@ -204,6 +212,26 @@ class Windowing:
         # codes say more than "reading-warning".
         by_message = {notice.message: notice for notice in (*warned, *log.notices, *log.trace.card.notices)}
         return self._inputs(log, windows, capacity, list(by_message.values()))
+
+    def _with_default_warmup(self, log: SourceLog, capacity: Mapping[str, float]) -> SourceLog:
+        """Return the log with a warm-up of whole windows. Raises InputError if its jobs need more than it has."""
+        # No warm-up outlasts a job without an end.
+        ends = np.isfinite(log.trace.jobs["duration_s"].to_numpy())
+        trace = log.trace.select(ends) if ends.any() and not ends.all() else log.trace
+        run_time_s = _long_run_time_s(trace, capacity) if ends.any() else 0.0
+        # The warm-up is in the time of the log, whose submit times are then divided by this factor.
+        scaled = self._scaled(trace, capacity) or trace
+        speedup = scaled.load_factor / trace.load_factor * log.options.get("load_factor", 1)
+        count = max(math.ceil(_WARMUP_RUN_TIMES * run_time_s * speedup * SECOND_NS / self.length_ns), 1)
+        log = replace(log, options={**log.options, "warmup": f"{count * self.length_ns}ns"})
+        if count > 1 and len(self._edges_s(log)) - 1 < _least_windows(log):
+            warmup, run_time = map(format_duration, (count * self.length_ns, round(run_time_s) * SECOND_NS))
+            raise InputError(
+                f"{log.trace} is too short for windows of {format_duration(self.length_ns)} after the warm-up of "
+                f"{warmup} that its jobs of {run_time} need. Replay the whole log, or state a shorter warmup, with "
+                "which the waits will be too short"
+            )
+        return log
 
     def _incomplete_window_notices(self, log: SourceLog, window_count: int) -> list[Notice]:
         """Return a notice if the incomplete last window, which is left out, has more jobs than the average window."""
@@ -251,7 +279,7 @@ class Windowing:
                 left_out.append(number)
             else:
                 windows[number] = window
-        needed = 1 if log.part else 2  # Tuning and reporting need one window each.
+        needed = _least_windows(log)
         if len(windows) < needed:
             remedy = "a longer window" if len(left_out) > 1 else "a shorter window or warm-up"
             raise InputError(
@@ -310,6 +338,21 @@ class Windowing:
                 f"{max(factors):.3g}, for an offered load of {self.load:g} on {sizes}"
             )
         return changes
+
+
+def _least_windows(log: SourceLog) -> int:
+    """Return how many windows a log needs: one for each part that it has."""
+    return 1 if log.part else 2
+
+
+def _long_run_time_s(trace: Trace, capacity: Mapping[str, float]) -> float:
+    """Return the run time that the jobs with `_WARMUP_SHARE` of the busiest resource's work do not exceed."""
+    run_times_s = trace.jobs["duration_s"].to_numpy()
+    shares = [work / capacity[name] for name, work in work_seconds(trace).items() if name in capacity]
+    weights = max(shares, key=np.sum, default=run_times_s)
+    if not weights.any():
+        return 0.0
+    return float(np.quantile(run_times_s, _WARMUP_SHARE, weights=weights, method="inverted_cdf"))
 
 
 def _warmup_ns(log: SourceLog) -> int:

@@ -4,13 +4,14 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy, as_queue, as_queues
-from k8slab.datasets.suites.catalog import SuiteLike, load_suite
+from k8slab.datasets.suites.catalog import SuiteLike, find_suite
 from k8slab.datasets.suites.suite import Suite
 from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.directions import HIGHER, LOWER
 from k8slab.domain.job_columns import DUE_IN_S
 from k8slab.errors import InputError
 from k8slab.experiments.manifest import versions
+from k8slab.experiments.released_inputs import release_of
 
 _CHANGED_POOL: Final = (
     ". Up to release 0.16.0, the default pool was as large as the largest job, and not as the recorded peak. To repeat "
@@ -30,7 +31,8 @@ def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suit
         raise InputError(
             f"the suite {recorded['name']} has no file: pass it, as in rerun(..., suite=window_suite(...))"
         )
-    suite = load_suite(f"{recorded['name']}:{recorded['selection']}" if moved is None else moved)
+    source = f"{recorded['name']}:{recorded['selection']}" if moved is None else moved
+    suite = find_suite(source, warms_up=release_of(manifest) >= (0, 18))
     if recorded.get("other_metric"):
         suite = suite.with_metric(recorded["metric"], HIGHER if recorded["higher_is_better"] else LOWER)
     if list(suite.inputs) != list(recorded["inputs"]):

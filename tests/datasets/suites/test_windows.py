@@ -27,7 +27,7 @@ def submit_times(suite):
 
 def write_file(head="window = 100\nload = 0.5", extra=""):
     jobs().to_csv("jobs.csv", index=False)
-    tables = [f'[inputs.{name}]\ntrace = "jobs.csv"\nprocessors = 2' for name in ("log", "other")]
+    tables = [f'[inputs.{name}]\ntrace = "jobs.csv"\nprocessors = 2\nwarmup = 0' for name in ("log", "other")]
     Path("logs.toml").write_text("\n".join([head, *tables, extra]))
     return "logs.toml"
 
@@ -160,3 +160,30 @@ def test_each_window_follows_a_warm_up_of_its_own_length_by_default():
     for options, sizes in (({}, [20, 20, 20]), ({"warmup": 0}, [10, 10, 10, 10])):
         suite = window_suite(log, 100, part="all", processors=2, **options)
         assert [len(suite.load(name, 0)[1]) for name in suite.inputs] == sizes
+
+
+def long_jobs(duration_s, count=100):
+    return pd.DataFrame({"submit": range(0, 10 * count, 10), "duration": duration_s, "processors": 1})
+
+
+@pytest.mark.parametrize(("duration_s", "load", "warmup_s"), [(50, None, 100), (120, None, 300), (120, 0.15, 200)])
+def test_default_warm_up_covers_twice_the_long_jobs_in_whole_windows(duration_s, load, warmup_s):
+    """Jobs of 120 s are a load of 0.3, so at a load of 0.15, half the time of the log covers them."""
+    long_jobs(duration_s).to_csv("jobs.csv", index=False)
+    head = "window = 100" + ("" if load is None else f"\nload = {load}")
+    Path("logs.toml").write_text(f'{head}\n[inputs.log]\ntrace = "jobs.csv"\nprocessors = 40')
+    for suite in load_suite("logs.toml:all"), window_suite({"log": "jobs.csv"}, 100, load, processors=40, part="all"):
+        assert len(suite.inputs) == 10 - warmup_s // 100
+        assert len(suite.load("log/1")[1]) == (warmup_s + 100) // 10
+
+
+def test_rare_long_job_without_much_work_does_not_lengthen_the_warm_up():
+    log = load_trace(long_jobs([400] + [50] * 99))
+    assert window_suite({"log": log}, 100, processors=40, part="all").load("log/1")[1].warmup_s == 100
+
+
+def test_log_that_is_too_short_for_its_jobs_is_refused_until_the_warm_up_is_stated():
+    log = {"log": load_trace(long_jobs(430))}
+    with pytest.raises(InputError, match=r"too short .* warm-up of 15m that its jobs of 7m 10s need.* warmup"):
+        window_suite(log, 100, processors=50)
+    assert len(window_suite(log, 100, processors=50, warmup=100, part="all").inputs) == 9
