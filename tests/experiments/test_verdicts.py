@@ -296,3 +296,72 @@ def test_column_of_mixed_values_is_text(tmp_path, undrawn):
     for result in fresh, k8slab.load(tmp_path):
         assert result.frame[["limit", "size"]].to_numpy().tolist() == [["None", 1], ["None", 2.5], ["2", 1], ["2", 2.5]]
         assert result.differences({"limit": 2})["difference"].tolist() == [-2, -2]
+
+
+# -- waits that no seed showed
+
+
+def stream_on(count, arrivals, seed=0):
+    stream = sim.PodStream("batch", jobs([1]), arrivals, "1s")
+    return k8slab.Simulation(nodes(count), [stream, web(1)], seed=seed).run("10m")
+
+
+@pytest.mark.long
+def test_wait_that_no_random_arrival_caused_is_not_distinguishable(tmp_path, undrawn):
+    def trial(design, seed):
+        return stream_on(3 if design == "old" else 2, sim.Poisson(every="4m"), seed)
+
+    fresh = designs(trial, "waiting_mean", out=tmp_path)
+    for result in fresh, k8slab.load(tmp_path):
+        verdicts = result.differences(metric=["waiting_mean", "pending_p50", "restarts"])["verdict"]
+        assert verdicts.tolist() == ["not distinguishable", "not distinguishable", "equal"]
+        assert "other seeds could change that" in result.text
+    own = designs(lambda design, seed: {"delay": trial(design, seed).metrics["waiting_mean"][0]}, "delay")
+    assert own.differences()["verdict"].tolist() == ["not distinguishable"]
+
+
+@pytest.mark.long
+def test_counterfactual_keeps_an_unseen_wait_open(tmp_path, undrawn):
+    fresh = stream_on(3, sim.Poisson(every="4m")).counterfactual(policy="best-fit", seeds=6, **QUIET)
+    fresh.save(tmp_path)
+    for result in fresh, k8slab.load(tmp_path):
+        assert result.trials.differences_from(None, "waiting_mean")["verdict"].tolist() == ["not distinguishable"]
+
+
+@pytest.mark.long
+def test_wait_without_random_inputs_is_equal():
+    def trial(design, seed):
+        return k8slab.Simulation(nodes(2 if design == "old" else 1), jobs([10]), seed=seed).run("1m")
+
+    assert designs(trial, "waiting_mean").differences()["verdict"].tolist() == ["equal"]
+
+
+# -- workflows that are too large
+
+CLUSTERS = {"wide": (16, "8Gi"), "wider": (17, "8Gi"), "deep": (4, "64Gi")}
+
+
+def workflows_on(cluster, seed=0):
+    """The long workflow needs a wide node, and the short one a deep node."""
+    names = ["long", "short", "both"]
+    sizes = {"cpu": [16, 1, 1], "memory": ["1Gi", "64Gi", "1Gi"]}
+    pods = k8slab.Workload.from_frame({"pod": names, "workflow": names, "duration_s": [1000, 10, 10], **sizes})
+    cpu, memory = CLUSTERS[cluster]
+    node = k8slab.Cluster.from_frame({"node": ["a"], "cpu": cpu, "memory": memory})
+    return k8slab.Simulation(node, pods, queue="fcfs", seed=seed).run("completion")
+
+
+@pytest.mark.long
+def test_only_variants_that_omit_the_same_workflows_are_ranked(tmp_path, undrawn):
+    fresh = k8slab.sweep(
+        workflows_on, {"cluster": list(CLUSTERS)}, 6, metric="workflow_jct_mean", out=tmp_path, **QUIET
+    )
+    for result in fresh, k8slab.load(tmp_path):
+        assert result.differences()["verdict"].tolist() == ["lower", "not distinguishable"]
+        assert "cannot be compared" in result.text
+
+
+@pytest.mark.long
+def test_counterfactual_does_not_rank_other_workflows():
+    result = workflows_on("wide").counterfactual(cluster=workflows_on("deep").simulation.cluster, seeds=2, **QUIET)
+    assert result.trials.differences_from(None, "workflow_jct_mean")["verdict"].tolist() == ["not distinguishable"]

@@ -1,6 +1,7 @@
 """The frame of a run's workflows, and the metrics that summarize it."""
 
 from typing import Final
+from zlib import crc32
 
 import numpy as np
 import pandas as pd
@@ -109,6 +110,15 @@ def built_workflows(frames: RunFrames) -> pd.DataFrame:
     """Return the built-in frame of workflows of a run or a loaded one, even if a custom reporter uses its name."""
     displaced = getattr(frames, DISPLACED + "workflows", None)
     return frames.workflows if displaced is None else displaced
+
+
+def omitted_workflows(run: RunRecord) -> int:
+    """Return a code for the set of workflows that are too large for the cluster, or 0 if there are none."""
+    if "workflows_completed" not in run.built_in_metrics:
+        return 0
+    frame = built_workflows(run.built_frames)
+    names = sorted(frame.loc[frame["status"] == "too_large", "workflow"])
+    return crc32(repr(names).encode()) + 1 if names else 0
 
 
 def measured_workflows(frame: pd.DataFrame, warmup_ns: int) -> pd.DataFrame:

@@ -1,11 +1,12 @@
 """What the means of a metric leave out, and which of them can therefore be ranked.
 
-A mean can lack three things, each with its own words:
+A mean can lack four things, each with its own words:
 
 - A *run* is `lost` if it has no finite value: the value is `missing` or `infinite`, or the run `failed`.
 - An *outage* is `unfinished` if the end of the run cut it short. It counts with its elapsed time, unless that time is
   unknown and the outage is `left_out`.
 - A *job* is `stranded` if a run to completion gave up on it. It has no completion time.
+- A *workflow* is `omitted` if it is too large for the cluster.
 """
 
 from dataclasses import dataclass
@@ -34,6 +35,7 @@ class Omissions:
     spurious   : the number of outages that the design caused itself by a false alarm
     real       : `values` without those outages
     stranded   : the number of stranded jobs, if the metric is a statistic of the jobs' times
+    omitted    : a code for the set of omitted workflows, if the metric is a statistic of their times. 0 is none
     barred     : bool[variants]: the means that would win through an impossible placement
     """
 
@@ -47,6 +49,7 @@ class Omissions:
     spurious: Ints
     real: Floats
     stranded: Ints
+    omitted: Ints
     barred: Mask
 
     @property
@@ -88,15 +91,23 @@ class Omissions:
         lost_another_seed = (self.lost & ~lost_by_all).any(axis=1)
         return np.asarray(self.used.any(axis=1) & ~self.lacks_worst_values & ~lost_another_seed)
 
+    @property
+    def omits_other_workflows(self) -> Mask:
+        """The runs that omit workflows, and not the same ones as all other runs of their seed."""
+        highest = self.omitted.max(axis=0, where=self.used, initial=0)
+        differ = ((self.omitted != highest) & self.used).any(axis=0)
+        return np.asarray(differ & self.used & (self.omitted != 0))
+
     @cached_property
     def ranked(self) -> Mask:
         """bool[variants]: the means that can be ranked.
 
-        A mean cannot if it strands more jobs than another on some seed, or is ahead of another only through short
-        outages that it has on most seeds.
+        A mean cannot if it strands more jobs than another on some seed, omits other workflows, or is ahead of another
+        only through short outages that it has on most seeds.
         """
         fewest_stranded = self.stranded.min(axis=0, where=self.used, initial=self.stranded.max(initial=0))
         ranked: Mask = self.complete & ~self.barred & (self.stranded <= fewest_stranded).all(axis=1)
+        ranked &= ~self.omits_other_workflows.any(axis=1)
         short = self.unfinished + self.spurious
         for variant in np.flatnonzero(short.any(axis=1)).tolist():
             has_fewer = (short < short[variant]).mean(axis=1) > 0.5
@@ -107,7 +118,8 @@ class Omissions:
     def omit_other_values(self, baselines: Ints) -> Mask:
         """Return bool[variants]: whether each mean leaves out other values than the mean of its baseline does."""
         differs = (self.lost != self.lost[baselines]) | (self.left_out != self.left_out[baselines])
-        differs |= (self.stranded != self.stranded[baselines]) & self.used & self.used[baselines]
+        has_other_work = (self.stranded != self.stranded[baselines]) | (self.omitted != self.omitted[baselines])
+        differs |= has_other_work & self.used & self.used[baselines]
         differ: Mask = (differs & self.runs & self.runs[baselines]).any(axis=1)
         return differ
 

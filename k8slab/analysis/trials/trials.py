@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab._results import built, users_copies
-from k8slab.analysis.frames.run_metrics import outcome_of
+from k8slab.analysis.frames.run_metrics import is_wait, outcome_of
 from k8slab.analysis.runtime.metric_text import possible_range
 from k8slab.analysis.trials import statistics
 from k8slab.analysis.trials.added_columns import OverwriteCheck, aligned_columns
@@ -18,7 +18,7 @@ from k8slab.analysis.trials.omissions import Omissions
 from k8slab.analysis.trials.question import MetricNames
 from k8slab.analysis.trials.records import record_of
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.directions import LOWER, as_cost
+from k8slab.domain.directions import HIGHER, LOWER, as_cost
 from k8slab.domain.metric import Guardrail, Metric
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.run_metrics import JOB_TIMES, OVERFILLED, STRANDED
@@ -52,6 +52,8 @@ class Trials:
     times       : the metrics that are wall-clock times, and so differ between equal runs
     yielding    : the metrics that count as added columns once the user has overwritten them
     random_failures : the variants that draw failures. They are never exact, because another seed may draw a worse one
+    random_inputs   : the variants that draw anything. Another seed may show a wait that these have not
+    omitted_workflows : int64[variants, seeds or 1]: the result of that function for each run, if any omits workflows
 
     An outage that the end of a run cut short counts with its elapsed time, and a guardrail that a run lacks is 0.
     Statistics use the finite values. `omissions` describes the rest, and one warning per metric reports it.
@@ -72,6 +74,8 @@ class Trials:
     times: Sequence[str] = field(default=(), kw_only=True)
     yielding: Sequence[str] = field(default=(), kw_only=True)
     random_failures: Sequence[int] = field(default=(), kw_only=True)
+    random_inputs: Sequence[int] = field(default=(), kw_only=True)
+    omitted_workflows: Ints | None = field(default=None, kw_only=True)
     # The metrics that `warn` has checked, so that each is reported only once.
     _warned: set[str] = field(default_factory=set, init=False)
     # The cached results of `omissions` and `intervals`, by `cache_key`.
@@ -184,6 +188,17 @@ class Trials:
                 omits |= (too_large > too_large[rival]) & (measured < measured[rival])
         return omits
 
+    def _omitted(self, metric: str) -> Ints:
+        """Return int64[variants, seeds]: a code for the workflows that each value of a metric leaves out, or 0."""
+        omitted = np.zeros(self.finished.shape, dtype=np.int64)
+        if self.omitted_workflows is not None and self._is_workflow_time(metric):
+            omitted[:] = self.omitted_workflows
+        return omitted
+
+    def _is_workflow_time(self, metric: str) -> bool:
+        name = self.record(metric).name
+        return name.startswith("workflow_jct_") and self.column(name) == metric
+
     def values(self, metric: str) -> Floats:
         """Return float64[variants, seeds], with NaN where there is no finite value."""
         self.warn(metric)
@@ -237,6 +252,7 @@ class Trials:
             spurious=self._counts(record.outages.spurious if record.outages else "") * runs,
             real=self._raw_values(real) if real else values,
             stranded=self._counts(STRANDED if record.name.startswith(JOB_TIMES) else "") * runs,
+            omitted=self._omitted(metric),
             barred=self.excluded,
         )
         if self.excluded.any() and record.direction:
@@ -259,7 +275,7 @@ class Trials:
         """
         record = self.record(metric)
         values = self._raw_values(metric)
-        if record.name.startswith("workflow_jct_") and self.column(record.name) == metric:
+        if self._is_workflow_time(metric):
             return np.where(self.omits_workflows, np.nan, values)
         if record.outages and (elapsed := self.column(record.outages.elapsed)):
             return np.where(self._counts(record.outages.unfinished) > 0, self._raw_values(elapsed), values)
@@ -418,14 +434,15 @@ class Trials:
     def test_groups(self, metric: str, variants: Iterable[int], references: Ints) -> statistics.Difference | None:
         """Test the mean of some variants against that of as many references, without correction.
 
-        Return None if a mean is incomplete or impossible, if a side strands more jobs, or if no seed has all values.
+        Return None if a mean is incomplete or impossible, if the sides strand or omit different work, or if no seed
+        has all values.
         """
         omissions = self.omissions(metric)
         sides = np.array([list(variants), references])
         values = omissions.values[sides].mean(axis=1)
         if not omissions.complete[sides].all() or self.excluded[sides].any() or np.isnan(values.sum(axis=0)).all():
             return None
-        if np.diff(omissions.stranded[sides], axis=0).any():
+        if np.diff(omissions.stranded[sides], axis=0).any() or np.diff(omissions.omitted[sides], axis=0).any():
             return None
         exact = self.exact_in(metric)[sides].all()
         (gap,) = statistics.paired_differences(values[:1], values[1], exact=exact, blocks=self.blocks)
@@ -494,15 +511,27 @@ class Trials:
         return gaps
 
     def _is_unseen_harm(self, metric: str, variants: list[int]) -> bool:
-        """Return whether a failure could worsen a metric of some variants, although none has changed it in any run."""
-        record = self.record(metric)
+        """Return whether other draws could worsen a metric of some variants, although it is the same in all runs.
+
+        A failure can cause any harm. Other random inputs can cause a wait, but no restart or false alarm.
+        """
         values = self.used_values(metric)[variants]
         values = values[np.isfinite(values)]
-        if not self._draws_failures[variants].any() or not len(values) or np.ptp(values):
+        if not len(values) or np.ptp(values):
             return False
-        outcome = None if record.is_users else outcome_of(record.name)
-        is_less_better = record.direction == LOWER or (record.is_users and not record.direction)
-        return (outcome is not None and outcome.is_harm) or (is_less_better and not values.any())
+        record = self.record(metric)
+        has_failures = bool(self._draws_failures[variants].any())
+        if not has_failures and not self.blocks and set(variants).isdisjoint(self.random_inputs):
+            return False
+        if record.is_copy and not has_failures:
+            return is_wait(record.name)
+        if record.is_users:
+            return record.direction != HIGHER and not values.any()
+        if is_wait(record.name):
+            return True
+        outcome = outcome_of(record.name)
+        is_harm = (outcome is not None and outcome.is_harm) or (record.direction == LOWER and not values.any())
+        return has_failures and is_harm
 
     def differences_from(self, baseline: str | None, metric: MetricNames) -> pd.DataFrame:
         """Return `differences` from the variant with this name, by default the first."""

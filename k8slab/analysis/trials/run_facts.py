@@ -1,0 +1,54 @@
+"""What a comparison must know about the runs of its named variants, apart from their metrics."""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.jobs.workflow_frames import omitted_workflows
+from k8slab.analysis.trials.trials import Trials
+from k8slab.domain.streams import has_failures
+lazy from k8slab.analysis.runtime.record import RunRecord
+
+# The keys in a saved result. A key without any variant is left out.
+FACT_KEYS: Final = ("random_failures", "random_inputs", "omitted_workflows")
+
+
+class RunFacts(NamedTuple):
+    """The facts of one run.
+
+    draws   : the names of all that the seed decided
+    omitted : the result of `omitted_workflows`
+    """
+
+    draws: Collection[str] = ()
+    omitted: int = 0
+
+    @classmethod
+    def of(cls, run: RunRecord) -> RunFacts:
+        """Return the facts of a run."""
+        return cls(run.__k8slab_draws__, omitted_workflows(run))
+
+
+def saved_facts(runs: Iterable[tuple[Any, RunFacts]]) -> dict[str, Any]:
+    """Return JSON data for the runs of variants, each given with its name or number."""
+    listed = list(runs)
+    entries = (
+        list(dict.fromkeys(name for name, facts in listed if has_failures(facts.draws))),
+        list(dict.fromkeys(name for name, facts in listed if facts.draws)),
+        [[name, code] for name, code in {name: facts.omitted for name, facts in listed}.items() if code],
+    )
+    return {key: entry for key, entry in zip(FACT_KEYS, entries, strict=True) if entry}
+
+
+def with_facts(trials: Trials, names: Sequence[Any], saved: Mapping[str, Any]) -> Trials:
+    """Return the trials with the `saved_facts` of their variants."""
+    failures, inputs, omitted = (saved.get(key, ()) for key in FACT_KEYS)
+    codes = dict(omitted)
+    return replace(
+        trials,
+        random_failures=tuple(map(names.index, failures)),
+        random_inputs=tuple(map(names.index, inputs)),
+        omitted_workflows=np.array([[codes.get(name, 0)] for name in names]) if codes else None,
+    )
