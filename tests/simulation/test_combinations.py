@@ -273,6 +273,17 @@ def test_setting_is_refused_only_if_it_can_have_no_effect(name):
     assert name not in idle_settings([k8slab.Simulation(**common | with_effect | {name: value}).run("10s")])
 
 
+def test_queue_orders_the_gangs_of_deployments_but_not_of_daemon_sets():
+    nodes = k8slab.Cluster.from_frame({"node": ["n1", "n2"], "cpu": 4, "memory": "16Gi"})
+    sizes = {"a": 1, "b": 2, "c": 1}
+    gangs = [sim.Deployment(name, {"cpu": 4}, labels={"k8slab.io/gang": name}, replicas=sizes[name]) for name in sizes]
+    for queue, expected in ("kubernetes", ["a-0", "c-0"]), ("fcfs", ["a-0"]):
+        pods = k8slab.Simulation(nodes, gangs, queue=queue).run("1m").frames.pods
+        assert pods["pod"][pods["node"].notna()].tolist() == expected
+    with pytest.raises(InputError, match="queue has no effect"):
+        k8slab.Simulation(nodes, sim.DaemonSet("agent", {"cpu": 1}, labels={"k8slab.io/gang": "a"}), queue="fcfs")
+
+
 @pytest.mark.parametrize("own", [{"queue": lambda job: job.tenant_share}, {"speed": lambda job: 1 - job.tenant_share}])
 def test_own_function_may_read_the_weights(own):
     assert k8slab.Simulation(NODES, TENANTS, tenant_weights={"team": 2}, **own).tenant_weights == {"team": 2}

@@ -10,7 +10,7 @@ from k8slab.application.workloads.controller import WorkloadController
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
-from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL
+from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, forms_jobs
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.jobs.trace_pods import TracePods
@@ -79,9 +79,9 @@ class JobSources:
     def owned_job_pods(self, rows: Ints) -> Ints:
         """Return those of the pods that belong to a workload and form jobs."""
         specs = map(self._workloads.spec, range(len(self._workloads.names)))
-        forms_jobs = [spec.kind == "Job" or (GANG in spec.labels and spec.kind != "DaemonSet") for spec in specs]
+        has_jobs = [forms_jobs(spec.kind, spec.labels) for spec in specs]
         # The last entry is for the owner -1, a pod without a workload.
-        return np.asarray(rows[np.array([*forms_jobs, False])[self.state.pod_owner[rows]]])
+        return np.asarray(rows[np.array([*has_jobs, False])[self.state.pod_owner[rows]]])
 
     def register(self, table: JobTable, rows: Ints, arrival_ns: Ints | int) -> Ints:
         """Add those of the new pods that belong to a workload and form jobs, and return their rows."""
