@@ -67,6 +67,9 @@ class PlacementEnv(Environment):
     mask is all ones. The info has the workload row of the ``pod``, and its ``node`` or -1. Without preemption, the
     return is the percentage of the dominant resource that the episode allocated.
 
+    The pods of a gang arrive together. The step that completes its minimum count earns the reward of all these pods.
+    They are withdrawn as soon as the gang can no longer reach that count.
+
     A copy of the environment continues its episode independently.
     """
 
@@ -111,10 +114,7 @@ class PlacementEnv(Environment):
         observation = self._observe()
         # An action is invalid if there was a pod and it got no node.
         info = {"pod": pod, "node": node, "invalid_action": node < 0 <= pod}
-        if self._reward is None:
-            reward = episodes.task.gain.item(pod) if node >= 0 else 0.0
-        else:
-            reward = float(self._reward(observation, info))
+        reward = episodes.reward(0) if self._reward is None else float(self._reward(observation, info))
         self._is_running = episodes.position.item() < episodes.length
         return observation, reward, not self._is_running, False, info
 
@@ -269,8 +269,7 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         nodes = episodes.nodes.copy()
         observation = self._observe()
         info = {"pod": pods, "node": nodes, "invalid_action": (nodes < 0) & (pods >= 0)}
-        # The gain of the pod -1 is 0.
-        rewards = episodes.task.gain[pods] * (nodes >= 0)
+        rewards = episodes.rewards()
         if self._reward is not None:
             for k in stepped.nonzero()[0].tolist():
                 single_observation = {key: value[k] for key, value in observation.items()}

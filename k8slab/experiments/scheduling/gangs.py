@@ -8,7 +8,8 @@ import numpy as np
 from k8slab.application.jobs.table import job_numbers, min_counts
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import PodColumns
-from k8slab.domain.job_columns import GANG
+from k8slab.domain.job_columns import GANG, TOPOLOGY_KEY
+from k8slab.errors import InputError
 from k8slab.policies.batch import batch_of
 from k8slab.policies.engine.gangs import Gangs
 from k8slab.policies.results import Evaluation
@@ -33,6 +34,23 @@ def gangs_of(cluster: Cluster | None, workload: Workload) -> Gangs | None:
         return None
     _, first_row = np.unique(job, return_index=True)
     return Gangs(np.where(needed > 1, first_row[job], np.arange(len(job))), needed)
+
+
+def refuse_topology(cluster: Cluster, workload: Workload) -> None:
+    """Raise InputError if the pods of a gang must share a topology domain, and the cluster has more than one."""
+    keys = workload.labels.get(TOPOLOGY_KEY)
+    if keys is None or GANG not in workload.labels:
+        return
+    names = _gang_names(workload)
+    sizes = Counter([*names, *(() if cluster.bound is None else _gang_names(cluster.bound))])
+    required = {(name, key) for name, key in zip(names, keys.to_array(), strict=True) if key and name[1]}
+    for name, key in sorted(required):
+        domains = cluster.labels.get(key)
+        if sizes[name] > 1 and (domains is None or np.ptp(domains.codes) or domains.codes[0] < 0):
+            raise InputError(
+                f"the pods of the gang {name[1]!r} must share one {key}, but a placement without time decides pod by "
+                "pod. Use Simulation(cluster, workload) or replay, which keep the topology, or remove the topology_key"
+            )
 
 
 def lacking_gangs(placement: Placement) -> Ints:

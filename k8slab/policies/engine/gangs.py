@@ -77,7 +77,7 @@ def place_gangs(
             progress(len(pods))
             return first
     policy = policy.for_pods(pods).for_nodes(nodes)
-    run = _GangRun(policy, policy.snapshot(nodes, pods), seed, policy.ties, departures, gangs=gangs)
+    run = GangRun(policy, policy.snapshot(nodes, pods), seed, policy.ties, departures, gangs=gangs)
     start = 0
     if first is not None and departures is None and not first.evictions and not first.lost_nominations:
         start = int(gangs.are_split(first.node_rows).argmax())
@@ -97,7 +97,7 @@ def _preempts_with_gangs(decisions: Decisions, gangs: Gangs) -> bool:
 
 
 @dataclass(eq=False)
-class _GangRun(PlacementRun):
+class GangRun(PlacementRun):
     """A stepwise run in which gangs do not preempt, and a gang that preemption leaves too small is evicted whole."""
 
     gangs: Gangs = field(kw_only=True)
@@ -107,7 +107,8 @@ class _GangRun(PlacementRun):
         """The first pod of each gang, and then the number of pods."""
         return np.flatnonzero(np.diff(self.gangs.number, prepend=-1, append=-1))
 
-    def _members(self, pod: int) -> range:
+    def members(self, pod: int) -> range:
+        """Return the pods of a pod's gang."""
         position = int(np.searchsorted(self._bounds, pod, side="right"))
         return range(self._bounds[position - 1], self._bounds[position])
 
@@ -118,7 +119,7 @@ class _GangRun(PlacementRun):
         # The gangs that found no room since the last placement, as their minimum count and their pods' classes.
         unschedulable: set[tuple[int, ...]] = set()
         while start < len(classes):
-            members = self._members(start)
+            members = self.members(start)
             key = (int(self.gangs.needed[start]), *classes[start : members.stop].tolist())
             if key not in unschedulable and self._place_gang(members):
                 unschedulable.clear()
@@ -131,20 +132,27 @@ class _GangRun(PlacementRun):
         """Place the pods of a gang, and withdraw them if they are too few. Return whether they stay."""
         needed = int(self.gangs.needed[members.start])
         spare = len(members) - needed
-        nominated = [pod for pod in members if needed > 1 and self.snapshot.nominated_node(pod) >= 0]
+        nominated = self.nominated(members)
         for pod in members:
             self.apply_departures(pod)
             if spare >= 0:
                 self.place(pod)
                 spare -= int(self.chosen[pod] < 0)
-        if spare >= 0:
-            return True
+        if spare < 0:
+            self.withdraw(members, nominated)
+        return spare >= 0
+
+    def nominated(self, members: range) -> list[int]:
+        """Return the pods of a gang that have a nominated node, if they may have to be withdrawn."""
+        return [pod for pod in members if self.gangs.needed[pod] > 1 and self.snapshot.nominated_node(pod) >= 0]
+
+    def withdraw(self, members: range, nominated: list[int]) -> None:
+        """Take the pods of a gang off their nodes. `nominated` is that method's result from before their placement."""
         for pod in self._running(members, members[-1]):
             self.snapshot.forget(pod, int(self.chosen[pod]))
         # A pod's nomination ended when it got a node.
         self.lost_nominations += [pod for pod in nominated if self.chosen[pod] >= 0]
         self.chosen[members.start : members.stop] = -1
-        return False
 
     def _running(self, members: range, arrival: int) -> list[int]:
         """Return the pods of a gang that are on a node at an arrival."""
@@ -158,7 +166,7 @@ class _GangRun(PlacementRun):
         earlier = len(self.evictions)
         node_row = super()._preempt(pod, evaluation)
         for victim in [eviction.row for eviction in self.evictions[earlier:] if not eviction.bound]:
-            members = self._members(victim)
+            members = self.members(victim)
             if np.count_nonzero(self.chosen[members] >= 0) < self.gangs.needed[victim]:
                 for peer in self._running(members, pod):
                     peer_node = int(self.chosen[peer])

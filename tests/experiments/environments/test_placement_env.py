@@ -175,3 +175,51 @@ def test_vector_environment_truncates_and_resets_some_copies_as_gymnasium_does(l
         assert data_equivalence(native, standard)
     with pytest.raises(InputError, match="expected 3 booleans"):
         envs[0].reset(options={"reset_mask": np.array([0, 1, 2])})
+
+
+def gang_inputs(train, **columns):
+    nodes = Cluster.from_frame({"node": ["a", "b"], "cpu": 8, "memory": "32Gi"})
+    table = {"pod": ["train", "web"], "count": [train, 2], "gang": ["train", None], "cpu": 4, "memory": "1Gi"}
+    return {"cluster": nodes, "workload": Workload.from_frame(table | columns), "order": "given"}
+
+
+@pytest.mark.parametrize(
+    ("inputs", "expected"),
+    [
+        (gang_inputs(6), [0, 0, 0, 0, 25, 25]),
+        (gang_inputs(3), [0, 0, 75, 25]),
+        (gang_inputs(6, min_count=[3, None]), [0, 0, 75, 25]),
+        (gang_inputs(2, min_count=[3, None]), [25, 25]),
+    ],
+)
+def test_gang_earns_its_reward_with_its_minimum_or_is_withdrawn(inputs, expected):
+    env = make("Placement", **inputs)
+    vector = gymnasium.make_vec("k8slab/Placement-v0", 2, **inputs)
+    env.reset(seed=0)
+    vector.reset(seed=0)
+    for reward in expected:
+        action = env.baseline_action()
+        _, found, is_done, _, _ = env.step(action)
+        assert [found, *vector.step(np.array([action] * 2))[1]] == [reward] * 3
+    assert is_done
+    assert_same(env.result(), k8slab.schedule(inputs["cluster"], inputs["workload"]))
+
+
+def test_masked_action_costs_the_whole_gang():
+    env = make("Placement", **gang_inputs(3))
+    env.reset(seed=0)
+    assert [env.step(0)[1] for _ in range(5)] == [0, 0, 0, 25, 25]
+    assert env.result().node_rows.tolist() == [-1, -1, -1, 0, 0]
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("preempts", [False, True])
+def test_episode_with_gangs_equals_schedule(seed, preempts):
+    rng = np.random.default_rng(seed)
+    gang = rng.integers(0, 14, 40)
+    columns = {"gang": [f"g{number}" if number < 9 else None for number in gang], "priority": gang % 3}
+    columns["min_count"] = np.where(gang < 3, 2, np.nan)
+    policy = k8slab.policy("best-fit")
+    policy = policy.with_post_filter(k8slab.policies.DefaultPreemption()) if preempts else policy
+    assert 0 < assert_equals_schedule(*gpu_inputs(seed, **columns), policy).placed < 40

@@ -1,6 +1,7 @@
 """A gang of a static placement gets its minimum count or nothing."""
 
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 import pytest
@@ -8,9 +9,10 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.domain.job_columns import GANG
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputError
 
 NODES = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 8, "memory": "32Gi"})
+TWO_IN_A_ZONE = k8slab.Cluster.from_frame({"node": ["a", "b"], "zone": "z", "cpu": 8, "memory": "32Gi"})
 PREEMPTING = k8slab.policy("first-fit").with_post_filter(k8slab.policies.DefaultPreemption())
 
 
@@ -123,9 +125,15 @@ def test_rerun_names_the_changed_rule():
         k8slab.rerun(manifest, NODES, pods())
 
 
-def test_topology_key_is_ignored_with_a_warning():
-    with pytest.warns(InputWarning, match="Placing 2 pods regardless of topology"):
-        k8slab.schedule(NODES, pods(2, topology_key=["zone", None]))
+@pytest.mark.parametrize("place", [k8slab.schedule, partial(k8slab.compare, policies=["first-fit", "best-fit"])])
+def test_topology_key_is_refused(place):
+    with pytest.raises(InputError, match=r"gang 'train' must share one kubernetes\.io/hostname.*Simulation"):
+        place(TWO_IN_A_ZONE, pods(2, topology_key=["hostname", None]))
+
+
+def test_topology_key_that_every_placement_meets_is_accepted():
+    assert placed(k8slab.schedule(TWO_IN_A_ZONE, pods(3, topology_key=["zone", None]))) == "tttw"
+    assert placed(k8slab.schedule(TWO_IN_A_ZONE, pods(1, topology_key=["hostname", None]))) == "tww"
 
 
 def test_stream_refuses_gangs_of_several_pods():
