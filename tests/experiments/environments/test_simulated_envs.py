@@ -183,14 +183,24 @@ def test_invalid_arguments_are_rejected():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("cause", ["store", "bounds"])
-def test_inexact_autoscaling_baseline_warns(cause):
-    web = sim.Deployment("web", {"cpu": 1}, replicas=1 if cause == "bounds" else 2, load=sim.Load("2"))
-    settings = {"store": sim.Store()} if cause == "store" else {}
-    scaler = sim.HorizontalAutoscaler("web", 2, 5)
-    env = make("Autoscaling", workload=web, autoscaler=scaler, until="10m", **settings)
+@pytest.mark.parametrize("replicas", [1, 9])
+def test_baseline_from_outside_the_bounds_gives_the_autoscalers_own_run(replicas):
+    web = sim.Deployment("web", {"cpu": 1}, replicas=replicas, load=sim.Load("3"))
+    env = make("Autoscaling", workload=web, autoscaler=sim.HorizontalAutoscaler("web", 2, 5), until="10m")
     env.reset(seed=0)
-    with pytest.warns(InputWarning, match="the baseline differs"):
+    while not any(env.step(env.baseline_action())[2:4]):
+        pass
+    own = k8slab.Simulation(env.cluster, web, autoscalers=[env.autoscaler]).run("10m")
+    for metric in "overload_percent", "running_mean":
+        assert env.result().metrics[metric][0] == pytest.approx(own.metrics[metric][0])
+
+
+@pytest.mark.long
+def test_baseline_is_refused_with_a_store():
+    web = sim.Deployment("web", {"cpu": 1}, replicas=2, load=sim.Load("2"))
+    env = make("Autoscaling", workload=web, until="10m", store=sim.Store())
+    env.reset(seed=0)
+    with pytest.raises(InputError, match=r"delays of a store.*env\.simulation"):
         env.baseline_action()
     env.close()
 
