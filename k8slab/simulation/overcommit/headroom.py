@@ -260,6 +260,7 @@ class Headroom:
             start_ns = at_ns - at_ns % window_ns
             end_ns = start_ns + window_ns
             peaks = np.empty(len(columns[-1]), dtype=np.int64)
-            kernels.headroom.load_peaks(*columns, start_ns, end_ns, peaks)
+            # The scrape at the start of the window may still show the value of just before.
+            kernels.headroom.load_peaks(*columns, max(start_ns - 1, 0), end_ns, peaks)
             self._load_peaks[window_ns] = end_ns, peaks
         return end_ns, peaks

@@ -1,25 +1,34 @@
-"""Loads and startup times that are given by workload name, which is the only way for the workloads of a dump."""
+"""Loads and startup times that are given by workload name, which is the only way for the workloads of a dump.
+
+A load with its own method `at` is replaced too, by its samples.
+"""
 
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
+import numpy as np
 lazy import pandas as pd
 
 from k8slab.domain.api_parsing import describe_type
+from k8slab.domain.array_inputs import as_integers
+from k8slab.domain.dates import with_attributes
+from k8slab.domain.instants import DAY_NS, SECOND_NS
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.data_frames import as_pandas
 from k8slab.simulation.distributions import Duration
+from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS
 from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, StatefulSet, as_load
 from k8slab.simulation.workloads.usage import Load
-from k8slab.units import duration_ns
+from k8slab.units import duration_ns, format_duration
 
 type LoadsLike = Mapping[str, Any] | pd.DataFrame | str | os.PathLike[str]
 _Controlled = Deployment | StatefulSet | Job | DaemonSet
+_MAX_SAMPLED_NS: Final = 366 * DAY_NS
 
 
 def loads_by_name(loads: LoadsLike | None) -> Mapping[str, Any]:
@@ -100,3 +109,32 @@ def with_overrides(
                 changed = replace(changed, earlier=tuple(replace(item, startup=startup) for item in part.earlier))
         result.append(changed)
     return result
+
+
+def with_sampled_loads(parts: Sequence[Part], until_ns: int) -> list[Part]:
+    """Return the parts with the samples of each load that overrides `at`, because kernels cannot call that method."""
+    result = list(parts)
+    for position, part in enumerate(parts):
+        if not isinstance(part, Deployment | StatefulSet) or part.load is None:
+            continue
+        if type(part.load).at not in (Load.at, RecordedLoad.at):
+            result[position] = with_attributes(part, load=_sampled(part.load, until_ns))
+    return result
+
+
+def _sampled(load: Load | RecordedLoad, until_ns: int) -> RecordedLoad:
+    method = f"{type(load).__name__}.at"
+    if until_ns > _MAX_SAMPLED_NS:
+        raise InputError(
+            f"{method} is sampled before the run, so the run needs a length of at most "
+            f'{format_duration(_MAX_SAMPLED_NS)}. Pass one such as until="1d", or pass the values to RecordedLoad'
+        )
+    step_ns = SECOND_NS if until_ns <= DAY_NS else RESOLUTION_NS
+    times_ns = np.arange(0, until_ns + step_ns, step_ns)
+    values = np.asarray(load.at(times_ns.copy()))
+    rounded = np.rint(values) if values.dtype.kind == "f" else values
+    cpu_milli = as_integers(rounded, f"the result of {method}", times_ns.shape, 0)
+    is_change = np.diff(cpu_milli, prepend=-1) != 0
+    sampled = object.__new__(RecordedLoad)
+    vars(sampled).update(times_ns=times_ns[is_change], cpu_milli=cpu_milli[is_change], duration_ns=until_ns)
+    return sampled

@@ -15,6 +15,7 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, GPU, is_gpu
 from k8slab.kernels.runtime.usage_samples import add_integrals, current_samples, list_steps
+from k8slab.simulation.workloads.scrape_ties import scraped_track_times_ns
 from k8slab.state.migrations import Migrations
 from k8slab.state.tables import Column
 lazy from k8slab.simulation.runtime.world import World
@@ -180,14 +181,22 @@ class PodSeries:
         found: Containers = containers_of(series, GPU if is_gpu(name) else name)
         return found._replace(values=found.values * self._scale(np.array([pod_row]), resource)[0])
 
-    def current(self, pod_rows: Ints, resource: int, now_ns: int) -> Current:
-        """Return the usage of pods. Those that do not run yet count as starting now."""
-        track = self.resources[resource]
+    def current(self, pod_rows: Ints, resource: int, now_ns: int, *, is_scraped: bool = False) -> Current:
+        """Return the usage of pods, or what a scrape shows of it. Those that do not run yet count as starting now."""
+        track = (self._scraped if is_scraped else self.resources)[resource]
         sample, until_ns = np.empty((2, len(pod_rows)), dtype=np.int64)
         origin_ns = self._origin_ns(pod_rows, np.minimum(self._world.state.pod_runs_ns[pod_rows], now_ns))
         series = self.of_pods[pod_rows]
         current_samples(track.first, track.at_ns, self.source.period_ns, series, origin_ns, now_ns, sample, until_ns)
         return Current(track.value[sample] * self._scale(pod_rows, resource), until_ns)
+
+    @cached_property
+    def _scraped(self) -> dict[int, Track]:
+        """The tracks, with the times from which a scrape shows each value."""
+        return {
+            row: track._replace(at_ns=scraped_track_times_ns(track.first, track.at_ns, track.value))
+            for row, track in self.resources.items()
+        }
 
     def means(self, pod_rows: Ints, resource: int) -> Floats:
         """Return float64[n]: the mean of each pod's samples."""
@@ -206,14 +215,14 @@ class PodSeries:
         return {row: track.peaks() for row, track in self.resources.items()}
 
     def steps(
-        self, pod_rows: Ints, started_ns: Ints, start_ns: Ints, end_ns: Ints, resource: int
+        self, pod_rows: Ints, started_ns: Ints, start_ns: Ints, end_ns: Ints, resource: int, *, is_scraped: bool = False
     ) -> tuple[Ints, Ints, Floats]:
         """Return the steps from `start_ns` to `end_ns` of pods whose containers have run since `started_ns`.
 
         The first array has the number of steps of each pod. The other two have the time and the amount of each step,
-        pod after pod.
+        pod after pod. With `is_scraped`, the times are those from which a scrape shows the steps.
         """
-        track = self.resources[resource]
+        track = (self._scraped if is_scraped else self.resources)[resource]
         series = self.of_pods[pod_rows]
         origin_ns = self._origin_ns(pod_rows, self.container_starts_ns(pod_rows, started_ns))
         stop_ns = np.minimum(end_ns, self._world.until_ns)

@@ -1,4 +1,4 @@
-"""The warning about an autoscaler that runs in step with a recording. Any unexpected warning fails a test."""
+"""An autoscaler that runs in step with a recording. Any unexpected warning fails a test."""
 
 import math
 import re
@@ -9,7 +9,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.errors import InputWarning
+from k8slab.errors import InputError, InputWarning
 from tests.support.bad_designs import QUIET, nodes
 
 pytestmark = pytest.mark.long
@@ -40,6 +40,11 @@ class TrackMetric(Track):
         actions.scale("web", int(cluster.metric("queue")))
 
 
+def early(series):
+    """Return the samples a second before their times, so that no scrape coincides with one."""
+    return series.set_axis((series.index.to_numpy() - 1).clip(min=0))
+
+
 def simulation(load, *autoscalers):
     web = sim.Deployment("web", {"cpu": 1}, load=load)
     return k8slab.Simulation(nodes(1), web, autoscalers=autoscalers, start_ready=True)
@@ -47,34 +52,101 @@ def simulation(load, *autoscalers):
 
 def test_backtest_warns_once_and_the_proposed_period_removes_the_advantage():
     with pytest.warns(InputWarning, match="every 5m, in step with .* load of 'web'") as caught:
-        result = k8slab.backtest(simulation(square_wave()), [Track("5m")], until="2h", seeds=2, **QUIET)
+        result = k8slab.backtest(
+            simulation(early(square_wave(samples=25))), [Track("5m")], until="2h", seeds=2, **QUIET
+        )
     (warning,) = caught
-    assert result.frame["overload_percent"].tolist() == [0, 0]
+    assert result.frame["overload_percent"].tolist() == pytest.approx([100 / 900] * 2, rel=0.1)
     period = re.search('period = "(.+)"', str(warning.message))[1]
-    overload, _ = simulation(square_wave(), Track(period)).run("2h").metrics["overload_percent"]
+    overload, _ = simulation(early(square_wave(samples=25)), Track(period)).run("2h").metrics["overload_percent"]
     # Of the 3 cores of two samples, 1 is missing for half a sample.
     assert overload == pytest.approx(100 / 6, rel=0.2)
 
 
 @pytest.mark.parametrize("period_s", [60, 15, 120, 900])
-def test_other_periods_in_step_warn_and_keep_their_times(period_s):
-    with pytest.warns(InputWarning, match="in step"):
-        run = simulation(square_wave(), Track(period_s)).run("2h")
+def test_calls_in_step_keep_their_times(period_s):
+    run = simulation(square_wave(), Track(period_s)).run("2h")
     assert set(run.frames.scaling["time_ns"] % (period_s * 10**9)) == {0}
 
 
+CORES = pd.Series(np.random.default_rng(0).integers(1, 4, 60), index=300 * np.arange(60))
+
+
+@pytest.mark.parametrize("period_s", [300, 60])
+def test_rise_in_step_waits_half_a_period_on_average(period_s):
+    run = simulation(CORES, Track(period_s)).run("5h")
+    missing_core_s = np.diff(CORES, prepend=1).clip(min=0).sum() * period_s / 2
+    assert run.metrics["overload_percent"][0] == pytest.approx(100 * missing_core_s / (300 * CORES.sum()), rel=0.2)
+
+
+class Reader:
+    period = "5m"
+
+    def __init__(self):
+        self.cores = []
+
+    def reconcile(self, cluster, actions):
+        self.cores.append(cluster.pods()[0].cpu_usage_milli / 1000)
+
+
+@pytest.mark.parametrize("column", ["time", "age", "load"])
+def test_scrape_misses_half_of_the_rises_at_its_own_instant(column):
+    web = sim.Deployment("web", {"cpu": 4}, load=CORES if column == "load" else None)
+    usage = None if column == "load" else pd.DataFrame({"workload": "web", column: CORES.index, "cpu": CORES})
+    run = k8slab.Simulation(nodes(1), web, usage=usage, controllers=[Reader()]).run("5h")
+    seen = np.array(run.controllers["Reader"].cores[:-1])
+    before, after = CORES.to_numpy()[:-1], CORES.to_numpy()[1:]
+    assert ((seen == before) | (seen == after)).all()
+    rises = (after - before).clip(min=0)
+    assert np.average(seen == before, weights=rises) == pytest.approx(0.5, abs=0.1)
+
+
+def test_missed_fall_still_shows_the_limit():
+    wave = pd.Series(np.resize([3, 1], 24), index=3600 * np.arange(24))
+    spec = {"containers": [{"name": "web", "resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "2"}}}]}
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": spec}
+    web = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}}
+    web["spec"] = {"selector": {"matchLabels": {"app": "web"}}, "template": template}
+    node = {
+        "kind": "Node",
+        "metadata": {"name": "n"},
+        "status": {"allocatable": {"cpu": 8, "memory": "8Gi", "pods": 9}},
+    }
+    run = k8slab.Simulation.from_kubernetes([[node, web]], loads={"default/web": wave}, controllers=[Reader()]).run(
+        "1d"
+    )
+    assert set(run.controllers["Reader"].cores) == {1, 2}
+
+
 def test_counterfactual_warns_once_for_all_seeds():
-    run = simulation(square_wave()).run("10m")
+    run = simulation(early(square_wave())).run("1h")
     with pytest.warns(InputWarning, match="in step") as caught:
         run.counterfactual(autoscalers=[Track("5m")], seeds=3, **QUIET)
     assert len(caught) == 1
 
 
-def test_recorded_metric_warns():
-    scaler = TrackMetric("1m")
+def tracks_queue(period):
+    scaler = TrackMetric(period)
     scaler.metric_sources = {"queue": square_wave()}
-    with pytest.warns(InputWarning, match="samples of the metric 'queue'"):
-        simulation(None, scaler).run("10m")
+    return scaler
+
+
+def hpa_of_queue(period):
+    metric = sim.Metric(kind="External", name="queue", average=1, source=square_wave())
+    return sim.HorizontalAutoscaler("web", 1, 2, metrics=[metric], flags=sim.AutoscalerFlags(period=period))
+
+
+@pytest.mark.parametrize("scaler", [tracks_queue, hpa_of_queue])
+def test_calls_in_step_with_a_recorded_metric_are_refused_with_a_period_that_works(scaler):
+    with pytest.raises(InputError, match="every 1m, in step with the samples of the metric 'queue'") as refusal:
+        simulation(None, scaler("1m")).run("2h")
+    period = re.search('period = "(.+)"', str(refusal.value))[1]
+    assert simulation(None, scaler(period)).run("2h").frames.scaling["desired"].max() == 2
+
+
+def test_default_hpa_waits_long_enough_for_a_recorded_metric():
+    scaling = simulation(None, hpa_of_queue("15s")).run("2h").frames.scaling
+    assert scaling.loc[scaling["desired"] == 2, "time_ns"].iloc[0] == 307 * 10**9
 
 
 @pytest.mark.parametrize(
@@ -120,7 +192,7 @@ class ReadAndAct:
 def run_beside_recording(reading, action, period="5m", column="time", shift_s=0):
     """Run a controller that acts on "other", while "web" has a recorded load, or usage by time or by age."""
     cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": 8, "memory": "8Gi"})
-    wave = square_wave()
+    wave = early(square_wave())
     web = sim.Deployment("web", {"cpu": 1}, load=wave if column == "load" else None)
     usage = None
     if column != "load":
@@ -141,7 +213,7 @@ def run_beside_recording(reading, action, period="5m", column="time", shift_s=0)
         ("workload", "scale", "load"),
     ],
 )
-def test_each_reading_of_a_recording_before_an_action_warns(reading, action, column):
+def test_each_reading_of_samples_just_before_the_calls_warns(reading, action, column):
     with pytest.warns(InputWarning, match="every 5m, in step with the samples of") as caught:
         run_beside_recording(reading, action, column=column)
     (warning,) = caught
@@ -159,7 +231,7 @@ def test_controller_that_gains_nothing_from_recorded_usage_gets_no_warning(readi
 
 @pytest.mark.filterwarnings("ignore:.*(load|assumed):k8slab.errors.InputWarning")
 def test_recorded_memory_warns_if_a_load_replaces_the_samples_of_cpu():
-    wave = square_wave()
+    wave = early(square_wave())
     usage = pd.DataFrame({"workload": "web", "time": wave.index, "cpu": 1, "memory_bytes": wave * 2**20})
     web = sim.Deployment("web", {"cpu": 1, "memory": "1Gi"}, load=sim.Load(cpu=2))
     with pytest.warns(InputWarning, match="in step with the samples of the pods' usage"):
