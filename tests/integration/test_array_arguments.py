@@ -215,20 +215,32 @@ def test_dropped_fractions_are_reported():
         Cluster.of(["a"], [[1.5], [1], [1]])
 
 
-def test_load_warns_only_if_kernels_cannot_follow_its_curve():
-    class Renamed(sim.Load):
-        pass
+class Ramp(sim.Load):
+    def at(self, at_ns):
+        return 10 * (at_ns / 10**9)
 
-    class Ramp(sim.Load):
+
+def test_autoscaler_follows_an_overridden_load():
+    web = sim.Deployment("web", {"cpu": "100m"}, load=Ramp("1m"))
+    scaler = sim.HorizontalAutoscaler("web", 1, 20, target=100)
+    run = k8slab.Simulation(Cluster.synthetic(2), web, autoscalers=[scaler]).run("1m", progress=False)
+    # The last sync has the scrape of 45 s, when the load is 450 mCPU.
+    assert run.frames.scaling["proposed"].iloc[-1] == 5
+
+
+def test_overridden_load_needs_valid_values_and_a_length():
+    class Negative(sim.Load):
         def at(self, at_ns):
-            return at_ns // 10**9
+            return -at_ns
 
-    def run(load):
-        k8slab.Simulation(NODES, sim.Deployment("web", {"cpu": "1m"}, load=load)).run(1, progress=False)
+    def run(load, until):
+        parts = [sim.Deployment("web", {"cpu": "1m"}, load=load), sim.Job("once", {"cpu": "1m"})]
+        k8slab.Simulation(NODES, parts).run(until, progress=False)
 
-    run(Renamed("1m"))
-    with pytest.warns(InputWarning, match=r"Ramp\.at changes only the metrics"):
-        run(Ramp("1m"))
+    with pytest.raises(InputError, match=r"the result of Negative\.at"):
+        run(Negative("1m"), 1)
+    with pytest.raises(InputError, match=r"Ramp\.at is sampled before the run"):
+        run(Ramp("1m"), "completion")
 
 
 def test_one_value_applies_to_all_pods():

@@ -9,10 +9,10 @@ import numpy as np
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.pod_autoscaling.call_timing import IN_STEP
+from k8slab.simulation.pod_autoscaling.held_metrics import load_changes
 from k8slab.simulation.pod_autoscaling.recorded_metric import HeldValue
 from k8slab.simulation.runtime.settings import built_in_autoscalers
 from k8slab.simulation.workloads.imported import Imported
-from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.specs import Deployment, StatefulSet
 from k8slab.simulation.workloads.usage import is_default_share
 from k8slab.units import counted, joined, shortened
@@ -70,7 +70,7 @@ def assumption_notices(run: RunRecord) -> list[Notice]:
             f"{shortened(list(parts), _NAMES_SHOWN)}. Give the real value with {remedy}."
         )
         notices.append(Notice(_ASSUMED, message, len(parts)))
-    return notices + _held_metric_notices(run) + _runaway_notices(run)
+    return notices + _runaway_notices(run)
 
 
 def _runaway_notices(run: RunRecord) -> list[Notice]:
@@ -115,40 +115,6 @@ def _held_metrics(run: RunRecord, scaler: Any) -> dict[int, str]:
     return names
 
 
-def _held_metric_notices(run: RunRecord) -> list[Notice]:
-    """Return a notice for the custom metrics that kept the value of a Kubernetes object while the load changed."""
-    held = {
-        f"{metric.name} of {scaler.name}"
-        for scaler in built_in_autoscalers(run.simulation)
-        for metric in getattr(scaler, "metrics", ())
-        if isinstance(metric.source, HeldValue) and _load_changes(run, scaler.deployment)
-    }
-    if not held:
-        return []
-    message = (
-        f"The load changed, but {counted(len(held), 'autoscaler metric')} stayed constant, so the replicas may be "
-        f"wrong: {joined(sorted(held))}. Give the values with Metric(source=...) in a HorizontalAutoscaler."
-    )
-    return [Notice(_ASSUMED, message, len(held))]
-
-
-def _load_changes(run: RunRecord, workload: str) -> bool:
-    """Return whether the CPU demand of a workload changes during the run, as a load or as its pods' samples."""
-    world = run.world
-    owner = world.workloads.owner(workload)
-    load = world.usage.loads_by_owner.get(owner)
-    if isinstance(load, RecordedLoad):
-        return bool((load.cpu_milli[load.times_ns < world.until_ns] != load.cpu_milli[0]).any())
-    if load is not None:
-        return load.varies
-    if (series := world.usage.series) is None:
-        return False
-    cpu = world.state.schema.names.index(CPU)
-    rows = np.flatnonzero(world.state.pod_owner == owner)
-    rows = rows[series.covers(rows, cpu)]
-    return len(rows) > 0 and not np.allclose(series.peaks(rows, cpu), series.means(rows, cpu))
-
-
 def _decided_by_assumption(run: RunRecord) -> Iterator[tuple[Deployment | StatefulSet, str]]:
     """Yield each workload and resource for which an assumed metric set the replicas at a recorded sync."""
     parts = {part.name: part for part in run.world.workload_parts if isinstance(part, Deployment | StatefulSet)}
@@ -191,5 +157,5 @@ def _has_assumed_usage(run: RunRecord, part: Deployment | StatefulSet, resource:
     if resource == MEMORY and isinstance(part, Imported) and part.usage is part.usage_on_target:
         return True
     if resource == MEMORY and isinstance(part.usage.memory, HeldValue):
-        return _load_changes(run, part.name)  # The value in a status holds only for the load of that time.
+        return load_changes(run.world, part.name)  # The value in a status holds only for the load of that time.
     return resource in part.requests and is_default_share(part.usage, resource)

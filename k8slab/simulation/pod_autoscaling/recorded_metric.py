@@ -49,11 +49,15 @@ class RecordedMetric:
     def __k8slab_last_sample_ns__(self) -> int:
         return int(self.times_ns[-1])
 
+    @property
+    def duration_ns(self) -> int:
+        """The time that the samples cover, including one step after the last."""
+        return int(self.times_ns[-1]) + median_step(self.times_ns)
+
     def warn_if_too_short(self, name: str, until_ns: int) -> None:
         """Warn if a run outlasts the samples. As for a load, a single sample is a constant."""
         if len(self.times_ns) > 1:
-            end_ns = int(self.times_ns[-1]) + median_step(self.times_ns)
-            warn_of_early_end(f"The source of the metric {name}", end_ns, until_ns)
+            warn_of_early_end(f"The source of the metric {name}", self.duration_ns, until_ns)
 
 
 def as_metric_source(source: Any, name: str) -> Any:

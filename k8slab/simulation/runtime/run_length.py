@@ -1,4 +1,4 @@
-"""The default length of a run, which must not cut a trace or a recording short."""
+"""The default length of a run, which must neither cut a trace or a recording short, nor outlast a recording."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -8,10 +8,12 @@ import numpy as np
 from k8slab.datasets import Workload
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.instants import HOUR_NS
+from k8slab.domain.instants import HOUR_NS, SECOND_NS
 from k8slab.errors import InputError
+from k8slab.simulation.pod_autoscaling.recorded_metric import RecordedMetric
 from k8slab.simulation.runtime.timed_inputs import timed_inputs
 from k8slab.simulation.workloads.arrivals import Replay
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.units import duration_ns, format_duration
 lazy from k8slab.simulation.runtime.settings import RunInputs
 
@@ -21,10 +23,13 @@ class DefaultLength(str):
 
 
 ONE_DAY: Final = DefaultLength("1d")
+# Fewer samples are taken to be steps that the user has chosen, of which the last is meant to hold.
+_LEAST_RECORDED: Final = 10
+_UNITS: Final = (("h", HOUR_NS), ("m", 60 * SECOND_NS), ("s", SECOND_NS))
 
 
 def check_default_length(inputs: RunInputs, until: object) -> None:
-    """Raise InputError if `until` is a default, and a trace or a recording goes on after it."""
+    """Raise InputError if `until` is a default, and a trace or a recording goes on after it or falls short."""
     if not isinstance(until, DefaultLength):
         return
     name, end_ns = max(_ends(inputs), key=lambda entry: entry[1], default=("", 0))
@@ -35,6 +40,17 @@ def check_default_length(inputs: RunInputs, until: object) -> None:
             "Set the length with "
             f'until="{hours}h" (--until {hours}h) to cover it, or with until="{until}" to simulate only its beginning'
         )
+    for name, item in timed_inputs(inputs):
+        if not isinstance(item, RecordedLoad | RecordedMetric) or len(item.times_ns) < _LEAST_RECORDED:
+            continue
+        if 0 < item.duration_ns < duration_ns(until):
+            unit, unit_ns = next((entry for entry in _UNITS if item.duration_ns % entry[1] == 0), _UNITS[-1])
+            length = f"{item.duration_ns // unit_ns}{unit}"
+            raise InputError(
+                f"{name[0].upper()}{name[1:]} ends after {format_duration(item.duration_ns)}, but a run lasts {until} "
+                f'by default. Set the length with until="{length}" (--until {length}), or with until="{until}" to '
+                "hold its last value for the rest"
+            )
 
 
 def _ends(inputs: RunInputs) -> Iterator[tuple[str, int]]:

@@ -124,3 +124,24 @@ def test_an_episode_does_not_cut_a_recorded_load():
     with pytest.raises(InputError, match="but a run lasts 6h by default"):
         AutoscalingEnv(NODES, loaded(DAY_S))
     assert AutoscalingEnv(NODES, loaded(DAY_S), until="6h").until == AutoscalingEnv().until == "6h"
+
+
+def recording(count, step_s=600):
+    return pd.Series([1.0, 2.0] * (count // 2), index=range(0, count * step_s, step_s))
+
+
+def test_default_length_that_outlasts_a_recording_is_refused():
+    metric = sim.Metric(kind="External", name="queue", value=1, source=recording(10))
+    loaded_web = sim.Deployment("web", {"cpu": 1}, load=recording(12))
+    for length, simulation in {
+        "2h": k8slab.Simulation(NODES, loaded_web),
+        "100m": k8slab.Simulation(NODES, WEB, autoscalers=[sim.HorizontalAutoscaler("web", metrics=[metric])]),
+    }.items():
+        with pytest.raises(InputError, match=f'ends after .*{REFUSAL}. Set the length with until="{length}"'):
+            simulation.run()
+        assert "short-load" not in [notice.code for notice in simulation.run(length).notices]
+
+
+@pytest.mark.parametrize("load", [recording(4), recording(24, 3600)])
+def test_few_steps_and_a_recording_of_a_day_keep_the_default_length(load):
+    assert k8slab.Simulation(NODES, sim.Deployment("web", {"cpu": 1}, load=load)).run().until_ns == DAY_S * 10**9

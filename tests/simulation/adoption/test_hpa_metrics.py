@@ -1,4 +1,4 @@
-"""An HPA follows its metrics in any order, and a metric that cannot follow the load is named."""
+"""An HPA follows its metrics in any order, and a metric that cannot follow the load is refused."""
 
 import pickle
 from itertools import permutations
@@ -8,7 +8,7 @@ import pytest
 
 from k8slab import Cluster, Simulation
 from k8slab import simulation as sim
-from k8slab.errors import InputWarning
+from k8slab.errors import InputError, InputWarning
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:Applied .* to the whole pod")]
 RISING = pd.Series([1, 2, 2], index=[0, 60, 120])
@@ -59,14 +59,22 @@ def replicas(simulation, until="3m"):
     [
         {"loads": {"shop/api": RISING}},
         {"loads": {"shop/api": sim.Load(2, swing=0.5)}},
+        {"loads": {"shop/api": sim.Load(60)}},
         {"usage": pd.DataFrame({"workload": "shop/api", "time": [0, 90], "cpu": [0.1, 0.4], "memory": "1Gi"})},
     ],
 )
-def test_custom_metric_that_stays_constant_under_a_changing_load_is_named(demand):
+def test_custom_metric_that_stays_constant_under_a_changing_load_is_refused(demand):
     simulation = pickle.loads(pickle.dumps(Simulation.from_kubernetes(dump(orders(49)), **demand)))
-    with pytest.warns(InputWarning, match="stayed constant.*orders of shop/api"):
-        run = simulation.run("3m", progress=False)
-    assert "orders of shop/api" in run.text
+    for begin in simulation.run, simulation.start:
+        with pytest.raises(InputError, match=r"shop/api changes.* stay at 294.*name='orders', average=.*source="):
+            begin("3m", progress=False)
+
+
+def test_constant_load_is_refused_only_if_it_differs_from_the_measured_one():
+    objects = dump(orders(49), resource(50, 50))
+    assert replicas(Simulation.from_kubernetes(objects, loads={"shop/api": sim.Load(3.1)})) == 6
+    with pytest.raises(InputError, match="source="):
+        replicas(Simulation.from_kubernetes(objects, loads={"shop/api": sim.Load(1)}))
 
 
 def test_memory_of_a_status_is_named_only_if_the_load_changes():
