@@ -288,7 +288,7 @@ def packing_suite():
 
 
 def job_suite():
-    return k8slab.datasets.window_suite({"log": k8slab.datasets.example_trace(jobs=60)}, "1h", part="all")
+    return k8slab.datasets.window_suite({"log": k8slab.datasets.example_trace(jobs=60)}, "1h", part="all", warmup="1h")
 
 
 def load_suite():

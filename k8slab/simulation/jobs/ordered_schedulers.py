@@ -64,6 +64,8 @@ class QueueOrder:
         rows = rows[(self._state.pod_owner[rows] >= 0) & (self.table.jobs_of(rows) < 0)]
         if len(rows):
             self._world.jobs.register(self.table, rows, self._world.clock.now())
+            if self._world.parts.progress is not None:
+                self._world.parts.progress.grow()
 
     def _running(self) -> Ints:
         bound = np.flatnonzero(self._state.pod_node >= 0)

@@ -3,7 +3,6 @@
 import pytest
 
 from k8slab import Simulation
-from k8slab import simulation as sim
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.errors import InputWarning
@@ -77,10 +76,12 @@ def test_constant_metric_that_alone_reaches_the_maximum_is_named(metric):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("start", "latency", "load", "expected"), [(4, 60, 1, 4), (4, 90, 30, 16), (16, 90, 1, 16)])
-def test_constant_metric_that_does_not_alone_reach_the_maximum_gives_no_warning(start, latency, load, expected):
-    hpa = autoscaler(start, ("Resource", "cpu", "averageUtilization", 5, 60), ("External", "ms", "value", latency, 60))
-    assert final_replicas(start, hpa, loads={"default/shop": sim.Load(load)}) == expected
+@pytest.mark.parametrize(("start", "latency", "cpu", "expected"), [(4, 60, 25, 4), (4, 90, 750, 16), (16, 90, 6, 16)])
+def test_constant_metric_that_does_not_alone_reach_the_maximum_gives_no_warning(start, latency, cpu, expected):
+    hpa = autoscaler(
+        start, ("Resource", "cpu", "averageUtilization", cpu, 60), ("External", "ms", "value", latency, 60)
+    )
+    assert final_replicas(start, hpa) == expected
 
 
 GRANTED = {"cpu": "2", "memory": "1Gi"}

@@ -154,3 +154,10 @@ def test_best_interval_of_a_sweep_agrees_with_young_and_daly():
     assert result.leading_metrics[0] == "useful_work_percent"
     expected = [100 * work_s / (mtbf_s * math.expm1((work_s + cost_s) / mtbf_s)) for work_s in intervals_s]
     assert shares == pytest.approx(expected, rel=0.03)
+
+
+def test_schedulers_that_take_time_order_the_new_pods_of_a_job_with_checkpoints():
+    work = sim.Job("work", {"cpu": 1}, at=10, durations=20, completions=2, parallelism=2)
+    settings = {"schedulers": sim.Schedulers(1, "1s"), "checkpoints": Checkpoints(5), "queue": "sjf"}
+    result = k8slab.Simulation(k8slab.Cluster.synthetic(1), work, **settings).run(60)
+    assert sorted(result.frames.jobs["end_s"]) == [31, 32]
