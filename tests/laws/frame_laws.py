@@ -73,7 +73,8 @@ def availability(x):
         if set(x.study.get("health", {}).get("probes", {}).get(name, ())) == {"liveness"}:
             # Such a pod is ready while it starts, which is no failure.
             bound_s = x.stays.start_s[x.of(name)]
-            is_lost &= ~x.during(bound_s, bound_s + part.get("startup", 0)).any(axis=0)
+            started_s = bound_s + x.delayed[x.of(name)] @ x.width
+            is_lost &= ~x.during(bound_s, started_s + part.get("startup", 0)).any(axis=0)
         yield (
             "a loss has a recovery",
             differ(x.width[is_lost & ~x.during(lost.start_s, lost.recovered_s).any(axis=0)].sum(), 0),

@@ -151,8 +151,8 @@ def of_workflows(x):
     jobs = x.frames.jobs.dropna(subset="workflow")
     too_large = jobs.workflow[jobs.status == "too_large"]
     listed = listed[listed.workflow.isin(jobs.workflow) & ~listed.workflow.isin(too_large)]
-    # The frame of jobs lacks those that arrive after the end.
-    is_open = listed.workflow.isin(jobs.workflow[jobs.status != "completed"]) | (listed.submit_s > x.end)
+    # The frame of jobs lacks those that arrive at the end or later.
+    is_open = listed.workflow.isin(jobs.workflow[jobs.status != "completed"]) | (listed.submit_s >= x.end)
     is_unfinished = is_open.groupby(listed.workflow).any()
     end_s = jobs.groupby("workflow").end_s.max()[is_unfinished.index].mask(is_unfinished, x.end)
     return statistics("workflow_jct", end_s - listed.groupby("workflow").submit_s.min()) | {
